@@ -161,7 +161,7 @@ bench: $(VENV)/.bench  ## every goal in one run, about 20 minutes on a quiet mac
 	$(PY) -m bench run $(SCENARIO) $(BENCH_ARGS)
 
 bench-pairs: $(VENV)/.bench  ## beside CometBFT (needs Go) and release 0.1.0, three times in turn, 15 minutes
-	P2PLEDGER_OPEN_RULES=trial $(PY) -m bench run pairs $(BENCH_ARGS)
+	$(PY) -m bench run pairs $(BENCH_ARGS)
 
 packages: $(VENV)/.dev  ## dist/: wheel, source, and where dpkg-deb is there a Debian package with systemd units
 	rm -rf dist

@@ -8,10 +8,6 @@ if TYPE_CHECKING:
     from importlib.machinery import ModuleSpec
 
 __version__ = "0.1.0"
-OPEN_RULES = "P2PLEDGER_OPEN_RULES"
-HAS_OPEN_RULES = os.environ.get(OPEN_RULES) == "trial"
-"""Whether this process knows rules that may still change. No later program opens the chains that it founds."""
-
 NATIVE = "P2PLEDGER_NATIVE"
 USES_NATIVE = os.environ.get(NATIVE) != "off"
 """Whether this process uses native code where it is installed (`native/`): that saves time and changes nothing else."""

@@ -10,7 +10,6 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from p2pledger import HAS_OPEN_RULES
 from p2pledger.primitives import limits, merkle
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import Domain, tagged_hash
@@ -26,7 +25,7 @@ from p2pledger.primitives.ids import (
     TransactionId,
 )
 
-PROTOCOL_VERSION = 2 if HAS_OPEN_RULES else 1
+PROTOCOL_VERSION = 2
 """The newest rules that this program knows; a chain that is founded now begins with them."""
 
 

@@ -152,10 +152,12 @@ def check_card(signed: SignedCard) -> Card:
     return card
 
 
-def assemble(name: str, created_ms: Millis, parameters: Parameters, cards: Sequence[SignedCard]) -> Genesis:
+def assemble(
+    name: str, created_ms: Millis, parameters: Parameters, cards: Sequence[SignedCard], rules: int = PROTOCOL_VERSION
+) -> Genesis:
     """The genesis of these members, for all of them to sign; raises InvalidInput where a rule is broken."""
     checked = sorted((check_card(card) for card in cards), key=lambda card: card.organisation)
-    genesis = Genesis(PROTOCOL_VERSION, name, created_ms, parameters, tuple(checked))
+    genesis = Genesis(rules, name, created_ms, parameters, tuple(checked))
     genesis.check()
     return genesis
 

@@ -4,8 +4,9 @@ from pathlib import Path
 
 import click
 
+from p2pledger.cli.genesis import RULES, parse_pairs
 from p2pledger.cli.output import CommandContext, CommandGroup, say, with_session
-from p2pledger.node.profiles import BY_NAME, PROFILES, ProfileName, demand_rules
+from p2pledger.node.profiles import BY_NAME, PROFILES, ProfileName
 from p2pledger.primitives.errors import InvalidInput
 
 
@@ -26,6 +27,7 @@ def consortium() -> None:
 @click.option(
     "--param", "parameters", multiple=True, metavar="KEY=VALUE", help="A parameter that all members must agree on."
 )
+@RULES
 @with_session
 def create(
     session: CommandContext,
@@ -36,6 +38,7 @@ def create(
     name: str,
     base_port: int,
     parameters: tuple[str, ...],
+    rules: int,
 ) -> None:
     """DEMO ONLY: make all members' homes in FOLDER. This machine then sees every key.
 
@@ -44,11 +47,11 @@ def create(
     machine; see docs/running.md.
     """
     from p2pledger.cli.clock import now_ms
-    from p2pledger.cli.genesis import parse_pairs
     from p2pledger.node.ceremony import create_consortium, default_members
 
-    demand_rules(profile)
     chosen = BY_NAME[profile]
+    if rules < chosen.rules_min:
+        raise InvalidInput(f"profile {profile} needs rules {chosen.rules_min}, not {rules}; leave out --rules")
     made = create_consortium(
         folder,
         [_named(text) for text in named]
@@ -58,6 +61,7 @@ def create(
         base_port=base_port,
         parameters=parse_pairs(parameters),
         has_records=chosen.has_records,
+        rules=rules,
     )
     rows = [
         {"name": one.name, "home": one.home, "p2p": str(one.p2p), "client": str(one.client), "ops": str(one.ops)}

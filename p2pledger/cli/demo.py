@@ -1,12 +1,9 @@
 """`p2pledger demo`: the main job, shown with real processes."""
 
-import os
-import sys
 from pathlib import Path
 
 import click
 
-from p2pledger import HAS_OPEN_RULES, OPEN_RULES
 from p2pledger.node.profiles import PROFILES, ProfileName
 
 
@@ -28,11 +25,7 @@ def demo(profile: ProfileName, keep: bool, folder: Path | None) -> None:
 
     from p2pledger.demo.profiles import tell_profile
     from p2pledger.demo.story import tell
-    from p2pledger.node.profiles import BY_NAME
 
-    if BY_NAME[profile].needs_open_rules and not HAS_OPEN_RULES:
-        environ = {**os.environ, OPEN_RULES: "trial"}
-        os.execve(sys.executable, [sys.executable, "-m", "p2pledger", *sys.argv[1:]], environ)  # noqa: S606
     console = Console()
     if not console.is_terminal:
         console = Console(width=140)  # for a file: lines long enough for whole sentences

@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.chain.genesis import GENESIS_BYTES_MAX, Genesis, SignedGenesis, parse_genesis
 from p2pledger.cli.output import CommandContext, CommandGroup, say, with_session
 from p2pledger.client.moments import moment
@@ -16,6 +17,13 @@ from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import InvalidInput
 
 FILE = click.Path(dir_okay=False, path_type=Path)
+RULES = click.option(
+    "--rules",
+    type=click.IntRange(1, PROTOCOL_VERSION),
+    default=PROTOCOL_VERSION,
+    show_default=True,
+    help="The rules that the chain begins with. Nodes and clients of release 0.1.0 need 1.",
+)
 
 
 @click.group(cls=CommandGroup)
@@ -29,10 +37,11 @@ def genesis() -> None:
 @click.option(
     "--param", "parameters", multiple=True, metavar="KEY=VALUE", help="A parameter that all members must agree on."
 )
+@RULES
 @click.option("--to", "target", type=FILE, default="genesis.unsigned", show_default=True)
 @with_session
 def assemble(
-    session: CommandContext, cards: tuple[Path, ...], name: str, parameters: tuple[str, ...], target: Path
+    session: CommandContext, cards: tuple[Path, ...], name: str, parameters: tuple[str, ...], rules: int, target: Path
 ) -> None:
     """Make the unsigned genesis from the members' CARDS."""
     from p2pledger.cli.clock import now_ms
@@ -40,7 +49,7 @@ def assemble(
     from p2pledger.node.home import read_text, write_new
 
     signed = [card_from_json(read_text(path), str(path)) for path in cards]
-    made = assemble_genesis(name, now_ms(), parse_pairs(parameters), signed)
+    made = assemble_genesis(name, now_ms(), parse_pairs(parameters), signed, rules)
     write_new(target, encode(made))
     session.show(_summary(session, made))
     say(f"written to {target}. Next: each member runs 'genesis show', then 'genesis sign'")

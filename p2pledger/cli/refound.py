@@ -5,13 +5,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from p2pledger.chain.block import PROTOCOL_VERSION
-from p2pledger.chain.continuation import RULES_FIRST
 from p2pledger.cli.connect import FILE
 from p2pledger.cli.output import CommandContext, CommandGroup, say, with_session
 from p2pledger.cli.statuses import FAILURE
 from p2pledger.client.moments import moment
-from p2pledger.primitives.errors import ConfigError, InvalidInput
+from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
     from p2pledger.chain.continuation import Continuation, NextGenesis
@@ -31,16 +29,7 @@ _INHERITANCE = click.option(
 
 @click.group(cls=CommandGroup)
 def refound() -> None:
-    """Found a chain that goes on from one whose quorum is lost for good. Needs rules 2, which are on trial."""
-
-
-def require_rules() -> None:
-    """Raises ConfigError where this program knows no rules by which a chain can go on from another.
-
-    Nobody closes an old chain for good with a program that cannot found the next.
-    """
-    if PROTOCOL_VERSION < RULES_FIRST:
-        raise ConfigError(f"this needs rules {RULES_FIRST}, which are still open: no chain can go on from another yet")
+    """Found a chain that goes on from one whose quorum is lost for good."""
 
 
 @refound.command("close")
@@ -53,7 +42,6 @@ def close(session: CommandContext, target: Path, yes: bool) -> None:
     from p2pledger.node.closing import closing_to_json
     from p2pledger.node.home import write_new
 
-    require_rules()
     home = session.load_home()
     if target.exists():
         raise InvalidInput(f"{target} already exists and is not overwritten")
@@ -77,7 +65,6 @@ def card(session: CommandContext, target: Path) -> None:
     from p2pledger.node.home import write_new
     from p2pledger.node.refounding import member_card
 
-    require_rules()
     signed = member_card(session.load_home())
     write_new(target, card_to_json(signed).encode())
     session.show({"member": signed.card.name, "account": signed.card.account})
@@ -110,7 +97,6 @@ def assemble(
     from p2pledger.node.refounding import prepare, shut_in
     from p2pledger.primitives.codec import encode
 
-    require_rules()
     home = session.load_home()
     closings, cards, shown = _sorted(papers, home.founding.chain)
     begins_ms = machine_ms() + days * 86_400_000
@@ -139,7 +125,6 @@ def sign(session: CommandContext, genesis: Path, file: Path, target: Path | None
     from p2pledger.node.refounding import shut_in
     from p2pledger.node.refounding import sign as sign_refounding
 
-    require_rules()
     made = read_next(genesis)
     _, rows = inheritance.read(file, made.continues.chain)
     signature = sign_refounding(session.home, made, file, machine_ms(), session.organisation_keys)
@@ -158,7 +143,6 @@ def sign(session: CommandContext, genesis: Path, file: Path, target: Path | None
 @with_session
 def show(session: CommandContext, genesis: Path) -> None:
     """Show who has closed the old chain, who is missing, and who founds the new one."""
-    require_rules()
     _show(session, read_next(genesis), None)
 
 
@@ -177,7 +161,6 @@ def install(session: CommandContext, genesis: Path, file: Path) -> None:
     from p2pledger.node.home import read_bounded
     from p2pledger.node.refounding import install as install_refounding
 
-    require_rules()
     signed = parse_genesis(read_bounded(genesis, GENESIS_BYTES_MAX))
     if not isinstance(signed, SignedNextGenesis):
         raise InvalidInput(f"{genesis} goes on from no other chain: 'genesis install' takes it")
@@ -198,7 +181,6 @@ def check(session: CommandContext, genesis: Path, proofs: tuple[Path, ...]) -> N
     """
     from p2pledger.consensus.refounding import rival_tip
 
-    require_rules()
     continued = read_next(genesis).continues
     names = {member.organisation: member.name for member in continued.members}
     theirs = {seat.id: names[seat.organisation] for seat in continued.last_set.members}

@@ -249,7 +249,7 @@ class Diagnosis:
                     name,
                     f"its node knows rules up to {rules.get(name)}, others up to {max(rules.values())}; it stops when "
                     "the members adopt them",
-                    "install there what the others run, set P2PLEDGER_OPEN_RULES as they do, and start the node again",
+                    "install there what the others run, and start the node again",
                 )
             elif of[name] != newest:
                 yield Ailment(

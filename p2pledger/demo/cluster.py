@@ -23,7 +23,8 @@ from types import TracebackType
 
 import trio
 
-from p2pledger import NATIVE, OPEN_RULES
+from p2pledger import NATIVE
+from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.chain.genesis import Founding
 from p2pledger.client.links import Node as NodeAddress
 from p2pledger.client.wallet.keyring import OrganisationWallet
@@ -100,6 +101,7 @@ class Cluster:
         name: str = "Demo consortium",
         keys_apart: bool = False,
         has_records: bool = True,
+        rules: int = PROTOCOL_VERSION,
     ) -> "Cluster":
         """Homes of all members (name, kind) in a new folder; `links` None: everybody knows everybody.
 
@@ -117,6 +119,7 @@ class Cluster:
             parameters={key: str(value) for key, value in (params or {}).items()},
             keys_apart=keys_apart,
             has_records=has_records,
+            rules=rules,
         )
         founding = load_founding(Layout(created[0].home))
         cluster = Cluster([Member(one.name, one.home, one) for one in created], founding)
@@ -203,8 +206,7 @@ class Cluster:
             member.process = self._spawn(member, environ or {}, arguments)
 
     def _spawn(self, member: Member, environ: Mapping[str, str], arguments: Sequence[str]) -> subprocess.Popen[bytes]:
-        passed_on = (OPEN_RULES, NATIVE)
-        own = {key: value for key, value in os.environ.items() if not key.startswith(ENV_PREFIX) or key in passed_on}
+        own = {key: value for key, value in os.environ.items() if not key.startswith(ENV_PREFIX) or key == NATIVE}
         with member.log.open("ab") as log:
             return subprocess.Popen(  # noqa: S603 -- this very interpreter, with arguments of our own
                 [sys.executable, "-m", "p2pledger", "start", "--home", str(member.home), *arguments],

@@ -17,6 +17,7 @@ from typing import Any, get_args
 
 import msgspec
 
+from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.chain.genesis import (
     Card,
     Founding,
@@ -184,12 +185,18 @@ def init_machine(root: Path, member: Card, organisation_keys: Path) -> SignedCar
     return signed
 
 
-def assemble_genesis(name: str, created_ms: int, parameters: Mapping[str, str], cards: Sequence[SignedCard]) -> Genesis:
+def assemble_genesis(
+    name: str,
+    created_ms: int,
+    parameters: Mapping[str, str],
+    cards: Sequence[SignedCard],
+    rules: int = PROTOCOL_VERSION,
+) -> Genesis:
     """The genesis for everybody to sign; raises InvalidInput."""
     for signed in cards:
         check_certificate(signed.card.certificate, signed.card.node)
     check_names_differ([signed.card.name for signed in cards])
-    return assemble(name, Millis(created_ms), parse_parameters(parameters), cards)
+    return assemble(name, Millis(created_ms), parse_parameters(parameters), cards, rules)
 
 
 def parse_parameters(given: Mapping[str, str]) -> Parameters:
@@ -282,6 +289,7 @@ def create_consortium(
     parameters: Mapping[str, str] | None = None,
     keys_apart: bool = False,
     has_records: bool = True,
+    rules: int = PROTOCOL_VERSION,
 ) -> list[CreatedMember]:
     """Homes of all members with one genesis and loopback addresses. Demonstrations only: one machine sees all keys.
 
@@ -304,7 +312,7 @@ def create_consortium(
         init_member(folder / home, member, kind, organisation_keys=office)
         for home, (member, kind), office in zip(homes, members, offices, strict=True)
     ]
-    genesis = assemble(name, Millis(created_ms), settings, cards)
+    genesis = assemble(name, Millis(created_ms), settings, cards, rules)
     signatures = [sign_as_member(folder / home, genesis, office) for home, office in zip(homes, offices, strict=True)]
     signed = combine_signatures(genesis, signatures)
     created = []

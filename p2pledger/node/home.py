@@ -18,13 +18,12 @@ import os
 import re
 import secrets
 import stat
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.chain.genesis import (
     GENESIS_BYTES_MAX,
     Card,
@@ -221,15 +220,15 @@ class Home:
 
     def peers(self) -> dict[NodeId, Address]:
         """Node id -> where to dial it; raises ConfigError for a name that the genesis does not know."""
-        return self._by_node("p2p.peers", self.config.p2p_peers, _later_node)
+        return self._by_node("p2p.peers", self.config.p2p_peers)
 
     def vault_replicas(self) -> dict[NodeId, Address]:
         """Node id of who keeps copies for us -> where its vault is; raises ConfigError as `peers`."""
-        return self._by_node("vault.replicas", self.config.vault_replicas, _later_node)
+        return self._by_node("vault.replicas", self.config.vault_replicas)
 
     def sources(self) -> dict[NodeId, Address]:
         """Whom this node follows as an observer -> where; none: it is no observer. Raises ConfigError as `peers`."""
-        return self._by_node("observers.sources", self.config.observer_sources, _node_of_id)
+        return self._by_node("observers.sources", self.config.observer_sources)
 
     def admitted(self) -> dict[NodeId, str]:
         """Which observers this member lets follow the chain, and what it calls them; raises ConfigError."""
@@ -243,18 +242,13 @@ class Home:
             found[NodeId(bytes.fromhex(text))] = name
         return found
 
-    def _by_node(
-        self,
-        setting: str,
-        addresses: Mapping[str, Address],
-        not_founding: Callable[[str], NodeId | None],
-    ) -> dict[NodeId, Address]:
+    def _by_node(self, setting: str, addresses: Mapping[str, Address]) -> dict[NodeId, Address]:
         cards = self.founding.genesis.cards
         known = {card.node.hex(): card.node for card in cards}
         found: dict[NodeId, Address] = {}
         for name, address in addresses.items():
             try:
-                node = known.get(name.lower()) or not_founding(name) or member_named(cards, name).node
+                node = known.get(name.lower()) or _node_of_id(name) or member_named(cards, name).node
             except InvalidInput as error:
                 raise ConfigError(f"{setting}.{name}: {error}") from error
             if node == self.node:
@@ -263,11 +257,6 @@ class Home:
                 raise ConfigError(f"{setting}.{name}: a second address of node {node.hex()}")
             found[node] = address
         return found
-
-
-def _later_node(text: str) -> NodeId | None:
-    """A member's node that no genesis names; None where a program knows no rules by which it came."""
-    return _node_of_id(text) if PROTOCOL_VERSION > 1 else None
 
 
 def _node_of_id(text: str) -> NodeId | None:

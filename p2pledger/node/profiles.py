@@ -7,9 +7,7 @@ the same in all: whoever began with one can have the others' at any time, withou
 from dataclasses import dataclass
 from typing import Literal, TypeAlias, get_args
 
-from p2pledger import HAS_OPEN_RULES, OPEN_RULES
 from p2pledger.node.ceremony import DEFAULT_MEMBERS
-from p2pledger.primitives.errors import InvalidInput
 
 ProfileName: TypeAlias = Literal["full", "audit", "trial", "drug"]
 PROFILES: tuple[ProfileName, ...] = get_args(ProfileName)
@@ -23,7 +21,7 @@ class Profile:
     """Name and kind."""
     has_records: bool
     """Sealed records in vaults, whose keys the validators hold together."""
-    needs_open_rules: bool = False
+    rules_min: int = 1
 
 
 BY_NAME: dict[ProfileName, Profile] = {
@@ -32,7 +30,7 @@ BY_NAME: dict[ProfileName, Profile] = {
     "trial": Profile(
         (*DEFAULT_MEMBERS[:2], ("Research Institute", "research"), DEFAULT_MEMBERS[3]),
         has_records=False,
-        needs_open_rules=True,
+        rules_min=2,
     ),
     "drug": Profile(
         (
@@ -42,12 +40,6 @@ BY_NAME: dict[ProfileName, Profile] = {
             ("Medicines Agency", "agency"),
         ),
         has_records=False,
-        needs_open_rules=True,
+        rules_min=2,
     ),
 }
-
-
-def demand_rules(name: ProfileName) -> None:
-    """Raises InvalidInput where this process does not know the rules that a profile is made of."""
-    if BY_NAME[name].needs_open_rules and not HAS_OPEN_RULES:
-        raise InvalidInput(f"profile {name} needs rules 2, which are open: try them with {OPEN_RULES}=trial")

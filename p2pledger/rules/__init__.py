@@ -7,14 +7,12 @@ which `chain/charter.py` knows.
 
 from collections.abc import Mapping
 
-from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.execution.contract import Contracts, Rulebook
 from p2pledger.primitives.codec import Record
 from p2pledger.rules import one, two
 
-_ALL: Rulebook = {1: one.RULES, 2: two.RULES}
-KNOWN: Rulebook = {number: rules for number, rules in _ALL.items() if number <= PROTOCOL_VERSION}
-"""Those that a chain can have. Rules 2 are still open, and only known on trial (`HAS_OPEN_RULES`)."""
+KNOWN: Rulebook = {1: one.RULES, 2: two.RULES}
+"""Those that a chain can have."""
 _CONTRACTS: Mapping[int, Contracts] = {1: one.CONTRACTS, 2: two.CONTRACTS}
 
 

@@ -1,4 +1,4 @@
-"""Rules 2: those of rules 1 with what is added or replaced here. They are open until the members can adopt them."""
+"""Rules 2: those of rules 1 with what is added or replaced here. They are open until the next release."""
 
 from collections.abc import Sequence
 

@@ -65,7 +65,8 @@ def found(
             certificate_of(nodes[i]),
         )
         cards.append(sign_card(card, accounts[i]))
-    genesis: Genesis = assemble_genesis("Simulated", Millis(WALL_START_MS - 1_000), parameters, cards)
+    # Always number 1, which a workload fills with its contracts: saved seeds and scenarios depend on the chain id.
+    genesis: Genesis = assemble_genesis("Simulated", Millis(WALL_START_MS - 1_000), parameters, cards, rules=1)
     signed = combine(genesis, {AccountKey(key.public): sign_genesis(genesis, key) for key in accounts[:n]})
     order = {card.account: i for i, card in enumerate(genesis.cards)}
     ranked = [*sorted(range(n), key=lambda i: order[AccountKey(accounts[i].public)]), *range(n, n + candidates)]

@@ -1,4 +1,4 @@
-"""`p2pledger start` for a chain that has rules 2 from its genesis on, which no released program can found yet.
+"""`p2pledger start` with a notice of one second before a new member gets its seat, instead of a day.
 
 python -m tests.node.governed --home DIR
 """
@@ -37,8 +37,8 @@ def start_governed(cluster: Cluster, *names: str) -> None:
 
 
 def know_governed_rules() -> None:
-    """In this process rules 1 are the open ones."""
-    cast("dict[int, Application]", KNOWN)[1] = two.rules_with(PERIODS)
+    """In this process rules 2 have the short notice."""
+    cast("dict[int, Application]", KNOWN)[2] = two.rules_with(PERIODS)
 
 
 if __name__ == "__main__":

@@ -1,7 +1,7 @@
 """A chain of release 0.1.0 adopts rules 2 under load, its nodes upgraded one at a time, one of them forgotten.
 
-The homes are those that nodes of 0.1.0 left behind (`record.py`). This program, which knows rules 1 only unless it is
-told otherwise, stands in for the old one; with RELEASED=FOLDER (`make first-step`) the released program runs itself.
+The homes are those that nodes of 0.1.0 left behind (`record.py`). This program, made to forget rules 2 (`older/`),
+stands in for the old one; with RELEASED=FOLDER (`make first-step`) the released program runs itself.
 """
 
 import json
@@ -15,7 +15,6 @@ from pathlib import Path
 import pytest
 import trio
 
-from p2pledger import OPEN_RULES
 from p2pledger.demo.cluster import Cluster, Member
 from p2pledger.node.ceremony import CreatedMember, _addresses, render_config
 from p2pledger.node.home import Home, Layout, load_founding
@@ -26,8 +25,7 @@ from tests.node.health import height, hospital, load, reaches, until
 pytestmark = pytest.mark.process
 
 RELEASED = os.environ.get("RELEASED")
-OLD = {"PYTHONPATH": RELEASED, "PYTHONSAFEPATH": "1"} if RELEASED else {}
-NEW = {OPEN_RULES: "trial"}
+OLD = {"PYTHONPATH": RELEASED or str(Path(__file__).with_name("older")), "PYTHONSAFEPATH": "1"}
 
 
 def recorded(folder: Path) -> Cluster:
@@ -50,7 +48,7 @@ def recorded(folder: Path) -> Cluster:
 async def command(cluster: Cluster, name: str, *words: object) -> bytes:
     """As that member's administrator types it, after the upgrade."""
     arguments = [sys.executable, "-m", "p2pledger", *map(str, words), "--home", str(cluster.homes[name])]
-    done = await trio.run_process(arguments, env={**os.environ, **NEW}, capture_stdout=True)
+    done = await trio.run_process(arguments, capture_stdout=True)
     return done.stdout
 
 
@@ -65,7 +63,7 @@ async def test_a_chain_of_0_1_0_goes_on_by_rules_2(tmp_path):
             for name in upgraded:
                 await cluster.stop(name)
                 await command(cluster, name, "rules", "promise", "--yes")
-                await cluster.start(name, environ=NEW)
+                await cluster.start(name)
                 await cluster.wait_ready(name)
             await work.more(3)
 
@@ -88,7 +86,7 @@ async def test_a_chain_of_0_1_0_goes_on_by_rules_2(tmp_path):
         else:
             assert await cluster.wait_end(forgotten) == 78
             assert f"adopted rules 2 from height {last + 1}" in cluster.member(forgotten).last_words()
-        await cluster.start(forgotten, environ=NEW)
+        await cluster.start(forgotten)
         await cluster.wait_ready(forgotten)
         await reaches(cluster, [forgotten], last + 5)
         assert work.unanswered == 0

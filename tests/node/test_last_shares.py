@@ -7,8 +7,6 @@ from pathlib import Path
 import pytest
 import trio
 
-from p2pledger import OPEN_RULES
-from p2pledger.chain import genesis as geneses
 from p2pledger.demo.cluster import Cluster
 from p2pledger.fhir.spans import extract_bundle
 from tests.node.health import PATIENCE_S
@@ -24,11 +22,9 @@ NEW = "new machine"
 
 
 async def test_two_of_four_holders_leave_and_no_record_stays_shut(
-    consortium: Callable[..., Cluster], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    consortium: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     """One has burnt and is replaced; one is dead, and the others remove it once its shares are not needed any more."""
-    monkeypatch.setenv(OPEN_RULES, "trial")
-    monkeypatch.setattr(geneses, "PROTOCOL_VERSION", 2)
     cluster = consortium(4, params={"checkpoint_interval": 2})
     first, second, dead, burnt = cluster.names
     with trio.fail_after(8 * PATIENCE_S):

@@ -8,8 +8,6 @@ from pathlib import Path
 import pytest
 import trio
 
-from p2pledger import OPEN_RULES
-from p2pledger.chain import genesis as geneses
 from p2pledger.demo.cluster import Cluster, Member
 from p2pledger.node.ceremony import CreatedMember, render_config
 from p2pledger.node.home import Layout, load_founding
@@ -54,11 +52,10 @@ def refounded(cluster: Cluster, homes: dict[str, Path]) -> Cluster:
 
 
 async def test_two_of_four_burn_and_a_patient_reads_her_whole_log_on_the_new_chain(
-    consortium: Callable[..., Cluster], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    consortium: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     """Two who are left close, found a new chain with a replacement, and nothing of the log is missing there."""
-    monkeypatch.setenv(OPEN_RULES, "trial")
-    cluster = consortium(4, params={"checkpoint_interval": 2})
+    cluster = consortium(4, params={"checkpoint_interval": 2}, rules=1)
     await cluster.start()
     await cluster.wait_ready()
     terminal, earlier = Terminal(cluster, tmp_path), EarlierTerminal(cluster, tmp_path)
@@ -104,7 +101,6 @@ async def test_two_of_four_burn_and_a_patient_reads_her_whole_log_on_the_new_cha
     for home in homes.values():
         await terminal.types("refound", "install", signed, *inheritance, "--home", home)
 
-    monkeypatch.setattr(geneses, "PROTOCOL_VERSION", 2)  # this process has founded the old chain, by rules 1
     with refounded(cluster, homes) as after:
         validators = after.founding.validators
         late = after.name_of(validators.node_of(validators.primary(Epoch(0), View(0))))

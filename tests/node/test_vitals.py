@@ -10,7 +10,6 @@ import pytest
 import trio
 
 from p2pledger.demo.cluster import Cluster
-from tests.node.governed import start_governed
 from tests.node.test_wallet import Terminal
 
 pytestmark = pytest.mark.process
@@ -21,7 +20,7 @@ LINE = '{{"device":"bed-1","code":"8867-4","unit":"/min","time":"2026-09-21T14:1
 async def test_a_sample_from_the_monitor_to_its_proof(consortium: Callable[..., Cluster], tmp_path: Path) -> None:
     """What the gateway has confirmed is there after it was killed."""
     cluster = consortium(4, params={"checkpoint_interval": 2})
-    start_governed(cluster)
+    await cluster.start()
     await cluster.wait_ready()
     terminal, hospital = Terminal(cluster, tmp_path), cluster.names[0]
     home = ["--home", cluster.member(hospital).home]

@@ -1,6 +1,6 @@
 """Four members become seven, and four again, while patients register; everything follows a seed (F-70).
 
-P2PLEDGER_OPEN_RULES=trial python -m tests.simulation.changing SEED
+python -m tests.simulation.changing SEED
 """
 
 import sys

@@ -1,6 +1,6 @@
 """A chain of whole nodes loses its quorum at some moment, and is founded again (L1 to L5); everything follows a seed.
 
-P2PLEDGER_OPEN_RULES=trial python -m tests.simulation.refounded SEED
+python -m tests.simulation.refounded SEED
 """
 
 import shutil

@@ -1,18 +1,15 @@
-"""Whole nodes in real homes, whose members change or are lost; programs of their own, as only these know rules 2."""
+"""Whole nodes in real homes, whose members change or are lost."""
 
-import os
 import subprocess
 import sys
 
 import pytest
 
-from p2pledger import OPEN_RULES
-
 
 def told(program: str, seed: int) -> str:
     """What it prints; the same command replays the seed."""
     command = [sys.executable, "-m", f"tests.simulation.{program}", str(seed)]
-    done = subprocess.run(command, env={**os.environ, OPEN_RULES: "trial"}, capture_output=True, text=True, check=False)
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     return done.stdout
 

@@ -19,11 +19,6 @@ LOST = LostChain()
 GOOD = LOST.continuation([LOST.closing("North"), LOST.closing("East")])
 
 
-@pytest.fixture(autouse=True)
-def rules_2(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(geneses, "PROTOCOL_VERSION", 2)
-
-
 def parsed(continued: Continuation) -> Founding:
     return Founding(parse_genesis(encode(signed(LOST.genesis(continued)))))
 

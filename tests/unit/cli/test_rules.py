@@ -5,7 +5,6 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.chain import block
 from p2pledger.client.upgrade import signers
 from p2pledger.health import adoption, pruning
 from p2pledger.node.stores import has_promised
@@ -28,7 +27,6 @@ def test_without_newer_rules_each_says_so(town):
 @pytest.fixture
 def upgraded(town, monkeypatch):
     """Three of four have programs that know rules 2; the last one runs release 0.1.0."""
-    monkeypatch.setattr(block, "PROTOCOL_VERSION", 2)
     for home in town.homes[:3]:
         home.data.mkdir(exist_ok=True)
         founding = home.founding

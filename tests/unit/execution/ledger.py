@@ -65,10 +65,9 @@ def founding_of(
         for name in names
     ]
     signed = [sign_card(card, key(card.name)) for card in cards]
-    genesis = assemble("test", Millis(GENESIS_MS), parameters or Parameters(), signed)
+    genesis = assemble("test", Millis(GENESIS_MS), parameters or Parameters(), signed, rules)
     signatures = {card.account: sign_genesis(genesis, key(card.name)) for card in cards}
-    founded = combine(genesis, signatures)
-    return Founding(replace(founded, genesis=replace(genesis, version=rules)))  # no program founds one of rules 2 yet
+    return Founding(combine(genesis, signatures))
 
 
 class Ledger:

@@ -68,7 +68,6 @@ def lost(tmp_path: Path, old_copy: Path, monkeypatch: pytest.MonkeyPatch) -> Los
             lone.register(number)
         SignFloor(home.layout.sign_floor).adopt(lone.ledger.identity, lone.ledger.tip())
     shutil.copytree(home.layout.root, old_copy)
-    monkeypatch.setattr(geneses, "PROTOCOL_VERSION", 2)  # the old chain has rules 1
     for module in (refounding, old_chain):
         monkeypatch.setattr(module, "KNOWN", RULES)
     paper = close(home)

@@ -15,12 +15,10 @@ from p2pledger.chain.newcomer import Newcomer
 from p2pledger.chain.validators import ValidatorSet
 from p2pledger.execution import keys
 from p2pledger.network.peers import Peer
-from p2pledger.node import home as homes
 from p2pledger.node.ceremony import create_consortium, default_members, init_machine, init_member
 from p2pledger.node.home import Home
 from p2pledger.node.roster import Roster, seated_peers
 from p2pledger.primitives.codec import encode
-from p2pledger.primitives.errors import ConfigError
 from p2pledger.primitives.ids import NodeId
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import NOTHING
@@ -62,17 +60,12 @@ def test_a_replaced_machine_is_dialed_where_its_member_was(members: list[Home], 
     assert [peers[one.node].address for one in others] == [None] * 3
 
 
-def test_a_later_member_is_dialed_where_the_settings_say(
-    members: list[Home], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_later_member_is_dialed_where_the_settings_say(members: list[Home], tmp_path: Path) -> None:
     """They name it by its node's id. A program without such rules refuses an id that no founder has."""
     card = init_member(tmp_path / "clinic", "Clinic", "hospital")
     config = members[0].layout.config
     at = f'[p2p.peers]\n"{card.card.node.hex()}" = "clinic.example:7420"'
     config.write_text(config.read_text().replace("[p2p.peers]", at))
-    with pytest.raises(ConfigError, match="no organisation is called"):
-        Home.load(members[0].layout.root, {})
-    monkeypatch.setattr(homes, "PROTOCOL_VERSION", 2)
     home = Home.load(members[0].layout.root, {})
     peers = seen_by(home, {*(one.node for one in members), card.card.node}, [Newcomer.of(card)])
     assert peers[card.card.node].address == ("clinic.example", 7420)

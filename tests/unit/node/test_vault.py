@@ -14,7 +14,6 @@ from p2pledger.consensus.certificates import build_certificate
 from p2pledger.consensus.messages import Certificate, ballot_statement
 from p2pledger.consensus.passage import Passage
 from p2pledger.health.commitments import RecordRef
-from p2pledger.node import home as homes
 from p2pledger.node.home import Home
 from p2pledger.node.vault import (
     OwnNode,
@@ -96,9 +95,7 @@ def test_replicas_are_members_by_name(roots: list[Path]) -> None:
     assert len(replicas_of(first, Vault(own_store(first), CUSTODIAN.box)).holders) == 1
 
 
-def test_a_member_with_another_machine_keeps_copies_as_before(
-    roots: list[Path], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_member_with_another_machine_keeps_copies_as_before(roots: list[Path]) -> None:
     """Once the home has learnt of it, only the new machine's node key counts, and that names it, too.
 
     A service that runs looks again.
@@ -123,7 +120,6 @@ def test_a_member_with_another_machine_keeps_copies_as_before(
     running.look_at_members()
     assert set(running.members) == {seat.node for seat in seats} - {first.node}
     assert [holder.node for holder in running.replicas.holders] == [new]
-    monkeypatch.setattr(homes, "PROTOCOL_VERSION", 2)
     first = Home.load(roots[0], {"P2PLEDGER_VAULT__REPLICAS": f"{new.hex()}=10.0.0.2:7423"})
     assert [holder.node for holder in holders_of(first)] == [new]
     assert [*keepers_of(first)] == [second.card.organisation]

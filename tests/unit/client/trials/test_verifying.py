@@ -6,16 +6,14 @@ from typing import Any
 
 import pytest
 
-from p2pledger.chain import genesis as geneses
 from p2pledger.client.trials.verifying import StudyVerdict, verify_study
 from p2pledger.primitives.errors import InvalidInput, ProofError
 from tests.unit.client.trials.sponsor import FALLS, PAIN, SLEEP, Sponsor, report
 
 
 @pytest.fixture
-def sponsor(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Sponsor:
+def sponsor(tmp_path: Path) -> Sponsor:
     """With data, and nobody unblinded yet."""
-    monkeypatch.setattr(geneses, "PROTOCOL_VERSION", 2)
     made = Sponsor(tmp_path)
     made.enter("enrolling")
     made.collect()

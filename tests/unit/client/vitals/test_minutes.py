@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.chain import genesis as geneses
 from p2pledger.client.vitals.anchoring import SampleProof, check_proof, prove
 from p2pledger.client.vitals.collecting import Collector
 from p2pledger.client.vitals.minutes import GatewayFolder
@@ -71,9 +70,8 @@ def test_one_process_takes_samples_in(tmp_path: Path) -> None:
 
 
 @pytest.fixture
-def proven(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[GatewayFolder, Chain]:
+def proven(tmp_path: Path) -> tuple[GatewayFolder, Chain]:
     """Three streams in one minute, which the chain has."""
-    monkeypatch.setattr(geneses, "PROTOCOL_VERSION", 2)
     folder, chain = folder_in(tmp_path), Chain(rules=2)
     closed(folder, *(Sample(f"bed-{bed}", "8867-4", "/min", START + s, 60 + bed) for bed in (1, 2, 3) for s in (0, 1)))
     effects = chain.run(chain.signed(BERG, folder.minute(1).anchor))
@@ -83,9 +81,8 @@ def proven(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[GatewayFold
     return folder, chain
 
 
-def test_one_clock_that_is_ahead_holds_up_no_minute(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_one_clock_that_is_ahead_holds_up_no_minute(tmp_path: Path) -> None:
     """The chain takes no anchor from the future; a monitor's clock may be a year ahead."""
-    monkeypatch.setattr(geneses, "PROTOCOL_VERSION", 2)
     folder, chain = folder_in(tmp_path), Chain(rules=2)
     year_s = 365 * 24 * 3600
     with folder.taking() as collector:

@@ -1,0 +1,6 @@
+"""With this folder in PYTHONPATH a program knows rules 1 only, as release 0.1.0 does."""
+
+from importlib import import_module
+
+vars(import_module("p2pledger.chain.block"))["PROTOCOL_VERSION"] = 1  # before other modules take it from there
+del import_module("p2pledger.rules").KNOWN[2]
