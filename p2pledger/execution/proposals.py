@@ -1,4 +1,7 @@
-"""What members propose to change in their charter, and what the state knows of each open proposal."""
+"""What members propose to change in their charter, and what the state knows of each open proposal.
+
+Votes are counted in `governance.py`.
+"""
 
 from collections.abc import Iterable, Iterator
 from typing import Annotated, TypeAlias

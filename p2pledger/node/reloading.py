@@ -1,4 +1,7 @@
-"""Settings that change while the node runs: what `config.toml` says now, compared with what holds."""
+"""Settings that change while the node runs: what `config.toml` says now, compared with what holds.
+
+SIGHUP (received in `node.py`) and `p2pledger reload` both lead here.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace

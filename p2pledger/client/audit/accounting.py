@@ -1,6 +1,6 @@
 """The accounting of disclosures that 45 CFR 164.528 gives a patient a right to, from a proven access log (F-14).
 
-What is in it, and what is not, is decided here; `client.report` writes it down. A permission counts as a disclosure,
+What is in it, and what is not, is decided here; `report.py` writes it down. A permission counts as a disclosure,
 because a reader can have the records from elsewhere; what validators report of released keys stands beside it. Denials
 disclosed nothing. What is exempt is listed apart
 and flagged, because a patient may want to see it all the same.

@@ -1,4 +1,7 @@
-"""What kind of file a record is, and how it is written where people or programs take it up."""
+"""What kind of file a record is, and how it is written where people or programs take it up.
+
+Text that is packed with gzip or saved as UTF-16 is recognised in `primitives/text.py`.
+"""
 
 import base64
 import json
