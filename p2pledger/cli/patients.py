@@ -10,6 +10,7 @@ Given = dict[str | None, tuple[bytes, bytes | None]]
 """FHIR id, or None for the one patient there is → pid, and the box key if it was given."""
 
 _PID = re.compile(r"([0-9a-fA-F]{32})(?::([0-9a-fA-F]{64}))?")
+_COLUMNS = ("id|fhir id|patient id|patient", "card|pid|card or pid")
 _TABLE_BYTES_MAX = 64 * 1024 * 1024
 
 
@@ -18,12 +19,12 @@ def patients_given(texts: Sequence[str], table: Path | None) -> Given:
     found: Given = {}
     for text in texts:
         name, separator, value = text.rpartition("=")
-        key = name if separator else None
+        key = name.removeprefix("Patient/") if separator else None
         if key in found or (key is None and (len(texts) > 1 or table is not None)):
             raise InvalidInput(f"--patient {text!r}: several patients need their FHIR ids, each once")
         found[key] = _patient(value, Path())
-    for line, (key, value) in _rows(table) if table is not None else ():
-        where = f"{table}, line {line}"
+    for line, (name, value) in _rows(table) if table is not None else ():
+        key, where = name.removeprefix("Patient/"), f"{table}, line {line}"
         if key in found:
             raise InvalidInput(f"{where}: patient {key!r} was given before")
         try:
@@ -39,7 +40,7 @@ def _rows(table: Path) -> list[tuple[int, list[str]]]:
     from p2pledger.node.home import read_text
     from p2pledger.primitives.table import read_rows
 
-    return read_rows(read_text(table, _TABLE_BYTES_MAX), str(table), ("id", "card"))
+    return read_rows(read_text(table, _TABLE_BYTES_MAX), str(table), _COLUMNS)
 
 
 def _patient(text: str, folder: Path) -> tuple[bytes, bytes | None]:

@@ -145,7 +145,7 @@ def _named(name: str, text: str) -> str:
 
 
 def _rows(text: str, name: str) -> Iterator[tuple[str, str, Labels]]:
-    for line, (system, code, label) in read_rows(text, name, ("system", "code", "label")):
+    for line, (system, code, label) in read_rows(text, name, ("system|code system", "code", "label|labels")):
         yield system, code, labels_in(label, f"{name}, line {line}")
 
 

@@ -1,15 +1,14 @@
 """Who a patient is on the ledger, by the identifiers that houses use: (system, value) → (custodian, pid), and back."""
 
-import csv
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from io import StringIO
 
 from p2pledger.office.tables import ROW_BYTES_MAX, Tables
 from p2pledger.primitives.codec import Record, Shape, decode, encode
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Bytes16
+from p2pledger.primitives.table import read_headed
 
 TABLE, NAMES = "people", "people by pid"
 _COLUMNS = ("system", "value", "pid")
@@ -67,21 +66,9 @@ def read_people(text: str, own: bytes, others: Mapping[str, bytes]) -> dict[tupl
 
     `own` is the custodian of rows that name none. Raises InvalidInput with the line and the rule.
     """
-    try:
-        return _people(text, own, others)
-    except csv.Error as error:
-        raise InvalidInput(f"no CSV table: {error}") from error
-
-
-def _people(text: str, own: bytes, others: Mapping[str, bytes]) -> dict[tuple[str, str], Person]:
-    reader = csv.DictReader(StringIO(text), restval="", strict=True)
-    given = tuple(reader.fieldnames or ())
-    if given not in (_COLUMNS, (*_COLUMNS, "custodian")):
-        raise InvalidInput(f"its first line is {','.join(given)!r}, and must be system,value,pid or that and custodian")
     found: dict[tuple[str, str], Person] = {}
-    for row in reader:
-        name = row["system"].strip(), row["value"].strip()
-        where = f"line {reader.line_num}"
+    for line, row in read_headed(text, "table of people", _COLUMNS, "custodian"):
+        name, where = (row["system"], row["value"]), f"line {line}"
         if not name[1] or name in found:
             raise InvalidInput(f"{where}: each line needs a value of its own in its system")
         found[name] = Person(_custodian(row.get("custodian", ""), own, others, where), _pid(row["pid"], where))

@@ -9,16 +9,15 @@ the list is suspended, so a page of a longer answer is no list. Who has no role 
 in, but is not suspended: an export that calls physicians otherwise would suspend them all.
 """
 
-import csv
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from io import StringIO
 from typing import Any, get_args
 
 from p2pledger.health.vocabulary import Role
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import read_json
+from p2pledger.primitives.table import read_headed
 
 _ROLES: Mapping[str, Role] = {role: role for role in get_args(Role)}
 _COLUMNS = ("subject", "role", "until")
@@ -43,23 +42,16 @@ class ListedPerson:
 def read_staff(text: str) -> dict[str, ListedPerson | None]:
     """By subject; None for who has no role of the chain. Raises InvalidInput with the place and the rule."""
     found: dict[str, ListedPerson | None] = {}
-    try:
-        for where, subject, employee in _of_scim(text) if text.lstrip().startswith("{") else _of_csv(text):
-            if employee is not None and (not subject or subject in found):
-                raise InvalidInput(f"staff list, {where}: each person needs a name of its own")
-            found.setdefault(subject, employee)
-    except csv.Error as error:
-        raise InvalidInput(f"staff list: no CSV table: {error}") from error
+    for where, subject, employee in _of_scim(text) if text.lstrip().startswith("{") else _of_csv(text):
+        if employee is not None and (not subject or subject in found):
+            raise InvalidInput(f"staff list, {where}: each person needs a name of its own")
+        found.setdefault(subject, employee)
     return found
 
 
 def _of_csv(text: str) -> Iterator[tuple[str, str, ListedPerson | None]]:
-    reader = csv.DictReader(StringIO(text), restval="", strict=True)
-    if tuple(reader.fieldnames or ()) not in (_COLUMNS, (*_COLUMNS, _EMERGENCY)):
-        raise InvalidInput("staff list: its first line must be subject,role,until or subject,role,until,emergency")
-    for row in reader:
-        where = f"line {reader.line_num}"
-        given = {name: (value or "").strip() for name, value in row.items() if isinstance(name, str)}
+    for line, given in read_headed(text, "staff list", _COLUMNS, _EMERGENCY):
+        where = f"line {line}"
         role, until_ms = _role([given["role"]]), _until(given["until"], where)
         emergency = given.get(_EMERGENCY) or None
         yield where, given["subject"], None if role is None else ListedPerson(role, until_ms, emergency)

@@ -2,22 +2,26 @@
 
 import csv
 from collections.abc import Iterator, Sequence
+from io import StringIO
+from itertools import islice
 
 from p2pledger.primitives.errors import InvalidInput
 
 _SEPARATORS = ",;\t"
+_HEAD_LINES = 50
+"""So far down a heading tells the separator."""
 
 
 def read_rows(text: str, source: str, columns: Sequence[str]) -> list[tuple[int, list[str]]]:
     """(line, a value for each of `columns`) of every row.
 
     Below a heading with these names they stand in any order, and others between them; without one they come first.
+    A column may have other names, too: `card|pid`.
     Empty rows and those that begin with # are no rows. Raises InvalidInput naming `source`, the line and the rule.
     """
-    rows = [(line, cells) for line, cells in _cells(text, source) if any(cells) and not cells[0].startswith("#")]
-    names = [[cell.lower() for cell in cells] for _, cells in rows]
-    heading = next((number for number, found in enumerate(names) if set(columns) <= set(found)), None)
-    places = list(range(len(columns))) if heading is None else [names[heading].index(name) for name in columns]
+    rows = [(line, cells) for line, cells in _cells(text, source, columns) if not cells[0].startswith("#")]
+    headings = ((number, named) for number, (_, cells) in enumerate(rows) if (named := _places(cells, columns)))
+    heading, places = next(headings, (None, list(range(len(columns)))))
     if heading is not None:
         for line, cells in rows[:heading]:
             if sum(map(bool, cells)) >= len(columns):  # fewer are a title
@@ -27,22 +31,55 @@ def read_rows(text: str, source: str, columns: Sequence[str]) -> list[tuple[int,
     for line, cells in rows:
         values = [cells[place] if place < len(cells) else "" for place in places]
         if not all(values):
-            raise InvalidInput(f"{source}, line {line}: the columns are {', '.join(columns)}, and none may be empty")
+            names = ", ".join(column.partition("|")[0] for column in columns)
+            raise InvalidInput(f"{source}, line {line}: the columns are {names}, and none may be empty")
         found.append((line, values))
     if not found:
         raise InvalidInput(f"{source} has no rows")
     return found
 
 
-def _cells(text: str, source: str) -> Iterator[tuple[int, list[str]]]:
-    lines = text.splitlines(keepends=True)
-    first = next((line for line in lines if line[0] != "#" and any(mark in line for mark in _SEPARATORS)), "")
-    separator = max(_SEPARATORS, key=first.count)
+def read_headed(text: str, source: str, columns: Sequence[str], optional: str) -> Iterator[tuple[int, dict[str, str]]]:
+    """(line, values by column) of every row below a heading, which must be there; values may be empty.
+
+    Other columns are refused: one of them may be the `optional` one, misspelt. Raises InvalidInput as `read_rows` does.
+    """
+    rows = _cells(text, source, columns)
+    names = next(([*map(_name, cells)] for _, cells in rows if sum(map(bool, cells)) >= len(columns)), [])
+    if sorted(filter(None, names)) not in (sorted(columns), sorted([*columns, optional])):
+        raise InvalidInput(f"{source}: its first line must be {','.join(columns)}, and may also have {optional}")
+    for line, cells in rows:
+        yield line, dict.fromkeys([*columns, optional], "") | dict(zip(names, cells, strict=False))
+
+
+def _name(cell: str) -> str:
+    return cell.strip().strip('"').lower().replace("_", " ").replace("-", " ")
+
+
+def _places(cells: Sequence[str], columns: Sequence[str]) -> list[int]:
+    """Where the columns stand, if these cells are their heading; else nothing."""
+    names = [*map(_name, cells)]
+    found = [[names.index(name) for name in column.split("|") if name in names] for column in columns]
+    return [places[0] for places in found] if all(found) else []
+
+
+def _separator(lines: Sequence[str], columns: Sequence[str]) -> str:
+    """That of the heading, whatever a title above it has; without one, that of the first row."""
+    first = next((line for line in lines if any(mark in line for mark in _SEPARATORS)), "")
+    of_heading = (mark for line in lines for mark in _SEPARATORS if _places(line.split(mark), columns))
+    return next(of_heading, max(_SEPARATORS, key=first.count))
+
+
+def _cells(text: str, source: str, columns: Sequence[str]) -> Iterator[tuple[int, list[str]]]:
+    """The rows that are not empty."""
+    lines = StringIO(text, newline="").readlines()
+    separator = _separator([*islice((line for line in lines if line[0] != "#"), _HEAD_LINES)], columns)
     if lines and lines[0].lower().startswith("sep="):  # what Excel writes for itself
-        separator, lines[0] = lines[0][4:5], "\n"
+        separator, lines[0] = lines[0][4:5].strip('\r\n"') or separator, "\n"
     reader = csv.reader(lines, delimiter=separator, strict=True)
     try:
         for row in reader:
-            yield reader.line_num, [cell.strip() for cell in row]
+            if any(cells := [cell.strip() for cell in row]):
+                yield reader.line_num, cells
     except csv.Error as error:
-        raise InvalidInput(f"{source}, line {reader.line_num}: {error}") from error
+        raise InvalidInput(f"{source}, line {reader.line_num}: {error}, so this is no CSV table") from error
