@@ -9,6 +9,9 @@ consent refuses. Whoever grants therefore ends with the same transaction what th
 - consents for named readers that permit what the new one, which is for everybody, denies to everybody or to some. Who
   they are only their cards say, so that any of them may be the one whom the patient excludes.
 
+Consents for different times do not contradict each other, and a refusal is not ended by what has not begun: nothing
+would forbid breaking the glass meanwhile.
+
 A consent for named readers ends none. Their older cards, too, open what it leaves out: only the patient knows which are
 for the same readers.
 """
@@ -35,21 +38,23 @@ def versions_of(name: str, secrets: Sequence[bytes], held: Sequence[Consent], no
 
 def contradicted(new: ConsentGrant, held: Sequence[Consent], now_ms: int) -> list[Consent]:
     """The consents that end with the new one; see the module's text."""
-    return [one for one in _lasting(held, now_ms) if _ends(new, one.terms)]
+    return [one for one in _concurrent(new, held, now_ms) if _ends(new, one.terms, now_ms)]
 
 
 def overruled(new: ConsentGrant, held: Sequence[Consent], now_ms: int) -> list[Consent]:
     """The consents that go on and deny what the new one permits: its card opens that all the same."""
     return [
         one
-        for one in _lasting(held, now_ms)
-        if new.base == "permit" and not _ends(new, one.terms) and _denies(one.terms, new)
+        for one in _concurrent(new, held, now_ms)
+        if new.base == "permit" and not _ends(new, one.terms, now_ms) and _denies(one.terms, new)
     ]
 
 
 def wider(new: ConsentGrant, held: Sequence[Consent], now_ms: int) -> list[Consent]:
     """The consents that go on and permit what the new one leaves out for its readers, perhaps to the same ones."""
-    return [one for one in _lasting(held, now_ms) if not _ends(new, one.terms) and _exceeds(one.terms, new)]
+    return [
+        one for one in _concurrent(new, held, now_ms) if not _ends(new, one.terms, now_ms) and _exceeds(one.terms, new)
+    ]
 
 
 def _denies(old: ConsentGrant, new: ConsentGrant) -> bool:
@@ -73,7 +78,16 @@ def _lasting(held: Sequence[Consent], now_ms: int) -> Iterator[Consent]:
     return (one for one in held if one.revoked is None and now_ms < one.terms.valid_to_ms)
 
 
-def _ends(new: ConsentGrant, old: ConsentGrant) -> bool:
+def _concurrent(new: ConsentGrant, held: Sequence[Consent], now_ms: int) -> Iterator[Consent]:
+    """Those that will hold at some instant at which the new one does."""
+    for one in _lasting(held, now_ms):
+        if max(now_ms, new.valid_from_ms, one.terms.valid_from_ms) < min(new.valid_to_ms, one.terms.valid_to_ms):
+            yield one
+
+
+def _ends(new: ConsentGrant, old: ConsentGrant, now_ms: int) -> bool:
+    if old.base == "deny" and not old.exceptions and new.valid_from_ms > max(now_ms, old.valid_from_ms):
+        return False
     if new.actor_commits or not _share_purpose(new.purposes, old.purposes):
         return False
     if new.base == "deny" or (old.base == "deny" and not old.actor_commits):

@@ -114,3 +114,14 @@ def test_what_has_ended_is_left_alone() -> None:
     revoked = Consent(terms(permit()), Height(1), revoked=Height(2), revoke_reason="withdrawn")
     assert contradicted(terms(deny()), [ended, revoked], NOW) == []
     assert versions_of("Consent/of-ann", [SECRET], [ended, revoked], NOW) == []
+
+
+def test_a_consent_for_another_time_ends_nothing() -> None:
+    """An old form that is filed late, or one for a later year, leaves today's refusal in force."""
+    past, later = {"start": "2020", "end": "2021"}, {"start": "2030"}
+    refusal, permission = [granted(deny())], [granted(permit(period={"end": "2029"}))]
+    for period in (past, later):
+        assert contradicted(terms(permit(period=period)), refusal, NOW) == []
+        assert contradicted(terms(deny(period=period)), permission, NOW) == []
+    assert overruled(terms(permit(period=later)), refusal, NOW) == refusal
+    assert contradicted(terms(deny(period={"start": "2028"})), permission, NOW) == permission
