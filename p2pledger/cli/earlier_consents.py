@@ -88,7 +88,7 @@ async def _held(ledger: "LedgerClient", pid: bytes) -> "list[Consent]":
     try:
         return await ledger.consents(pid)
     except Rejected:
-        say("earlier consents are not shown to proxies: ask the patient or the custodian whether one contradicts this")
+        say("this node shows you no earlier consents: ask the patient or the custodian whether one contradicts this")
         return []
 
 

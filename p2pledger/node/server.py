@@ -96,9 +96,7 @@ class Server:
             case api.GetAccount():
                 return self._account(session, request)
             case api.GetConsents():
-                self._demand_right(session, request.pid)
-                found = queries.consents_of(request.pid, self.engine.executor.state)
-                return api.ConsentsReply(request.id, found)
+                return self._consents(session, request)
             case api.GetAlerts():
                 self._demand_right(session, request.pid)
                 return api.AlertsReply(request.id, integrity.alerts_of(request.pid, self.engine.executor.state))
@@ -182,6 +180,12 @@ class Server:
     def _demand_right(self, session: Session, pid: bytes) -> None:
         if not queries.may_see_patient(session.account, pid, self.engine.executor.state):
             raise Rejected(Code.E_ROLE, f"key {session.account.hex()} may not see what concerns pid {pid.hex()}")
+
+    def _consents(self, session: Session, request: api.GetConsents) -> api.Reply:
+        executor, pid = self.engine.executor, request.pid
+        if not queries.may_see_consents(session.account, pid, executor.last.time_ms, executor.state):
+            raise Rejected(Code.E_ROLE, f"key {session.account.hex()} may not see what concerns pid {pid.hex()}")
+        return api.ConsentsReply(request.id, queries.consents_of(pid, executor.state))
 
     async def _demand_reader(self, session: Session, access_id: bytes) -> None:
         if not self._is_member(session) and not await self.releasing.is_reader(session, access_id):
