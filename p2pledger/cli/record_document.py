@@ -58,14 +58,14 @@ def document(
     from p2pledger.primitives import limits
 
     data = read_bounded(file, limits.FHIR_RESOURCE_BYTES_MAX)
-    stated = documents.Stated(date, labels, authors, encounter, identifier)
+    stated = documents.Stated(date, [label.upper() for label in labels], authors, encounter, identifier)
     item = documents.document(data, media_type or media_type_of(data, file.name), stated)
     custodian = connection.organisation()
     vault = vault_of(connection, custodian)
     given = {"": patients_given([patient], None)[None]}
     origin, people = origin_of(connection, vault, given, one_time, without_release)
     standing = None
-    if identifier is not None and origin.tells_reasons:
+    if origin.tells_reasons:
         standing = ChartStanding(vault, people[""].pid, origin, knows_versions=True)
     made = documents.prepare_document(item, origin, people[""], standing)
 

@@ -35,6 +35,7 @@ WITHOUT_RELEASE = click.option(
     is_flag=True,
     help="Seal to custodian and patient only. Nobody else can ever read these records.",
 )
+_LIST_HEADING = "left out,place\r\n"
 _FILES = click.Path(path_type=Path)
 _FILES.name = "file"  # what programs that read our interface know it as; a folder of them is one more form
 
@@ -93,7 +94,7 @@ def ingest(
     custodian = connection.organisation()
     vault = vault_of(connection, custodian).listed()
     for name, (pid, _) in chosen.items():
-        _ask_who(vault, pid, name, yes)
+        _ask_who(_other_person(vault, pid, name, charts.server(name) or source or ""), yes)
     origin, people = origin_of(connection, vault, chosen, one_time, without_release)
     origin = replace(origin, source=server_named(source) if source else "")
     taking = Taking(charts, origin, vault, replicas_of(connection.home(), vault))
@@ -105,6 +106,7 @@ def ingest(
 
     connection.ask(custodian.account, commit)
     _show(connection, charts, taking)
+    _tell_heirs(vault, origin, taking)
     tell_outgrown(connection, vault, {operation.pid for operation, _ in taking.committed})
     if one_time:
         deposit_all(connection, vault, [*(one.batch_id for one, _ in taking.committed), *taking.known])
@@ -112,27 +114,64 @@ def ingest(
 
 @contextmanager
 def _listing(path: Path | None) -> "Iterator[Callable[[str, str], object]]":
-    """Writes reasons and places into a new CSV file, if one is wanted; raises InvalidInput."""
+    """Writes reasons and places into a CSV file, if one is wanted; raises InvalidInput.
+
+    It replaces the list of an earlier run, so that the same command goes on after an interruption, but no other file.
+    """
     if path is None:
         yield lambda why, place: None
         return
     try:
-        file = path.open("x", encoding="utf-8", newline="")
+        file = path.open("w" if _is_listing(path) else "x", encoding="utf-8", newline="")
     except OSError as error:
         raise InvalidInput(f"{path} cannot be written: {error.strerror}") from error
     with file:
         table = csv.writer(file)
-        table.writerow(("left out", "place"))
+        file.write(_LIST_HEADING)
+        file.flush()
         yield lambda why, place: table.writerow((why, place))
 
 
-def _ask_who(vault: "Vault", pid: bytes, name: str, yes: bool) -> None:
+def _is_listing(path: Path) -> bool:
+    if path.is_symlink() or not path.is_file():
+        return False
+    with path.open("rb") as file:
+        return file.read(len(_LIST_HEADING)) == _LIST_HEADING.encode()
+
+
+def _tell_heirs(vault: "Vault", origin: "Origin", taking: "Taking") -> None:
+    """Say where records of earlier files have become sensitive by those that came now."""
+    from p2pledger.client.records.relabelling import may_need_labels
+
+    for pid in sorted(taking.sensitive_additions):
+        if may_need_labels(vault, pid, origin.judges):
+            say(
+                "warning: earlier records may be more sensitive now than their labels say, and open by consents for "
+                f"less: run 'record relabel {pid.hex()} --{'renew' if origin.tells_reasons else 'withhold'}'"
+            )
+
+
+def _other_person(vault: "Vault", pid: bytes, name: str, server: str) -> str | None:
+    """Why records may be about somebody else than a chart so far: another FHIR id, or that of another server."""
+    from p2pledger.fhir.identity import is_another
+
+    known = {
+        (own, manifest.sources.get(entry.index, ""))
+        for manifest in vault.chart(pid)
+        for entry in manifest.entries
+        if entry.resource_type == "Patient" and (own := entry.fhir_id)
+    }
+    sources = [source for own, source in known if own == name]
+    if not known or not is_another(server, sources):
+        return None
+    was, now = (f"{name} of {min(sources)}", f"{name} of {server}") if sources else (min(known)[0], name)
+    return f"the chart of {pid.hex()} is about Patient/{was} so far, and these records are about {now}"
+
+
+def _ask_who(said: str | None, yes: bool) -> None:
     """Make sure before a chart gets records of a FHIR patient whom it has not been about. Programs are only warned."""
-    chart = (entry for manifest in vault.chart(pid) for entry in manifest.entries)
-    known = sorted({own for entry in chart if entry.resource_type == "Patient" and (own := entry.fhir_id)})
-    if not known or name in known:
+    if said is None:
         return
-    said = f"the chart of {pid.hex()} is about Patient/{known[0]} so far, and these records are about {name}"
     if yes or not sys.stdin.isatty():
         say(f"warning: {said}")
     elif not click.confirm(f"{said[0].upper()}{said[1:]}. Is this the same person?", err=True):

@@ -66,6 +66,11 @@ def may_be_one(source: str, other: str) -> bool:
     return source == other or not (source and other) or source.startswith(_ORIGIN) != other.startswith(_ORIGIN)
 
 
+def is_another(server: str, sources: Collection[str]) -> bool:
+    """Whether a server is certainly none of these sources."""
+    return not any(may_be_one(_plain(server), source) for source in sources)
+
+
 def are_several(sources: Collection[str]) -> bool:
     """Whether some of them are certainly not the same."""
     return any(not may_be_one(one, other) for one in sources for other in sources)

@@ -140,6 +140,8 @@ def read(pieces: Iterable[str]) -> Iterator[Seen]:
         _refuse("line 1", "it has no resource")
     number = 0
     for _ in text.things():
+        if text.peek() == "<":
+            _refuse(text.place, "this is XML or HTML: export FHIR as JSON, or take it in with 'record document'")
         if text.peek() != "{":
             _refuse(text.place, "here begins no JSON object; a FHIR resource is one")
         if _is_bundle(text):

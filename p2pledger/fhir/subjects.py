@@ -158,6 +158,12 @@ class People:
         found = certain | {person for name in subjects.perhaps if (person := self._known(name)) is not None}
         return frozenset({SEVERAL} if len(found) > 1 and subjects.element.startswith("Group.") else found)
 
+    def server(self, person: str) -> str:
+        """Whose id this is; empty where nobody says it."""
+        own, _ = self._described.get(person, ("", None))
+        servers = self._servers or self._named
+        return own or (min(servers) if len(servers) == 1 else "")
+
     def _person(self, name: str) -> str:
         server = server_of(name)
         if server and (server in self._servers or (not self._servers and self._named == {server})):

@@ -143,6 +143,10 @@ class Charts:
         """How many are about one."""
         return len(self._own[patient])
 
+    def server(self, patient: str) -> str:
+        """Whose id a patient has; empty where the files do not say it."""
+        return self._people.server(patient)
+
     # Reading
 
     def read(self, paths: Sequence[Path], progress: Progress = silent) -> None:
@@ -201,7 +205,7 @@ class Charts:
                 if seen.head.get("type") == "searchset":
                     self._searches.append((name, seen))
                 if "entry" not in seen.place:
-                    self._around.append({name: seen.head.get(name) for name in ("meta", "link")})
+                    self._around.append({name: seen.head.get(name) for name in ("meta", "link", "type")})
             case Extracted():
                 try:
                     months_of(seen.resource)  # before anything is kept

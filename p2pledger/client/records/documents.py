@@ -62,7 +62,7 @@ def document(data: bytes, media_type: str, stated: Stated) -> Extracted:
         "securityLabel": [{"coding": [coding_of(LABELS[code])]} for code in codes],
     }
     if stated.encounter is not None:
-        resource["context"] = {"encounter": [{"reference": f"Encounter/{stated.encounter}"}]}
+        resource["context"] = {"encounter": [{"reference": "Encounter/" + stated.encounter.removeprefix("Encounter/")}]}
     if stated.identifier is not None:
         resource["id"] = stated.identifier
     return Extracted(0, data, resource, media_type=media_type)
@@ -73,7 +73,7 @@ def prepare_document(
 ) -> Prepared:
     """A batch of one document; raises Rejected(E_FHIR_INVALID) for a date that is none.
 
-    `standing` is the patient's chart, if the document can be a new version of one there: the one with its id.
+    `standing` is the patient's chart, if the document can be a new version of one there: by its id, else its bytes.
     """
     part = Part((item,), Origins.of(()), sha256(item.data), False)
     if standing is not None:

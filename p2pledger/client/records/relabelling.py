@@ -21,7 +21,11 @@ from p2pledger.client.records.vault import Vault
 from p2pledger.fhir.sensitivity import by_reason, coding_of, covers, plain
 from p2pledger.fhir.spans import Extracted
 from p2pledger.health.commitments import FHIR_JSON, RecordRef
+from p2pledger.primitives.errors import Rejected
 from p2pledger.storage.files import make_folder, put_private, sync_folder
+
+_JUDGED_IN_PASSING_MAX = 20_000
+"""Records of a chart that are opened again without being asked for: a matter of seconds."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +67,17 @@ def relabelled(
         today = reasons if tells_reasons else labels
         if not covers(entry.labels, reasons) or (also_less and not covers(today, entry.labels)):
             yield Relabelled(manifest, entry, today)
+
+
+def may_need_labels(vault: Vault, pid: bytes, judges: Judges) -> bool:
+    """Whether readers get a record that would be more sensitive today, or the chart is too long or damaged to tell."""
+    if sum(len(manifest.entries) for manifest in vault.chart(pid)) > _JUDGED_IN_PASSING_MAX:
+        return True
+    withheld = vault.withheld()
+    try:
+        return any(str(one.ref) not in withheld for one in relabelled(vault, pid, judges))
+    except Rejected:
+        return True
 
 
 def _item(index: int, entry: ManifestEntry, data: bytes) -> Extracted:

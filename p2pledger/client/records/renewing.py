@@ -79,6 +79,11 @@ class ChartStanding:
         for manifest in vault.chart(pid):
             self._enter(manifest)
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether the chart has no batch."""
+        return not self._batches
+
     def has(self, batch_id: bytes) -> bool:
         """Whether a batch is in the chart."""
         return batch_id in self._batches
@@ -145,7 +150,7 @@ class ChartStanding:
             identifiers[item.resource_type, name] += not is_own(name)
         self._shared = frozenset(name for name, count in identifiers.items() if count > 1)
         for places in alike.values():
-            places.sort(key=lambda place: _updated(items[place].resource) or 0.0)
+            places.sort(key=lambda place: _order(items[place], place))
         for number in range(max(map(len, alike.values()), default=0)):
             yield sorted(places[number] for places in alike.values() if number < len(places))
 
@@ -199,8 +204,12 @@ class ChartStanding:
         return item.media_type == FHIR_JSON and self._read(held) == item.resource
 
     def _is_newer(self, held: _Held, item: Extracted) -> bool:
-        mine, its = _updated(item.resource), _updated(self._read(held) if item.media_type == FHIR_JSON else None)
-        return mine is not None and its is not None and its > mine
+        resource = self._read(held) if item.media_type == FHIR_JSON else None
+        for told in (_updated, _version):
+            mine, its = told(item.resource), told(resource)
+            if mine is not None and its is not None and its != mine:
+                return its > mine
+        return False
 
     def _read(self, held: _Held) -> Any:
         """The resource; None for what is none, or cannot be read."""
@@ -218,6 +227,20 @@ def _updated(resource: Any) -> float | None:
         return datetime.fromisoformat(resource["meta"]["lastUpdated"]).timestamp()
     except (KeyError, TypeError, ValueError):
         return None
+
+
+def _version(resource: Any) -> int | None:
+    """Its number among the versions, if its server counts them."""
+    try:
+        return int(resource["meta"]["versionId"])
+    except (KeyError, TypeError, ValueError):
+        return None
+
+
+def _order(item: Extracted, place: int) -> tuple[float, int, int]:
+    """Among the versions of a record, the oldest first. A history lists the newest first."""
+    is_history = item.around.get("type") == "history"
+    return _updated(item.resource) or 0.0, _version(item.resource) or 0, -place if is_history else place
 
 
 def _cut(taken: list[Taken]) -> Iterator[list[Taken]]:

@@ -37,6 +37,8 @@ class Taking:
         """Batches that the ledger had before."""
         self.restricted = self.unjudged = 0
         """How many of the records are sensitive, and how many of the others have codes that nobody could judge."""
+        self.sensitive_additions: set[bytes] = set()
+        """Patients who had records before, and got sensitive ones now."""
         self.unchanged = self.revised = self.beside = self.unclear = 0
         """How many records were there already; how many are new versions; how many would be, if the chain's rules knew
         versions; and how many may be, but nobody says which of several servers they come from."""
@@ -52,12 +54,14 @@ class Taking:
         knows_versions = await ledger.can(RecordSupersede)
         for name, patient in people.items():
             standing = await trio.to_thread.run_sync(self._standing, patient, knows_versions)
-            parts = charts.parts(name)
+            parts, was_empty, restricted = charts.parts(name), standing.is_empty, self.restricted
             while (part := await trio.to_thread.run_sync(next, parts, None)) is not None:
                 sealed = partial(_from, progress, done, total)
                 await self._take_part(ledger, part, patient, standing, sealed)
             await self._demand_committed(ledger, standing.relied_on)
             self._add_up(standing)
+            if self.restricted > restricted and not was_empty:
+                self.sensitive_additions.add(patient.pid)
             done += charts.records(name)
             progress(done, total)
         if self._refusal is not None and not self.committed and not self.unchanged:

@@ -220,8 +220,8 @@ def test_a_table_says_who_many_patients_are(town):
     assert len(json.loads(taken.stdout)) == 2
     assert "left out: records about somebody who is not among the given patients: 11 (" in taken.stderr
     assert len(listed.read_text().splitlines()) == 1 + 11
-    assert "File exists" in said(run(*ingest, "--left-out", listed, expect=2))
-    assert "E_DUP" in said(run(*ingest, expect=4))
+    assert "File exists" in said(run(*ingest, "--left-out", table, expect=2))
+    assert "E_DUP" in said(run(*ingest, "--left-out", listed, expect=4))
     bad = town.file("bad.csv", f"{lines[0]['id']},{pid}\n{lines[1]['id']}\n")
     assert "bad.csv, line 2: " in said(run(*INGEST, BUNDLE, "--patients", bad, *town.as_organisation(), expect=2))
     assert "--patients TABLE" in said(run(*INGEST, BUNDLE, *town.as_organisation(), expect=2))

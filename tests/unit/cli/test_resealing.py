@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from p2pledger import rules
 from p2pledger.cli import erase_asking
 from p2pledger.client.records import custody
+from p2pledger.client.records.lineage import last_versions
 from p2pledger.client.records.lost_labels import dump
 from p2pledger.client.records.vault import Vault
 from p2pledger.client.wallet.keyring import Custodian
@@ -131,3 +132,64 @@ def test_a_decision_that_arrives_late_is_finished_as_well(town: Town, monkeypatc
             run(*decide, expect=status)
     run(*decide)
     assert_erased(town)
+
+
+def _observation(name: str, **more: Any) -> dict[str, Any]:
+    return {"resourceType": "Observation", "id": name, "subject": {"reference": "Patient/p"}, **more}
+
+
+def _ingest(town: Town, patient: str, content: dict[str, Any], *more: str) -> str:
+    file = town.file("some.json", json.dumps(content))
+    return run(*INGEST, file, "--patient", patient, *more, *town.as_organisation()).stderr
+
+
+def _present(town: Town, patient: str) -> list[tuple[bytes, tuple[str, ...]]]:
+    """Bytes and labels of the last versions."""
+    house = Custodian.of_box_seed(town.homes[0].card.organisation, town.homes[0].office().box.seed)
+    vault = Vault(town.home() / "vault", house.box)
+    return [(vault.open_entry(*one), one[1].labels) for one in last_versions(vault.chart(bytes.fromhex(patient)))]
+
+
+@pytest.mark.parametrize("kind", ["history", "collection"])
+def test_the_newest_version_counts_without_a_time(town: Town, kind: str) -> None:
+    """F-28: a history lists it first, and servers count versions."""
+    patient = town.enrol("patient.wallet", "patient")
+    new, old = _observation("w", status="amended"), _observation("w", status="final")
+    if kind == "collection":
+        new["meta"], old["meta"] = {"versionId": "10"}, {"versionId": "9"}
+    _ingest(town, patient, {"resourceType": "Bundle", "type": kind, "entry": [{"resource": new}, {"resource": old}]})
+    if kind == "collection":
+        assert "left out: an older version" in _ingest(town, patient, old)
+    assert [json.loads(data) for data, _ in _present(town, patient)] == [new]
+
+
+def test_records_that_a_later_file_makes_sensitive_are_pointed_out(town: Town) -> None:
+    """The custodian is told the command that mends it, and only when there is something to mend."""
+    patient = town.enrol("patient.wallet", "patient")
+    meta = {"security": [{"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}]}
+    _ingest(town, patient, _observation("summary", derivedFrom=[{"reference": "Observation/test"}]))
+    assert "relabel" not in _ingest(town, patient, _observation("other", meta=meta))
+    assert f"record relabel {patient} --renew" in _ingest(town, patient, _observation("test", meta=meta))
+
+
+def test_the_same_id_of_another_server_may_be_another_person(town: Town) -> None:
+    """Whether references or --source name the server."""
+    patient = town.enrol("patient.wallet", "patient")
+    _ingest(town, patient, {"resourceType": "Patient", "id": "p"}, "--source", "https://a.example")
+    for name, server, is_other in (
+        ("1", "", False),
+        ("2", "http://A.example/", False),
+        ("3", "https://b.example/", True),
+    ):
+        told = _ingest(town, patient, _observation(name, subject={"reference": f"{server}Patient/p"}))
+        assert ("Patient/p of a.example so far" in told) == is_other
+    assert "so far" in _ingest(town, patient, _observation("4"), "--source", "https://b.example")
+
+
+def test_a_document_that_was_called_normal_by_mistake_can_be_restricted(town: Town) -> None:
+    """Also one without an id: it is known by its bytes."""
+    patient, file = town.enrol("patient.wallet", "patient"), town.file("letter.pdf", b"%PDF-1.4")
+    given = ("--patient", patient, "--date", "2022", "--without-release", *town.as_organisation())
+    for label, status in (("N", 0), ("N", 4), ("psy", 0), ("N", 4)):
+        run("record", "document", file, "--label", label, *given, expect=status)
+    assert _present(town, patient) == [(b"%PDF-1.4", ("PSY", "r"))]

@@ -84,6 +84,7 @@ _DEEP = '{"resource":{"resourceType":"Basic","x":' + "[" * limits.FHIR_DEPTH_MAX
     ("data", "words"),
     [
         (b"", "line 1: it has no resource"),
+        (b"<Bundle/>", "line 1: this is XML"),
         (b"[7]", "line 1: here begins no JSON object"),
         (b'{"resourceType":"Patient","entry":[]}', "the file is a Patient, not a Bundle"),
         (_GOOD.encode() * 2, "no resourceType"),
