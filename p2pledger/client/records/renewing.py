@@ -205,11 +205,9 @@ class ChartStanding:
 
     def _is_newer(self, held: _Held, item: Extracted) -> bool:
         resource = self._read(held) if item.media_type == FHIR_JSON else None
-        for told in (_updated, _version):
-            mine, its = told(item.resource), told(resource)
-            if mine is not None and its is not None and its != mine:
-                return its > mine
-        return False
+        told = _version if _updated(item.resource) == _updated(resource) else _updated
+        mine, its = told(item.resource), told(resource)
+        return mine is not None and its is not None and its > mine
 
     def _read(self, held: _Held) -> Any:
         """The resource; None for what is none, or cannot be read."""
