@@ -90,8 +90,8 @@ def _counted(one: PolicyException) -> str:
         (one.compartments, "{} parts of the chart"),
         (one.classes, "{} kinds of records"),
         (one.records, "{} single records"),
-        (one.authors, "records by {} authors"),
-        (one.encounters, "records of {} encounters"),
+        (one.authors, "records by some authors"),  # no number: one has several handles, and so has what is unclear
+        (one.encounters, "records of some encounters"),
     ]
     parts = [text.format(len(handles)) for handles, text in kinds if handles]
     labels = None if one.labels is None else ("",) * len(one.labels)

@@ -220,7 +220,7 @@ def limits(terms: ConsentGrant) -> str:
     if terms.months is not None:
         found.append(period(terms.months))
     if terms.labels is not None:
-        found.append(f"with {len(terms.labels)} kinds of sensitive records" if terms.labels else "nothing sensitive")
+        found.append("with some kinds of sensitive records" if terms.labels else "nothing sensitive")
     return "".join(f", {one}" for one in found)
 
 
