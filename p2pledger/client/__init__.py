@@ -7,9 +7,9 @@ This prints who asked for a patient's records, every request since the first:
     import trio
     from p2pledger.client import Founding, Node, Wallet, open_ledger, parse_genesis
 
-    async def main(genesis, wallet, host, port):
+    async def main(genesis, wallet, member, host, port):
         founding = Founding(parse_genesis(Path(genesis).read_bytes()))
-        hospital = founding.genesis.cards[0]
+        hospital = next(card for card in founding.genesis.cards if card.name == member)
         patient = Wallet.load(Path(wallet)).at(hospital.organisation)
         async with open_ledger(founding, [Node(host, int(port), hospital.node)], patient.signing) as ledger:
             for line in (await ledger.log(patient.did)).lines:
