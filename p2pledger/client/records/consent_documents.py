@@ -18,7 +18,6 @@ from p2pledger.client.wallet.succession import mark_of
 from p2pledger.fhir.clinical_dates import MONTH_FIRST
 from p2pledger.fhir.origins import IN_THE_NAME_OF, UNKNOWN
 from p2pledger.fhir.pcf import BYTES_MAX, NamedReference, PcfConsent, Provision, read_consent
-from p2pledger.fhir.sensitivity import FIRST, IMPLIED
 from p2pledger.health.commitments import FHIR_JSON, SALT_BYTES, commit
 from p2pledger.health.consent import ActorOpening, ConsentGrant, PolicyException, actor_commit
 from p2pledger.health.purposes import Purpose
@@ -230,10 +229,8 @@ def _scope(one: Provision, names: Names, element: str, *, is_denied: bool = Fals
     def handles(kind: str, of: Sequence[str] | None, where: str) -> tuple[bytes, ...] | None:
         if of is None:
             return None
-        if kind == "label" and "R" in of:  # names files of 0.1.0 have only the first labels, each beside an R
-            of = [name for name in of if name in FIRST or f"label/{name}" in names.handles]
-        if kind == "label" and of and not is_denied:  # which open nothing by themselves
-            of = [*of, *(name for name in IMPLIED if f"label/{name}" in names.handles)]
+        if kind == "label":
+            return names.labels(of, f"{element}.{where}", is_denied=is_denied)
         return tuple(sorted(names.handle(kind, name, f"{element}.{where}") for name in of))
 
     return {

@@ -29,7 +29,7 @@ from p2pledger.fhir.compartments import CLASSES
 from p2pledger.fhir.identity import are_several
 from p2pledger.fhir.origins import IN_THE_NAME_OF, UNKNOWN, is_somebody
 from p2pledger.fhir.pcf import NamedReference
-from p2pledger.fhir.sensitivity import IMPLIED, SENSITIVE
+from p2pledger.fhir.sensitivity import FIRST, IMPLIED, SENSITIVE
 from p2pledger.health.commitments import record_handle
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.json_text import read_json
@@ -71,6 +71,15 @@ class Names:
     def every(self, kind: str, name: str, element: str) -> tuple[bytes, ...]:
         """All handles of a name; raises as `handle` does."""
         return (self.handle(kind, name, element), *self.others.get(f"{kind}/{name}", ()))
+
+    def labels(self, codes: Iterable[str], element: str, *, is_denied: bool) -> tuple[bytes, ...]:
+        """The handles by which a consent permits or denies these labels; raises as `handle` does."""
+        meant = list(codes)
+        if "R" in meant:  # names files of 0.1.0 have only the first labels, each beside an R
+            meant = [name for name in meant if name in FIRST or f"label/{name}" in self.handles]
+        if meant and not is_denied:  # which open nothing by themselves
+            meant += [name for name in IMPLIED if f"label/{name}" in self.handles]
+        return tuple(sorted(self.handle("label", name, element) for name in meant))
 
     def dump(self) -> str:
         """The names file, always spelled the same."""

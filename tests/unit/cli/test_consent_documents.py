@@ -6,6 +6,8 @@ import re
 import pytest
 
 from p2pledger.client.records.chart_index import ChartIndex, IndexEntry
+from p2pledger.client.records.names import Names
+from p2pledger.fhir.sensitivity import SENSITIVE
 from p2pledger.health.commitments import RecordRef
 from tests.consents import KINDS, consent, data, deny, document, permit
 from tests.unit.cli.town import NAMES, run, said
@@ -254,3 +256,18 @@ def test_months_are_spelled_by_year_and_month(town, patient, months):
     """Status 2."""
     given = ("--actor", "role:nurse", "--purpose", "TREAT", "--for", "1h", "--everything", "--months", months)
     run("consent", "grant", *town.as_person("patient.wallet"), *given, expect=2)
+
+
+def test_labels_are_granted_by_their_codes(town, doctor):
+    """F-05: a code brings along the labels below it, and those that records have only because of it."""
+    town.enrol("coded.wallet", "patient")
+    handles = {code: bytes([number]) * 16 for number, code in enumerate(sorted({"R", "r", *SENSITIVE}))}
+    file = town.file("coded.names", Names({}, {f"label/{code}": one for code, one in handles.items()}).dump())
+    grant = ("consent", "grant", "--actor", f"person:{doctor}", "--purpose", "TREAT", "--everything", "--for", "1d")
+    grant += tuple(town.as_person("coded.wallet"))
+    assert "needs --names" in said(run(*grant, "--label", "SUD", expect=2))
+    for option, statuses in (("--label", (0, 4)), ("--except-label", (4, 0))):
+        card = town.file("coded.card", run(*grant, option, "sud", "--names", file).stdout)
+        for code, status in zip(("ETHUD", "HIV"), statuses, strict=True):
+            labelled = ("--label", handles[code].hex(), "--label", handles["r"].hex())
+            ask(town, "--card", card, "--purpose", "TREAT", "--compartment", ALLERGY, *labelled, expect=status)
