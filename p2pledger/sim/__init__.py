@@ -10,14 +10,39 @@ demands progress; `Faults` and `adversaries.BY_NAME` list what can go wrong. `p2
 `p2pledger.sim.pytest_plugin` serve tests. docs/testing.md has three worked examples.
 """
 
-from p2pledger.sim.adversaries import Adversary, Rewriter
-from p2pledger.sim.campaign import Result, run_plan, run_seed
-from p2pledger.sim.faults import Faults
-from p2pledger.sim.observer import InvariantBroken
-from p2pledger.sim.plan import PROFILES, Plan, draw
-from p2pledger.sim.runs import Kind, Tally, run_many
-from p2pledger.sim.workload import Registers, Workload
-from p2pledger.sim.world import World
+from importlib import import_module
+from importlib.util import find_spec
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from p2pledger.sim.adversaries import Adversary, Rewriter
+    from p2pledger.sim.campaign import Result, run_plan, run_seed
+    from p2pledger.sim.faults import Faults
+    from p2pledger.sim.observer import InvariantBroken
+    from p2pledger.sim.plan import PROFILES, Plan, draw
+    from p2pledger.sim.runs import Kind, Tally, run_many
+    from p2pledger.sim.workload import Registers, Workload
+    from p2pledger.sim.world import World
+
+_HOMES = {
+    "Adversary": "adversaries",
+    "Rewriter": "adversaries",
+    "Result": "campaign",
+    "run_plan": "campaign",
+    "run_seed": "campaign",
+    "Faults": "faults",
+    "InvariantBroken": "observer",
+    "PROFILES": "plan",
+    "Plan": "plan",
+    "draw": "plan",
+    "Kind": "runs",
+    "Tally": "runs",
+    "run_many": "runs",
+    "Registers": "workload",
+    "Workload": "workload",
+    "World": "world",
+}
+"""They are imported when they are asked for: pytest loads the plugin in this package for every project."""
 
 __all__ = [
     "PROFILES",
@@ -37,3 +62,11 @@ __all__ = [
     "run_plan",
     "run_seed",
 ]
+
+
+def __getattr__(name: str) -> object:
+    if name in _HOMES:
+        return getattr(import_module(f"{__name__}.{_HOMES[name]}"), name)
+    if name.isidentifier() and not name.startswith("_") and find_spec(f"{__name__}.{name}"):
+        return import_module(f"{__name__}.{name}")  # `sim.adversaries` needs no import of its own
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -14,8 +14,11 @@ class Values(Protocol):
         """The value, or None."""
 
 
-class StateView(Values, Protocol):
+class StateView(Protocol):
     """A consistent snapshot of the state."""
+
+    def get(self, key: bytes) -> bytes | None:
+        """The value, or None."""
 
     def scan(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """(key, value) of all keys that begin with `prefix`, from `prefix + start` on, ascending."""
