@@ -233,8 +233,8 @@ async def test_a_node_does_not_link_with_itself(nursery: trio.Nursery) -> None:
     ("hello", "reason"),
     [
         (A.hello(chain=OTHER_CHAIN), f"is of chain {OTHER_CHAIN.hex()}, this is {CHAIN.hex()}"),
-        (A.hello(version=0), "speaks wire version 0, this is 1"),
-        (A.hello(version=999), "speaks wire version 999, this is 1"),
+        (A.hello(version=0), "speaks wire version 0, this is 2"),
+        (A.hello(version=999), "speaks wire version 999, this is 2"),
         (B.hello(), f"calls itself {B.node.hex()}, its key is {A.node.hex()}"),  # our own hello, reflected
     ],
 )
@@ -258,6 +258,7 @@ async def test_who_does_not_know_new_rules_loses_its_link(
     nursery: trio.Nursery, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A3: beyond a change of rules nodes greet anew by their number; whoever knows it is linked again."""
+    monkeypatch.setattr(link, "PROTOCOL_VERSION", 1)
     ours, theirs = await linked(nursery)
     ours.speak(2)
     await next_of(ours, Disconnected)

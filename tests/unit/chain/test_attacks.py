@@ -179,7 +179,7 @@ def with_other_parameters() -> SignedGenesis:
 
 
 def of_another_version() -> SignedGenesis:
-    other = replace(genesis(), version=2)
+    other = replace(genesis(), version=founding.PROTOCOL_VERSION + 1)
     cards = other.cards
     keys = {account(i).public: account(i) for i in range(4)}
     return SignedGenesis(other, tuple(signed_by(other, keys[card.account]) for card in cards))

@@ -65,7 +65,7 @@ def test_a_member_is_removed_by_the_others(governed: Town, word: str) -> None:
     assert row["waits for"] == f"the nodes of {CITY}, {LAKE}, {FUND}: 2 at least"
     are_ready(governed, 1, CITY, FUND)
     listed = run("members", "list", *governed.as_organisation())
-    assert f"by rules 1: {CITY}, {LAKE}, {FUND}" in listed.stderr
+    assert f"by rules 2: {CITY}, {LAKE}, {FUND}" in listed.stderr
     assert AGENCY in listed.stdout, "until the next epoch begins"
     assert shown(governed, "proposals", "list") == []
 
@@ -125,7 +125,7 @@ def test_parameters_and_rules_are_proposed_in_words(governed: Town) -> None:
     """What stays is not named; nonsense is told before anybody votes."""
     run("members", "parameters", "timeout_ms=2000", *governed.as_organisation())
     run("members", "rules", *governed.as_organisation(LAKE))
-    assert [row["change"] for row in shown(governed, "proposals", "list")] == ["timeout_ms 1000 -> 2000", "rules 2"]
+    assert [row["change"] for row in shown(governed, "proposals", "list")] == ["timeout_ms 1000 -> 2000", "rules 3"]
     wrong = run("members", "parameters", "timeout_ms=9000", *governed.as_organisation(FUND), expect=2)
     assert said(wrong) == "timeout cap 8000 ms is below the timeout 9000 ms"
     run("proposals", "reject", "1", *governed.as_organisation())

@@ -42,10 +42,15 @@ START_MS = 1_700_000_000_000
 HOSPITAL = "City Hospital"
 
 
-def home_of_one(folder: Path) -> Home:
+def home_of_one(folder: Path, rules: int = max(KNOWN)) -> Home:
     """The home of the only member of a new consortium."""
     (created,) = create_consortium(
-        folder, [(HOSPITAL, "hospital")], name="Alone", created_ms=START_MS, parameters={"heartbeat_ms": "0"}
+        folder,
+        [(HOSPITAL, "hospital")],
+        name="Alone",
+        created_ms=START_MS,
+        parameters={"heartbeat_ms": "0"},
+        rules=rules,
     )
     return Home.load(created.home, {})
 

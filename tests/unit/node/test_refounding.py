@@ -17,7 +17,7 @@ from p2pledger.consensus.refounding import rival_tip, voters_of
 from p2pledger.engine.events import Answer, Submitted
 from p2pledger.execution import keys
 from p2pledger.health import directory
-from p2pledger.node import old_chain, refounding, snapshot
+from p2pledger.node import refounding, snapshot
 from p2pledger.node.ceremony import card_from_json
 from p2pledger.node.closing import ClosingPaper, close
 from p2pledger.node.home import Home
@@ -30,7 +30,6 @@ from p2pledger.storage.files import create_private
 from p2pledger.storage.sign_floor import SignFloor
 from tests.unit.node.lone import START_MS, home_of_one, lone_node
 
-RULES = all_rules._ALL
 BEGINS_MS = START_MS + 2 * limits.PUBLICITY_MS
 
 
@@ -59,8 +58,8 @@ def old_copy(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def lost(tmp_path: Path, old_copy: Path, monkeypatch: pytest.MonkeyPatch) -> Lost:
-    home = home_of_one(tmp_path / "consortium")
+def lost(tmp_path: Path, old_copy: Path) -> Lost:
+    home = home_of_one(tmp_path / "consortium", rules=1)
     with lone_node(home) as lone:
         lone.perform(lone.engine.start())
         lone.wait_ms(1000)
@@ -68,8 +67,6 @@ def lost(tmp_path: Path, old_copy: Path, monkeypatch: pytest.MonkeyPatch) -> Los
             lone.register(number)
         SignFloor(home.layout.sign_floor).adopt(lone.ledger.identity, lone.ledger.tip())
     shutil.copytree(home.layout.root, old_copy)
-    for module in (refounding, old_chain):
-        monkeypatch.setattr(module, "KNOWN", RULES)
     paper = close(home)
     card = card_from_json(home.layout.card.read_text(), "card.json")
     prepared = refounding.prepare(home, [paper], [card], "Alone again", BEGINS_MS)
@@ -83,7 +80,7 @@ def test_people_of_the_old_chain_act_on_the_new_one(lost: Lost) -> None:
     home = Home.load(lost.home.layout.root, {})
     tip = lost.prepared.end.tip
     assert home.founding.chain != lost.home.founding.chain
-    with lone_node(home, BEGINS_MS - START_MS, rules=RULES) as lone:
+    with lone_node(home, BEGINS_MS - START_MS) as lone:
         lone.perform(lone.engine.start())
         lone.wait_ms(1000)
         assert lone.engine.executor.executed > tip.height + 1
@@ -95,7 +92,7 @@ def test_people_of_the_old_chain_act_on_the_new_one(lost: Lost) -> None:
         answers = lone.engine.handle(Submitted(1, (lone.registration(1),)), lone.now)
         refusals = [str(refusal) for answer in answers if isinstance(answer, Answer) for refusal in answer.refusals]
         assert refusals == ["E_NONCE: nonce 1 is used or outside the window of this sender"]
-    with lone_node(home, BEGINS_MS - START_MS, rules=RULES) as lone:
+    with lone_node(home, BEGINS_MS - START_MS) as lone:
         lone.perform(lone.engine.start())
         assert lone.register(4) > tip.height + 4
 
@@ -115,7 +112,7 @@ def test_the_state_store_of_the_new_chain_can_be_made_anew(lost: Lost) -> None:
     """By execution from what was inherited, and by a snapshot, as on any chain."""
     refounding.install(lost.home.layout.root, lost.signed(), lost.file, BEGINS_MS)
     home = Home.load(lost.home.layout.root, {})
-    with lone_node(home, BEGINS_MS - START_MS, rules=RULES) as lone:
+    with lone_node(home, BEGINS_MS - START_MS) as lone:
         lone.perform(lone.engine.start())
         lone.wait_ms(1000)
         lone.register(3)
@@ -123,11 +120,11 @@ def test_the_state_store_of_the_new_chain_can_be_made_anew(lost: Lost) -> None:
         SignFloor(home.layout.sign_floor).adopt(lone.ledger.identity, lone.ledger.tip())
     saved = io.BytesIO()
     written = snapshot.save(home, saved)
-    with stopped(home, RULES) as node:
+    with stopped(home, all_rules.KNOWN) as node:
         assert node.rebuild(lambda *_: None).height >= written.tip
     saved.seek(0)
     assert snapshot.install(home, saved) == written
-    with lone_node(home, BEGINS_MS - START_MS, rules=RULES) as lone:
+    with lone_node(home, BEGINS_MS - START_MS) as lone:
         lone.perform(lone.engine.start())
         lone.register(4)
 
@@ -158,7 +155,7 @@ def test_a_chain_can_go_on_twice(lost: Lost, tmp_path: Path, monkeypatch: pytest
     root = lost.home.layout.root
     refounding.install(root, lost.signed(), lost.file, BEGINS_MS)
     home = Home.load(root, {})
-    with lone_node(home, BEGINS_MS - START_MS, rules=RULES) as lone:
+    with lone_node(home, BEGINS_MS - START_MS) as lone:
         lone.perform(lone.engine.start())
         lone.wait_ms(1000)
         lone.register(3)
@@ -175,7 +172,7 @@ def test_a_chain_can_go_on_twice(lost: Lost, tmp_path: Path, monkeypatch: pytest
     for _ in range(2):
         refounding.install(root, signed, tmp_path / "second", 2 * BEGINS_MS)
     assert [former.read_bytes() for former in root.glob("inheritance.former-*")] == [first]
-    with lone_node(Home.load(root, {}), 2 * BEGINS_MS - START_MS, rules=RULES) as lone:
+    with lone_node(Home.load(root, {}), 2 * BEGINS_MS - START_MS) as lone:
         lone.perform(lone.engine.start())
         lone.wait_ms(1000)
         assert lone.register(4) > again.end.tip.height

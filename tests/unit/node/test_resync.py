@@ -19,14 +19,13 @@ from p2pledger.engine.executor import RootMismatch
 from p2pledger.engine.ports import LiftHalt, PutJournal
 from p2pledger.execution import keys
 from p2pledger.execution.contract import Call, Outcome, Rulebook
-from p2pledger.health.application import HealthApplication
 from p2pledger.node.home import Home
 from p2pledger.node.node import opened
 from p2pledger.node.resync import Rebuilt, halt_mark, stopped
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.primitives.ids import Height
-from p2pledger.rules import KNOWN, one
+from p2pledger.rules import KNOWN, two
 from p2pledger.state.view import StateView
 from p2pledger.storage.environment import decoded, sealed_record, unseal
 from p2pledger.storage.home_lock import exclusive_lock
@@ -169,7 +168,7 @@ def test_a_state_store_that_is_damaged_or_gone_is_rebuilt_without_a_halt(home: H
     runs(home, 6)
 
 
-class Wrong(HealthApplication):
+class Wrong(two.GovernedApplication):
     """A version that came to another result for some operation."""
 
     def execute(self, operation: Record, call: Call, state: StateView) -> Outcome:
@@ -177,7 +176,7 @@ class Wrong(HealthApplication):
         return Outcome({**outcome.writes, b"\x7fwrong": b"1"}, outcome.events)
 
 
-WRONG = {1: Wrong(one.CONTRACTS)}
+WRONG = {2: Wrong(two.CONTRACTS)}
 
 
 def test_a_truly_divergent_node_stays_halted(home: Home) -> None:

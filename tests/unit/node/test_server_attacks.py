@@ -71,7 +71,7 @@ async def test_consents_are_shown_to_their_patient_and_to_members(
     server: Server, without: Without, asker: SigningKey
 ) -> None:
     question = api.GetConsents(1, PID)
-    with without(Server._demand_right, "raise Rejected(Code.E_ROLE"):
+    with without(Server._consents, "raise Rejected(Code.E_ROLE"):
         reply = await server.handle(by(asker), question)
         assert isinstance(reply, api.ConsentsReply) and len(reply.consents) == 1
     assert await code_of(server.handle(by(asker), question)) is Code.E_ROLE
