@@ -194,4 +194,4 @@ def _check_is_first(made: Genesis, command: str) -> None:
 def _summary(session: CommandContext, made: Genesis) -> dict[str, Any]:
     is_for_people = session.form == "table"
     created = {"created": moment(made.created_ms)} if is_for_people else {"created_ms": made.created_ms}
-    return {"consortium": made.name, "chain": made.chain, "members": len(made.cards), **created}
+    return {"consortium": made.name, "chain": made.chain, "members": len(made.cards), "rules": made.version, **created}

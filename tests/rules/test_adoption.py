@@ -94,7 +94,7 @@ def adopt(node: Lone) -> Height:
 
 def test_the_chain_goes_on_by_rules_2(tmp_path: Path) -> None:
     """Members can then change their charter; a fresh execution of the ledger comes to the same; a snapshot holds."""
-    home = home_that_lived(tmp_path / "consortium")
+    home = home_that_lived(tmp_path / "consortium", rules=1)
     with lone_node(home, 10_000_000, rules=BOTH) as node:
         node.perform(node.engine.start())
         last = adopt(node)
@@ -114,7 +114,7 @@ def test_the_chain_goes_on_by_rules_2(tmp_path: Path) -> None:
 
 def test_programs_of_0_1_0_come_to_another_root_for_the_last_block(tmp_path: Path) -> None:
     """A3: they take any certified block, so only this keeps them from executing one of the next epoch."""
-    home = home_that_lived(tmp_path / "consortium")
+    home = home_that_lived(tmp_path / "consortium", rules=1)
     with lone_node(home, 10_000_000, rules=BOTH) as node:
         node.perform(node.engine.start())
         last = adopt(node)
@@ -127,7 +127,7 @@ def test_programs_of_0_1_0_come_to_another_root_for_the_last_block(tmp_path: Pat
 
 def test_a_program_that_knows_rules_1_only_ends_with_their_last_block(tmp_path: Path) -> None:
     """With a clear sentence, at this start and at each later one."""
-    home = home_that_lived(tmp_path / "consortium")
+    home = home_that_lived(tmp_path / "consortium", rules=1)
     with lone_node(home, 10_000_000, rules={1: one.RULES}) as node:
         node.perform(node.engine.start())
         last = adopt(node)
@@ -139,7 +139,7 @@ def test_a_program_that_knows_rules_1_only_ends_with_their_last_block(tmp_path: 
 
 def test_who_is_upgraded_late_goes_on_from_the_last_block(tmp_path: Path) -> None:
     """A program of 0.1.0 has committed it without knowing what it says, and halted over the next one."""
-    home = home_that_lived(tmp_path / "consortium")
+    home = home_that_lived(tmp_path / "consortium", rules=1)
     late = Home.load(
         Path(shutil.copytree(home.layout.root, tmp_path / "late", ignore=shutil.ignore_patterns("data"))), {}
     )

@@ -184,6 +184,21 @@ def test_consortium_create_says_that_it_is_for_demonstrations(capsys, tmp_path):
     assert "DEMO ONLY" in capsys.readouterr().err
 
 
+@pytest.mark.parametrize(("flags", "rules"), [((), 2), (("--rules", "1"), 1)])
+def test_a_new_chain_has_the_newest_rules_unless_its_founders_say_otherwise(run, tmp_path, flags, rules):
+    """Both ways to found one; who is to sign sees the number."""
+    folder, unsigned = tmp_path / "net", tmp_path / "unsigned"
+    run("consortium", "create", folder, "--base-port", "0", *flags)
+    assert Home.load(folder / "city-hospital", {}).founding.genesis.version == rules
+    run("genesis", "assemble", *folder.glob("*/card.json"), "--name", "North", "--to", unsigned, *flags)
+    assert json.loads(run("genesis", "show", unsigned, "--output", "json"))["rules"] == rules
+
+
+def test_no_profile_is_founded_without_its_contracts(run, tmp_path):
+    run("consortium", "create", tmp_path / "net", "--profile", "drug", "--rules", "1", expect=2)
+    assert not (tmp_path / "net").exists()
+
+
 def test_a_consortium_with_names_and_kinds(run, tmp_path):
     """NAME[:KIND], repeated."""
     folder = tmp_path / "net"

@@ -10,18 +10,20 @@ from p2pledger.health import adoption, pruning
 from p2pledger.node.stores import has_promised
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.rules import two
 from p2pledger.storage.ledger import LmdbLedgerStore
 from tests.unit.cli import town as stage
-from tests.unit.cli.town import NAMES, run, said
+from tests.unit.cli.town import NAMES, run, said, town_in
 from tests.unit.execution.ledger import founding_of
 
 
-def test_without_newer_rules_each_says_so(town):
+def test_without_newer_rules_each_says_so(tmp_path, monkeypatch):
     """In one sentence."""
     sentence = "this program has no newer rules to adopt yet"
-    assert run("upgrade", "status", "--home", town.home()).stderr == f"{sentence}\n"
-    for word in ("promise", "adopt"):
-        assert said(run("rules", word, "--home", town.home(), expect=75)) == sentence
+    with town_in(tmp_path, monkeypatch, two.RULES) as town:
+        assert run("upgrade", "status", "--home", town.home()).stderr == f"{sentence}\n"
+        for word in ("promise", "adopt"):
+            assert said(run("rules", word, "--home", town.home(), expect=75)) == sentence
 
 
 @pytest.fixture

@@ -39,7 +39,7 @@ from p2pledger.node.ceremony import create_consortium
 from p2pledger.node.home import Home
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import Height
-from p2pledger.rules import one, two
+from p2pledger.rules import KNOWN, one, two
 from tests.unit.client.chain import Chain
 from tests.unit.client.moving import MovingChain
 from tests.unit.client.nodes import HonestNode
@@ -51,7 +51,8 @@ NAMES = ("City Hospital", "Lakeside Hospital", "Mutual Health Fund", "Public Hea
 class HomesChain(MovingChain):
     """A chain whose members live in homes; nobody is registered yet."""
 
-    def __init__(self, homes: list[Home], rules: Application = one.RULES) -> None:
+    def __init__(self, homes: list[Home], rules: Application | None = None) -> None:
+        rules = rules or KNOWN[homes[0].founding.genesis.version]
         self.keys = {home.validator: home.keys.consensus for home in homes}
         self._later, self._next, self.passages = [], None, []
         self.headers = []
