@@ -10,12 +10,13 @@ from p2pledger.cli.output import CommandContext, CommandGroup, say, with_session
 from p2pledger.cli.record_taking import ONE_TIME, WITHOUT_RELEASE
 from p2pledger.cli.values import Hex
 from p2pledger.client.moments import moment
-from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.errors import ConfigError, InvalidInput
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from p2pledger.client.vitals.minutes import GatewayFolder
+    from p2pledger.client.vitals.mqtt import BrokerFeed
     from p2pledger.client.vitals.observations import ProvenMinute, Stay
     from p2pledger.client.vitals.samples import Sample
 
@@ -27,8 +28,13 @@ def vitals() -> None:
 
 @vitals.command("serve")
 @click.option("--listen", default="127.0.0.1:7427", show_default=True, help="Where monitors send their lines.")
+@click.option("--mqtt", metavar="mqtt[s]://[USER@]HOST[:PORT]/TOPIC", help="Also take lines from this MQTT 5 broker.")
+@click.option("--mqtt-password", type=FILE, help="A file that only you can read, with USER's password.")
+@click.option("--mqtt-ca", type=FILE, help="PEM: who has signed the broker's certificate. [default: this machine's]")
 @with_connection
-def serve(connection: Connection, listen: str) -> None:
+def serve(
+    connection: Connection, listen: str, mqtt: str | None, mqtt_password: Path | None, mqtt_ca: Path | None
+) -> None:
     """Run the gateway: monitors send a line for each sample, and each minute is fixed on the chain."""
     import trio
 
@@ -40,6 +46,9 @@ def serve(connection: Connection, listen: str) -> None:
 
     address, folder, account = Address.parse(listen), _folder(connection), connection.organisation().account
     nodes, epochs = connection.nodes(), connection.epochs()
+    if mqtt is None and (mqtt_password or mqtt_ca):
+        raise InvalidInput("name the broker with --mqtt")
+    feed = None if mqtt is None else _feed(folder, mqtt, mqtt_password, mqtt_ca)
 
     async def main() -> None:
         async def anchor() -> None:
@@ -50,10 +59,28 @@ def serve(connection: Connection, listen: str) -> None:
         listeners = await trio.open_tcp_listeners(address.port, host=address.host)
         host, port = listeners[0].socket.getsockname()[:2]
         say(f"listening on {host}:{port}")
-        await VitalsService(folder, now_ms, anchor, say, collector).run(listeners)
+        service = VitalsService(folder, now_ms, anchor, say, collector)
+        async with trio.open_nursery() as nursery:
+            if feed is not None:
+                nursery.start_soon(feed.run, service.keep)
+            await service.run(listeners)
 
     with folder.taking() as collector:
         trio.run(main)
+
+
+def _feed(folder: "GatewayFolder", url: str, password_file: Path | None, authority: Path | None) -> "BrokerFeed":
+    from p2pledger.storage.files import read_private
+
+    try:
+        from p2pledger.client.vitals.mqtt import BrokerFeed, broker_at
+    except ImportError as error:
+        raise ConfigError("--mqtt needs more libraries: pip install 'p2pledger[mqtt]'") from error
+    try:
+        password = None if password_file is None else read_private(password_file, 4_096).decode().rstrip("\r\n")
+    except (FileNotFoundError, UnicodeDecodeError) as error:
+        raise ConfigError(f"{password_file} is no file with a password") from error
+    return BrokerFeed(broker_at(url, password, authority), folder.gateway, say)
 
 
 @vitals.command("take")
@@ -73,16 +100,18 @@ def take(connection: Connection, files: tuple[Path, ...]) -> None:
                 count += len(samples)
         closed_ms = now_ms()
         streams = collector.close(closed_ms)
-        if not streams:
+        if streams:
+            folder.close(streams, closed_ms)
+        elif not count:
             raise InvalidInput("there is no sample in these files")
-        folder.close(streams, closed_ms)
     anchored = connection.ask(connection.organisation().account, lambda ledger: anchor_all(ledger, folder))
     connection.session.show(
         {
             "samples": count,
             "streams": len(streams),
             "missing": sum(one.missing for one in streams),
-            "repeated": sum(one.repeated for one in streams),
+            "repeated": collector.repeated,
+            "reordered": sum(one.reordered for one in streams),
             "anchors": anchored,
         }
     )
@@ -119,28 +148,40 @@ def _read(path: Path) -> "Iterator[list[Sample]]":
 @with_connection
 def file(connection: Connection, beds: Path, patients: Path, one_time: bool, without_release: bool) -> None:
     """Put fixed minutes into the records of those who were measured. Run it once an hour."""
-    from tempfile import TemporaryDirectory
-
     from p2pledger.cli.main import root
+    from p2pledger.cli.patients import patients_given
     from p2pledger.client.vitals.observations import observations, read_stays
     from p2pledger.node.home import read_text
 
     folder, stays = _folder(connection), read_stays(read_text(beds, 64 * 1024 * 1024), beds.name)
-    done = [number for number in folder.minutes() if number not in set(folder.unproven())]
+    known = patients_given((), patients)
+    stays = [stay for stay in stays if stay.patient in known]
+    done = sorted(set(folder.minutes()) - set(folder.unproven()))
     found, nobody = _by_patient(folder, done, stays)
     if nobody:
-        say(f"{nobody} minutes of streams were measured on nobody whom {beds.name} names: they stay here")
+        say(f"{nobody} minutes of streams were measured on nobody whom both tables name: they stay here")
     if not found:
         say("there is nothing to file")
         return
-    with TemporaryDirectory(dir=connection.home().layout.vitals) as scratch:
-        (Path(scratch) / "Observation.ndjson").write_bytes(b"\n".join(observations(found)) + b"\n")
+    with folder.filing() as scratch:
+        records, left_out = scratch / "Observation.ndjson", scratch / "left-out.csv"
+        records.write_bytes(b"\n".join(observations(found)) + b"\n")
         options = [f"--home={connection.home().layout.root}", f"--output={connection.session.form}"]
         options += [f"--node={one}" for one in connection.node_texts]
         options += ["--one-time"] * one_time + ["--without-release"] * without_release
-        ingest = ["record", "ingest", scratch, f"--patients={patients}", "--yes", *options]
+        ingest = [
+            "record",
+            "ingest",
+            str(records),
+            f"--left-out={left_out}",
+            f"--patients={patients}",
+            "--yes",
+            *options,
+        ]
         root.main(ingest, standalone_mode=False)
-    _take_out(folder, done, stays)
+        if left_out.read_bytes().splitlines()[1:]:
+            raise InvalidInput("some samples did not become records, so all minutes stay here")
+        _take_out(folder, done, stays)
 
 
 def _by_patient(
@@ -219,8 +260,8 @@ def verify(session: CommandContext, proof: Path, chain: bytes | None) -> None:
     rows = [{"time": moment(time), "value": value, "unit": stream.unit} for time, value in stream.samples]
     session.show_all(rows, ["time", "value", "unit"])
     say(f"{stream.code} of device {stream.device}, fixed on chain {found.hex()} by {moment(fixed_ms)}")
-    if stream.missing or stream.late or stream.clock:
-        say(f"{stream.missing} samples are missing, {stream.late} came late, {stream.clock} by a clock that was off")
+    if stream.faults:
+        say(f"the gateway has noted samples as {stream.faults}")
 
 
 def _folder(connection: Connection) -> "GatewayFolder":

@@ -1,5 +1,7 @@
 """Minutes on their way to the chain, and the proof that a sample was there in time."""
 
+from itertools import takewhile
+
 from p2pledger.chain.charter import Charters
 from p2pledger.chain.genesis import Founding, parse_genesis
 from p2pledger.client.ledger import LedgerClient
@@ -53,6 +55,12 @@ async def _signed(ledger: LedgerClient, folder: GatewayFolder, minute: GatewayMi
     signed = await ledger.sign(minute.anchor)
     folder.keep_sent(minute.number, signed)
     return signed
+
+
+def receipts_since(folder: GatewayFolder, since_ms: int) -> list[ReceiptEvidence]:
+    """Of a gateway's anchors, in their order."""
+    newest = (decode(ReceiptEvidence, folder.proof(number), PROOF_BYTES_MAX) for number in reversed(folder.proven()))
+    return list(takewhile(lambda one: one.anchor.headers[0].time_ms >= since_ms, newest))[::-1]
 
 
 def prove(founding: Founding, passages: tuple[Passage, ...], folder: GatewayFolder, minute: ProvenMinute) -> bytes:

@@ -2,11 +2,15 @@
 
     repeated   the same number, or the same time, again: dropped     missing   numbers or times that were passed over
     late       of a minute that is closed: kept in the present one   clock     far from the gateway's own clock: kept
+    reordered  older than the one before it: put in its place
+
+A repetition is dropped in its own minute and the next; after that it counts as late.
 
 Pure: whoever calls says what time it is.
 """
 
-from collections.abc import Iterable, Mapping
+from bisect import bisect_left
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import accumulate, pairwise
 from typing import TypeAlias
@@ -21,6 +25,7 @@ GAP = 2.5
 CLOCK_MS_MAX = 30_000
 LATE_MS = 5_000
 """After a minute was closed: so long a sample may be on its way."""
+FAULTS = ("repeated", "missing", "late", "clock", "reordered")
 STREAMS_MAX = 50_000
 MISSING_MAX = 2**32
 """Of one stream in a minute: a device that counts wildly has no more, so that a gateway's sum has 64 bits."""
@@ -45,6 +50,12 @@ class StreamMinute(Record, frozen=True):
     missing: U64 = 0
     late: U64 = 0
     clock: U64 = 0
+    reordered: U64 = 0
+
+    @property
+    def faults(self) -> str:
+        """What was wrong, for people; empty where nothing was."""
+        return ", ".join(f"{name}: {getattr(self, name)}" for name in FAULTS if getattr(self, name))
 
     @property
     def samples(self) -> list[tuple[int, float]]:
@@ -73,29 +84,49 @@ def _digits(value: float) -> int:
 
 
 @dataclass(slots=True)
+class _Gap:
+    """So many samples are missing between two times."""
+
+    after_ms: int
+    before_ms: int
+    missing: int
+
+
+@dataclass(slots=True)
 class _Stream:
     """Where a stream stands."""
 
     unit: str
     period_ms: float = 0.0
     """The usual distance of its samples; 0: not known yet."""
-    last_ms: int = -1
+    newest: Sample | None = None
+    """By its time."""
+    previous: Sample | None = None
+    """By its arrival."""
     heard_ms: int = 0
     """When a sample came, by the gateway's clock."""
-    sequence: int | None = None
     samples: dict[int, float] = field(default_factory=dict)
     repeated: int = 0
-    missing: int = 0
+    gaps: list[_Gap] = field(default_factory=list)
     late: int = 0
     clock: int = 0
+    reordered: int = 0
+
+
+def _times(streams: Iterable[StreamMinute]) -> dict[StreamName, Container[int]]:
+    return {(one.device, one.code): set(accumulate(one.distances, initial=one.start_ms)) for one in streams}
 
 
 class Collector:
     """All streams of a gateway since its last anchor."""
 
-    def __init__(self) -> None:
+    def __init__(self, closed: Iterable[StreamMinute] = ()) -> None:
+        """`closed`: the minute before."""
+        self._closed = _times(closed)
         self._streams: dict[StreamName, _Stream] = {}
         self._closed_ms = 0
+        self.repeated = 0
+        """Samples that were dropped as such, of all streams and minutes."""
         self.refused = 0
         """Samples of more streams than a gateway has."""
 
@@ -111,41 +142,57 @@ class Collector:
             self._add(stream, one, now_ms)
 
     def _add(self, stream: _Stream, one: Sample, now_ms: int) -> None:
-        stream.heard_ms = now_ms
-        if one.time_ms in stream.samples or (one.sequence is not None and one.sequence == stream.sequence):
+        stream.heard_ms, previous = now_ms, stream.previous
+        is_known = one.time_ms in stream.samples or one.time_ms in self._closed.get((one.device, one.code), ())
+        if is_known or (previous is not None and one.sequence is not None and one.sequence == previous.sequence):
             stream.repeated += 1
+            self.repeated += 1
             return
         if one.time_ms <= self._closed_ms - LATE_MS:
             stream.late += 1
         if abs(one.time_ms - now_ms) > CLOCK_MS_MAX:
             stream.clock += 1
-        if one.time_ms > stream.last_ms:
-            self._count_missing(stream, one)
-            stream.missing = min(stream.missing, MISSING_MAX)
-            stream.last_ms = one.time_ms
-        if one.sequence is not None:
-            stream.sequence = one.sequence
+        if previous is not None and one.time_ms < previous.time_ms:
+            stream.reordered += 1
+        if stream.newest is None or one.time_ms > stream.newest.time_ms:
+            self._note_gap(stream, one)
+            stream.newest = one
+        else:
+            self._fill_gap(stream.gaps, one.time_ms)
+        stream.previous = one
         stream.samples[one.time_ms] = one.value
 
-    def _count_missing(self, stream: _Stream, one: Sample) -> None:
-        distance = one.time_ms - stream.last_ms
-        if stream.last_ms < 0:
+    def _note_gap(self, stream: _Stream, one: Sample) -> None:
+        newest = stream.newest
+        if newest is None:
             return
-        if stream.sequence is not None and one.sequence is not None:
-            stream.missing += max(0, one.sequence - stream.sequence - 1)
+        distance = one.time_ms - newest.time_ms
+        if newest.sequence is not None and one.sequence is not None:
+            if one.sequence > newest.sequence + 1:
+                stream.gaps.append(_Gap(newest.time_ms, one.time_ms, one.sequence - newest.sequence - 1))
         elif stream.period_ms and distance > GAP * stream.period_ms:
-            stream.missing += round(distance / stream.period_ms) - 1
+            stream.gaps.append(_Gap(newest.time_ms, one.time_ms, round(distance / stream.period_ms) - 1))
             return  # says nothing of the usual distance
         stream.period_ms = distance if not stream.period_ms else 0.9 * stream.period_ms + 0.1 * distance
+
+    def _fill_gap(self, gaps: list[_Gap], time_ms: int) -> None:
+        """A sample that was only overtaken is not missing."""
+        place = bisect_left(gaps, time_ms, key=lambda gap: gap.before_ms)
+        if place < len(gaps) and gaps[place].after_ms < time_ms and gaps[place].missing:
+            gaps[place].missing -= 1
 
     def close(self, now_ms: int) -> list[StreamMinute]:
         """What has come since the last time, by stream; streams that said nothing are not in it."""
         found = []
         for (device, code), stream in sorted(self._streams.items()):
             if stream.samples:
-                counts = (stream.repeated, stream.missing, stream.late, stream.clock)
+                missing = min(MISSING_MAX, sum(gap.missing for gap in stream.gaps))
+                counts = (stream.repeated, missing, stream.late, stream.clock, stream.reordered)
                 found.append(minute_of((device, code), stream.unit, stream.samples, counts))
-                stream.samples, stream.repeated, stream.missing, stream.late, stream.clock = {}, 0, 0, 0, 0
+                stream.samples, stream.gaps = {}, []
+                stream.repeated = stream.late = stream.clock = stream.reordered = 0
+        if found:
+            self._closed = _times(found)
         self._closed_ms = now_ms
         return found
 

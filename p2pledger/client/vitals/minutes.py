@@ -10,6 +10,7 @@ chain takes it once.
 
 import os
 import secrets
+import shutil
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from hashlib import blake2b
@@ -113,7 +114,9 @@ class GatewayFolder:
         with exclusive_lock(self._root / "lock", "it takes samples in: send them there"):
             self._newest = self._last_anchor()
             self._cut_off()
-            collector = Collector()
+            last = self._next - 1
+            closed = self.minute(last).streams if last in self.minutes() else ()
+            collector = Collector(stream for _, stream in closed)
             for samples in self.noted():
                 collector.add(samples, samples[-1].time_ms)
             yield collector
@@ -180,6 +183,18 @@ class GatewayFolder:
             raise InvalidInput(f"minute {number} cannot be read: {error.strerror}") from error
         return decode(GatewayMinute, self._box.open(sealed), MINUTE_BYTES_MAX)
 
+    @contextmanager
+    def filing(self) -> Iterator[Path]:
+        """An empty folder for samples in the clear, for one process; what a crash has left there goes first."""
+        scratch = self._root / "filing"
+        with exclusive_lock(self._root / "filing.lock", "it files these minutes"):
+            shutil.rmtree(scratch, ignore_errors=True)
+            make_private_folder(scratch)
+            try:
+                yield scratch
+            finally:
+                shutil.rmtree(scratch)
+
     def drop(self, number: int) -> None:
         """All its streams are in records."""
         (self._root / f"{number}.minute").unlink(missing_ok=True)
@@ -192,9 +207,13 @@ class GatewayFolder:
         """Those that are there, ascending."""
         return self._numbers("minute")
 
+    def proven(self) -> list[int]:
+        """Minutes whose anchors are on the chain, filed or not; ascending."""
+        return self._numbers("proof")
+
     def unproven(self) -> list[int]:
         """Minutes whose anchors are not known to be on the chain."""
-        done = set(self._numbers("proof"))
+        done = set(self.proven())
         return [number for number in self.minutes() if number not in done]
 
     def _numbers(self, kind: str) -> list[int]:

@@ -54,7 +54,7 @@ def read_line(data: bytes) -> list[Sample]:
         raise InvalidInput(f"a line of {len(data)} bytes, the limit is {LINE_BYTES_MAX}")
     try:
         found = _line.decode(data)
-    except msgspec.MsgspecError as error:
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         return _observation(data, str(error))
     return [_checked(found)]
 
@@ -107,7 +107,7 @@ def read_csv(lines: Iterator[str]) -> Iterator[Sample]:
 def _observation(data: bytes, reason: str) -> list[Sample]:
     try:
         parts = msgspec.json.decode(data)
-    except (msgspec.MsgspecError, RecursionError) as error:
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise InvalidInput(f"not JSON: {error}") from error
     if not isinstance(parts, dict) or parts.get("resourceType") != "Observation":
         raise InvalidInput(f"neither a sample nor an Observation: {reason}")

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 import trio
 
-from p2pledger.client.vitals.collecting import MINUTE_MS, Collector
+from p2pledger.client.vitals.collecting import MINUTE_MS, Collector, StreamMinute
 from p2pledger.client.vitals.minutes import GatewayFolder
 from p2pledger.client.vitals.samples import LINE_BYTES_MAX, Sample, read_line
 from p2pledger.primitives.errors import InvalidInput, P2PLedgerError
@@ -22,6 +22,15 @@ QUIET_S_MAX = 300.0
 
 
 @dataclass(slots=True)
+class _Refusals:
+    """Lines that were no samples."""
+
+    count: int = 0
+    reason: str = ""
+    """Of the last one."""
+
+
+@dataclass(slots=True)
 class _Sender:
     """One connection."""
 
@@ -29,9 +38,7 @@ class _Sender:
     taken: int = 0
     """Lines so far, bad ones included."""
     confirmed: int = 0
-    refused: int = 0
-    reason: str = ""
-    """Why the last bad line was refused."""
+    refused: _Refusals = field(default_factory=_Refusals)
 
 
 @dataclass(slots=True)
@@ -47,6 +54,8 @@ class VitalsService:
     every_s: float = MINUTE_MS / 1000
     _senders: list[_Sender] = field(default_factory=list)
     _waiting: list[Sample] = field(default_factory=list)
+    _refused: _Refusals = field(default_factory=_Refusals)
+    """Of senders that cannot be answered; the log has them once a minute."""
 
     async def run(self, listeners: list[trio.SocketListener]) -> None:
         """Serve until it is cancelled; then what has come is still written down."""
@@ -73,7 +82,8 @@ class VitalsService:
                 rest += data
                 *lines, last = bytes(rest).split(b"\n")
                 rest = bytearray(last)
-                self._take(sender, lines)
+                sender.taken += len(lines)
+                self._take(lines, sender.refused)
                 if len(rest) > LINE_BYTES_MAX:
                     return
         except (trio.TooSlowError, trio.BrokenResourceError, trio.ClosedResourceError):
@@ -81,14 +91,18 @@ class VitalsService:
         finally:
             self._senders.remove(sender)
 
-    def _take(self, sender: _Sender, lines: list[bytes]) -> None:
+    def keep(self, lines: list[bytes]) -> None:
+        """Take lines that a broker has brought; they are durable when this returns."""
+        self._take(lines, self._refused)
+        self._write()
+
+    def _take(self, lines: list[bytes], refused: _Refusals) -> None:
         for line in lines:
-            sender.taken += 1
             if line.strip():
                 try:
                     self._waiting += read_line(line)
                 except InvalidInput as error:
-                    sender.refused, sender.reason = sender.refused + 1, str(error)
+                    refused.count, refused.reason = refused.count + 1, str(error)
 
     def _write(self) -> None:
         """Write down what has come, and count it; the two are never apart."""
@@ -108,8 +122,8 @@ class VitalsService:
 
     async def _tell_safe(self, sender: _Sender, taken: int) -> None:
         """One that does not read is disconnected: half a line would spoil the next, and nobody else waits for it."""
-        sender.confirmed = taken
-        said = {"safe": taken} | ({"refused": sender.refused, "why": sender.reason} if sender.refused else {})
+        sender.confirmed, refused = taken, sender.refused
+        said = {"safe": taken} | ({"refused": refused.count, "why": refused.reason} if refused.count else {})
         with suppress(trio.BrokenResourceError, trio.ClosedResourceError), trio.move_on_after(1.0) as waiting:
             await sender.stream.send_all(json.dumps(said).encode() + b"\n")
         if waiting.cancelled_caught:
@@ -125,7 +139,16 @@ class VitalsService:
             streams = self.collector.close(now_ms)
             if streams:
                 self.folder.close(streams, now_ms)
+            self._tell_faults(streams)
             try:
                 await self.anchor()
             except P2PLedgerError as error:
                 self.tell(f"the ledger has not taken the last minutes yet: {error}")
+
+    def _tell_faults(self, streams: list[StreamMinute]) -> None:
+        for one in streams:
+            if one.faults:
+                self.tell(f"device {one.device!r}, {one.code!r}: {one.faults}")
+        if self._refused.count:  # without the reason, which may quote a patient's value
+            self.tell(f"{self._refused.count} lines from the broker were no samples: 'vitals take' says why of a copy")
+            self._refused = _Refusals()

@@ -46,6 +46,14 @@ def test_a_device_s_own_count_says_best_what_is_missing() -> None:
     assert minute.repeated == 1
 
 
+def test_a_sample_that_was_overtaken_is_reordered_and_not_missing() -> None:
+    """And it hides no gap elsewhere."""
+    (minute,) = collected(*(pulse(number, sequence=number) for number in (1, 3, 2, 4))).close(START)
+    assert minute.faults == "reordered: 1"
+    (minute,) = collected(*(pulse(second) for second in (0, 1, 2, 6, 8, 7))).close(START)
+    assert minute.faults == "missing: 3, reordered: 1"
+
+
 def test_who_falls_silent_is_named_once() -> None:
     """And is new when it comes back."""
     collector = collected(pulse(0))
@@ -92,6 +100,8 @@ def test_lines_of_any_kind() -> None:
     ("line", "words"),
     [
         (b"not json", "not JSON"),
+        (b'{"device":"\xff"}', "not JSON"),
+        pytest.param(b'{"x":' + b"[" * 100_000, "not JSON", id="nested"),
         (b'{"resourceType":"Patient"}', "neither a sample"),
         (b'{"resourceType":"Observation"}', "Observation: KeyError 'device'"),
         (b'{"device":"b","code":"c","time":"2026-09-21T14:13:20","value":1}', "zone"),

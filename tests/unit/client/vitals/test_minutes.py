@@ -60,6 +60,25 @@ def test_a_crash_loses_nothing_that_was_confirmed(tmp_path: Path) -> None:
     assert (again.minute(2).anchor.number, again.minute(2).anchor.samples) == (2, 1)
 
 
+def test_what_is_sent_again_after_its_minute_closed_is_kept_once(tmp_path: Path) -> None:
+    """The confirmation was lost, with or without a restart of the gateway."""
+    closed(folder_in(tmp_path), pulse(0), pulse(1))
+    with folder_in(tmp_path).taking() as collector:
+        for second in (2, 3):
+            collector.add([pulse(second - 1), pulse(second)], START)
+            (minute,) = collector.close(START)
+            assert (minute.samples, minute.faults) == ([(START + 1_000 * second, 72)], "repeated: 1")
+
+
+def test_a_crash_while_filing_leaves_no_samples_beyond_erasure(tmp_path: Path) -> None:
+    with folder_in(tmp_path).filing() as scratch:
+        pass
+    scratch.mkdir()
+    (scratch / "Observation.ndjson").touch()
+    with folder_in(tmp_path).filing():
+        assert list(scratch.iterdir()) == []
+
+
 def test_one_process_takes_samples_in(tmp_path: Path) -> None:
     """Two would write over each other; others can still read and file."""
     with folder_in(tmp_path).taking():
