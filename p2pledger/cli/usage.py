@@ -6,6 +6,7 @@ import click
 
 from p2pledger.cli.connect import FILE, Connection, with_connection
 from p2pledger.cli.output import say
+from p2pledger.primitives.errors import InvalidInput
 
 
 @click.command()
@@ -21,13 +22,15 @@ def usage(connection: Connection, month: str, target: Path | None, other: Path |
     from dataclasses import asdict
 
     from p2pledger.node.home import read_text, write_new
-    from p2pledger.node.usage import check_statement, counted, statement
+    from p2pledger.node.usage import check_statement, counted, month_of, statement
     from p2pledger.storage.reading import reading_blocks
 
     home, charters = connection.home(), connection.epochs().charters
     names = {member.organisation: member.name for member in connection.members()}
     nodes = {bytes(seat.node): names.get(seat.organisation, seat.organisation.hex()) for seat in charters.seats}
     with reading_blocks(home.ledger) as reader:
+        if not reader.reaches_back(month_of(month)[0], charters.founding.header.height):
+            raise InvalidInput(f"this home's blocks begin after the start of {month}: ask a member that has kept them")
         found = counted(reader, month, nodes)
     connection.session.show_all(
         [{"organisation": name, **asdict(one)} for name, one in found.items()],

@@ -29,6 +29,11 @@ class BlockReader:
             yield header
             height += 1
 
+    def reaches_back(self, from_ms: int, genesis: int) -> bool:
+        """Whether no block since then was archived, or passed over with a snapshot. `genesis`: its height."""
+        first = _first(self._environment, self._blocks, from_ms)
+        return first <= genesis + 1 or _header(self._environment, self._blocks, first - 1) is not None
+
     def batches(self, header: Header) -> Iterator[Batch | None]:
         """The batches of a block; None for one that was pruned."""
         with self._environment.begin() as txn:

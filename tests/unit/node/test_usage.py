@@ -3,6 +3,7 @@
 from datetime import UTC, datetime
 from pathlib import Path
 
+import lmdb
 import pytest
 
 from p2pledger.chain import batch as batches
@@ -11,7 +12,7 @@ from p2pledger.health.release_receipts import Released, ReleaseReceipt
 from p2pledger.node.usage import Usage, check_statement, counted, month_of, statement
 from p2pledger.primitives.errors import InvalidInput, ProofError
 from p2pledger.rules import two
-from p2pledger.storage.ledger import LmdbLedgerStore
+from p2pledger.storage.ledger import BLOCKS, LmdbLedgerStore, height_key
 from p2pledger.storage.reading import reading_blocks
 from tests.interfaces.chains import CHAIN, GENESIS, NODE, append, body, header
 from tests.unit.execution.ledger import Ledger as World
@@ -55,6 +56,17 @@ def test_a_month_is_counted_by_who_brought_it_in(tmp_path: Path) -> None:
         with pytest.raises(InvalidInput, match="joined later"):
             counted(reader, "2026-11", {bytes(key("Berg").public): "Berg"})
         assert counted(reader, "2027-01", NODES) == {"Berg": Usage(), "Tal": Usage()}
+
+
+def test_a_home_knows_whether_it_has_a_whole_month(tmp_path: Path) -> None:
+    """Else it would sign too low a count."""
+    write(tmp_path)
+    with reading_blocks(tmp_path) as reader:
+        assert reader.reaches_back(at(1, 1), 0)
+    with lmdb.open(str(tmp_path), max_dbs=32) as store, store.begin(store.open_db(BLOCKS.encode()), write=True) as txn:
+        assert txn.delete(height_key(1)) and txn.delete(height_key(2))
+    with reading_blocks(tmp_path) as reader:
+        assert [reader.reaches_back(at(month, 1), 0) for month in (10, 11, 12)] == [False, False, True]
 
 
 def test_a_statement_says_who_has_signed_what() -> None:
