@@ -6,6 +6,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from p2pledger.cli.connect import FILE, Connection, with_connection
+from p2pledger.cli.medicine_alerts import alerts
+from p2pledger.cli.medicine_server import serve
 from p2pledger.cli.output import CommandGroup, say
 from p2pledger.cli.values import Hex
 from p2pledger.primitives.errors import Code, ConfigError, InvalidInput, Refused
@@ -14,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.client.medicines import PackageNames, Trader
+    from p2pledger.client.medicines import PackageCheck, PackageNames, Trader
     from p2pledger.epcis.gs1 import Printed
     from p2pledger.primitives.codec import Record
     from p2pledger.primitives.ids import AccountKey
@@ -28,7 +30,11 @@ def medicine() -> None:
     """Make, ship, check, dispense and recall medicines. CODE is what a scanner types, or (01)…(21)…"""
 
 
-# PackageNames
+medicine.add_command(alerts)
+medicine.add_command(serve)
+
+
+# Names
 
 
 @medicine.command("names")
@@ -212,30 +218,35 @@ def put(connection: Connection, pack: str, into: str | None) -> None:
 @with_connection
 def check(connection: Connection, codes: tuple[str, ...]) -> None:
     """Say of each package whether it is genuine and can be dispensed; the command fails where one is not."""
-    from p2pledger.client.medicines import PackageCheck
-    from p2pledger.client.medicines import check as judge
     from p2pledger.client.moments import moment
 
-    trader, naming, own = _trader(connection), _names(connection), _own_node(connection)
-    printed, now_ms = [_printed(code) for code in codes], own.time_ms(trader.wallet.account)
-
-    async def work(ledger: "LedgerClient") -> list[PackageCheck]:
-        return [await judge(ledger, naming, one, trader, now_ms) for one in printed]
-
-    found = own.ask(trader.wallet.account, work)
+    naming, found = _names(connection), _checked(connection, codes)
     rows = [
         {
             "serial": one.serial,
+            "handle": naming.unit(one.gtin or "", one.serial or ""),
             "result": checked.verdict.name,
             "because": checked.detail,
             "use by": None if checked.lot is None else moment(checked.lot.expires_ms),
         }
-        for one, checked in zip(printed, found, strict=True)
+        for one, checked in found
     ]
     connection.session.show_all(rows, ["serial", "result", "because", "use by"])
-    bad = next((one.verdict for one in found if one.verdict is not Code.OK), None)
+    bad = next((one.verdict for _, one in found if one.verdict is not Code.OK), None)
     if bad is not None:
         raise Refused(bad)
+
+
+def _checked(connection: Connection, codes: tuple[str, ...]) -> "list[tuple[Printed, PackageCheck]]":
+    from p2pledger.client.medicines import check as judge
+
+    trader, naming, own = _trader(connection), _names(connection), _own_node(connection)
+    printed, now_ms = [_printed(code) for code in codes], own.time_ms(trader.wallet.account)
+
+    async def work(ledger: "LedgerClient") -> "list[tuple[Printed, PackageCheck]]":
+        return [(one, await judge(ledger, naming, one, trader, now_ms)) for one in printed]
+
+    return own.ask(trader.wallet.account, work)
 
 
 @medicine.command("dispense")
@@ -246,6 +257,12 @@ def dispense(connection: Connection, codes: tuple[str, ...]) -> None:
     from p2pledger.health.medicines import UnitsDispense
 
     units = _units(_names(connection), codes)
+    if len(units) < len(codes):
+        raise InvalidInput("two of these codes have one serial number: a package was scanned twice, or one is a copy")
+    for printed, checked in _checked(connection, codes):  # the chain does not see the lot and date on the package
+        if checked.verdict is not Code.OK:
+            say(f"{printed.serial}: {checked.detail}")
+            raise Refused(checked.verdict)
     _as_holder_of_units(connection, units, UnitsDispense(units, None))
 
 
@@ -400,12 +417,15 @@ def _as_holder_of_units(
 ) -> None:
     """By the key that holds the first unit, or in the house's own name; the chain judges the rest."""
     from p2pledger.client.medicines import unit_of, whole_pack
+    from p2pledger.health.medicine_stock import Fate
 
     trader, own = _trader(connection), _own_node(connection)
     now_ms = own.time_ms(trader.wallet.account)
 
     async def holder(ledger: "LedgerClient") -> "AccountKey | None":
         unit = await unit_of(ledger, units[0])
+        if unit is not None and unit.fate > Fate.HELD_BACK:  # says more than that somebody else had it
+            raise Refused(Code.E_UNIT_GONE)
         return None if unit is None else (await whole_pack(ledger, unit.pack)).owner
 
     owner = own.ask(trader.wallet.account, holder)
@@ -415,4 +435,4 @@ def _as_holder_of_units(
     connection.ask(key or trader.wallet.account, lambda ledger: ledger.submit(operation))
 
 
-from p2pledger.cli import medicine_documents as _documents  # noqa: E402, F401  (two more commands)
+from p2pledger.cli import medicine_documents as _documents  # noqa: E402, F401  (more commands)

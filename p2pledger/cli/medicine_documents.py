@@ -1,4 +1,4 @@
-"""`p2pledger medicine capture` and `document`: EPCIS events of a house and its partners, in and out."""
+"""`p2pledger medicine capture`, `validate` and `document`: EPCIS events of a house and its partners, in and out."""
 
 from functools import partial
 from pathlib import Path
@@ -8,15 +8,17 @@ import click
 
 from p2pledger.cli import medicine as desk
 from p2pledger.cli.connect import FILE, Connection, with_connection
+from p2pledger.cli.output import CommandContext, with_session
 from p2pledger.cli.values import Hex
 from p2pledger.primitives.errors import InvalidInput, Refused
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
 
-    from p2pledger.client.medicine_documents import Order
+    from p2pledger.client.medicine_documents import Order, Unsaid
     from p2pledger.epcis.events import Event
     from p2pledger.office.medicine_events import CapturedEvents
+    from p2pledger.office.tables import Tables
 
 
 @click.command("capture")
@@ -40,41 +42,86 @@ def capture(
 
     An event counts once. After a failure run it again: it goes on where it was.
     """
-    from p2pledger.client.medicine_documents import Unsaid, orders
-    from p2pledger.client.medicines import contact
-    from p2pledger.epcis.documents import BYTES_MAX, read_document
-    from p2pledger.epcis.events import when
-    from p2pledger.epcis.identifiers import place
-    from p2pledger.epcis.xml import read_xml
-    from p2pledger.node.home import read_bounded
+    from p2pledger.client.medicine_documents import Unsaid
     from p2pledger.primitives.ids import AccountKey
 
-    try:
-        data = read_bounded(file, BYTES_MAX)
-    except FileNotFoundError as error:
-        raise InvalidInput(f"{file} does not exist") from error
-    events = read_xml(data) if data.lstrip(b"\xef\xbb\xbf \t\r\n").startswith(b"<") else read_document(data)
+    case, receiver = None if pack is None else desk._sscc(pack), None if to is None else AccountKey(to)
+    unsaid = None if keep_only else Unsaid(case, receiver, units, contacts(connection, tell))
+    rows = []
+    for event, result in capturing(connection, _read(file), unsaid):
+        if isinstance(result, Refused):
+            raise result
+        rows.append({"time": event.event_time, "place": _place(event), "step": event.biz_step, "result": result})
+    connection.session.show_all(rows, ["time", "place", "step", "result"])
+
+
+def capturing(
+    connection: Connection, events: "Sequence[Event]", unsaid: "Unsaid | None"
+) -> "Iterator[tuple[Event, str | Refused]]":
+    """Each step captures the next event by time, and says what became of it; without `unsaid` they are only kept.
+
+    Raises InvalidInput at once, before anything is done.
+    """
+    from msgspec.structs import replace
+
+    from p2pledger.client.medicine_documents import orders
+    from p2pledger.epcis.events import when
+
     captured = _captured(connection)
     are_known = captured.known(events)
-    own = connection.organisation().organisation
-    unsaid = Unsaid(
-        None if pack is None else desk._sscc(pack),
-        None if to is None else AccountKey(to),
-        units,
-        tuple(contact(own, connection.card(name).box) for name in tell),
-    )
     nothing: list[tuple[Order, ...]] = [() for _ in events]
-    planned = nothing if keep_only else orders(events, are_known, desk._names(connection), unsaid)
-    places = {event.read_point.id: place(event.read_point.id) for event in events if event.read_point is not None}
-    rows = []
-    for event, its, is_known in sorted(zip(events, planned, are_known, strict=True), key=lambda one: when(one[0])):
-        if not is_known:
+    planned = nothing if unsaid is None else orders(events, are_known, desk._names(connection), unsaid)
+    for event in events:
+        _place(event)
+
+    def step(event: "Event", its: "Sequence[Order]") -> str | Refused:
+        if all(captured.known([event])):  # also from this document, or from one that was waiting before it
+            return "known before"
+        try:
             _carry_out_all(connection, captured, event, its)
-            captured.keep(event)
-        result = "known before" if is_known else "on the chain" if its else "kept"
-        where = None if event.read_point is None else places[event.read_point.id]
-        rows.append({"time": event.event_time, "place": where, "step": event.biz_step, "result": result})
-    connection.session.show_all(rows, ["time", "place", "step", "result"])
+        except Refused as refusal:
+            return refusal
+        captured.keep(replace(event, record_time=now()))
+        return "on the chain" if its else "kept"
+
+    ordered = sorted(zip(events, planned, strict=True), key=lambda one: when(one[0]))
+    return ((event, step(event, its)) for event, its in ordered)
+
+
+@click.command("validate")
+@click.argument("files", type=FILE, nargs=-1, required=True)
+@with_session
+def validate(session: CommandContext, files: tuple[Path, ...]) -> None:
+    """Check EPCIS documents offline: show each event's id by the CBV hash, or why a document is refused."""
+    from p2pledger.epcis.event_hash import event_id
+
+    rows: list[dict[str, object]] = []
+    for file in files:
+        try:
+            rows += [{"file": file, "place": _place(one), "id": event_id(one), "refused": None} for one in _read(file)]
+        except InvalidInput as error:
+            rows.append({"file": file, "place": None, "id": None, "refused": str(error)})
+    session.show_all(rows, ["file", "place", "id", "refused"])
+    if refused := sum(row["refused"] is not None for row in rows):
+        raise InvalidInput(f"{refused} of {len(files)} documents are refused")
+
+
+def _read(file: Path) -> "Sequence[Event]":
+    from p2pledger.epcis.documents import BYTES_MAX
+    from p2pledger.epcis.xml import read_json_or_xml
+    from p2pledger.node.home import read_bounded
+
+    try:
+        return read_json_or_xml(read_bounded(file, BYTES_MAX))
+    except FileNotFoundError as error:
+        raise InvalidInput(f"{file} does not exist") from error
+
+
+def _place(event: "Event") -> str | None:
+    """Where it was read; raises InvalidInput for a wrong check digit."""
+    from p2pledger.epcis.identifiers import place
+
+    return None if event.read_point is None else place(event.read_point.id)
 
 
 @click.command("document")
@@ -83,9 +130,6 @@ def capture(
 @with_connection
 def document(connection: Connection, code: str, xml: bool) -> None:
     """Write what you have captured of a package or pack as an EPCIS document, to stdout."""
-    from datetime import UTC, datetime
-
-    from p2pledger.cli.clock import now_ms
     from p2pledger.client.medicine_documents import known_as, way_of
     from p2pledger.epcis.documents import write_document
     from p2pledger.epcis.event_hash import with_ids
@@ -97,16 +141,36 @@ def document(connection: Connection, code: str, xml: bool) -> None:
     events = way_of(name, _captured(connection).about)
     if not events:
         raise InvalidInput(f"nothing was captured of {name}")
-    created = datetime.fromtimestamp(now_ms() // 1000, UTC).isoformat().replace("+00:00", "Z")
     write = write_xml if xml else write_document
-    click.echo(write(with_ids(events), created), nl=False)
+    click.echo(write(with_ids(events), now()), nl=False)
+
+
+def now() -> str:
+    """As documents write a time."""
+    from datetime import UTC, datetime
+
+    from p2pledger.cli.clock import now_ms
+
+    return datetime.fromtimestamp(now_ms() / 1000, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def contacts(connection: Connection, tell: "Sequence[str]") -> tuple[bytes, ...]:
+    """Who we are, sealed to each of these members."""
+    from p2pledger.client.medicines import contact
+
+    return tuple(contact(connection.organisation().organisation, connection.card(name).box) for name in tell)
+
+
+def tables(connection: Connection) -> "Tables":
+    from p2pledger.office.tables import Tables
+
+    return Tables(connection.home().layout.office_tables, connection.organisation().custodian)
 
 
 def _captured(connection: Connection) -> "CapturedEvents":
     from p2pledger.office.medicine_events import CapturedEvents
-    from p2pledger.office.tables import Tables
 
-    return CapturedEvents(Tables(connection.home().layout.office_tables, connection.organisation().custodian))
+    return CapturedEvents(tables(connection))
 
 
 def _carry_out_all(
@@ -151,9 +215,10 @@ def _carry_out(connection: Connection, order: "Order") -> None:
 
 
 def _join() -> None:
-    """`cli.medicine` imports this module at its end, for these two commands."""
+    """`cli.medicine` imports this module at its end, for these commands."""
     desk.medicine.add_command(capture)
     desk.medicine.add_command(document)
+    desk.medicine.add_command(validate)
 
 
 _join()

@@ -4,16 +4,17 @@ An event becomes operations by its business step. Others, such as a sensor's rep
 error, change nothing on the chain; nothing there is taken back either.
 """
 
+import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.medicines import PackageNames, Trader, batches, unit_of, whole_pack
 from p2pledger.epcis.events import AggregationEvent, Event, ObjectEvent, named_in, when
 from p2pledger.epcis.gs1 import Printed, read_code
-from p2pledger.epcis.identifiers import thing
+from p2pledger.epcis.identifiers import check_digit, place, thing
 from p2pledger.health import keys
 from p2pledger.health.medicine_stock import Contact, Fate, Pack, ShortHandle, decode_pack
 from p2pledger.health.medicines import (
@@ -31,6 +32,7 @@ from p2pledger.health.medicines import (
 from p2pledger.health.vocabulary import Handle
 from p2pledger.primitives.errors import Code, InvalidInput, Refused
 from p2pledger.primitives.ids import U64, AccountKey, Millis
+from p2pledger.primitives.table import read_rows
 
 LOT, EXPIRES = "cbvmda:lotNumber", "cbvmda:itemExpirationDate"
 _ENDS: Mapping[str, End] = {"destroying": "destroyed", "decommissioning": "inactive"}
@@ -50,6 +52,20 @@ class Unsaid:
     units: int | None = None
     """How many packages were counted in a pack that has come."""
     contacts: tuple[Contact, ...] = ()
+    partners: Mapping[str, AccountKey] = field(default_factory=dict)
+    """Receivers by their GLN, where `to` names none."""
+
+
+def read_partners(text: str, source: str) -> dict[str, AccountKey]:
+    """A table of gln and address; raises InvalidInput naming the line."""
+    found = {}
+    for line, (gln, address) in read_rows(text, source, ("gln", "address")):
+        if not re.fullmatch("[0-9]{13}", gln) or check_digit(gln[:-1]) != gln[-1] or gln in found:
+            raise InvalidInput(f"{source}, line {line}: a GLN has 13 digits with its check digit, and one line")
+        if not re.fullmatch("[0-9a-fA-F]{64}", address):
+            raise InvalidInput(f"{source}, line {line}: an address has 64 hexadecimal digits")
+        found[gln] = AccountKey(bytes.fromhex(address))
+    return found
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,10 +232,17 @@ class _Reader:
             elif event.biz_step == "receiving":
                 is_counted = len(packs) == 1 and len(things.packs) == 1
                 yield PackOrder(pack, PackReceive(handle, self._counted(things, is_counted), self.unsaid.contacts))
-            elif self.unsaid.to is None:
-                raise InvalidInput("name the receiver's address with --to")
             else:
-                yield PackOrder(pack, PackShip(handle, self.unsaid.to, event.disposition == "returned"))
+                yield PackOrder(pack, PackShip(handle, self._receiver(event), event.disposition == "returned"))
+
+    def _receiver(self, event: Event) -> AccountKey:
+        if self.unsaid.to is not None:
+            return self.unsaid.to
+        named = (place(one.destination) for one in event.destination_list)
+        found = {self.unsaid.partners[gln] for gln in named if gln in self.unsaid.partners}
+        if len(found) != 1:
+            raise InvalidInput("name the receiver's address with --to")
+        return found.pop()
 
     def _counted(self, things: _Things, is_counted: bool) -> U64:
         """Where an event names one pack and packages, they are what was in it."""
@@ -264,11 +287,11 @@ def way_of(name: str, about: Callable[[str], Iterable[Event]]) -> list[Event]:
         one, since, until = waiting.pop()
         events = sorted((event for event in about(one) if since <= when(event) <= until), key=when)
         found += [event for event in events if event not in found]
-        for place, event in enumerate(events):
+        for at, event in enumerate(events):
             pack = _pack_of(event, one)
             if pack is not None and f"{pack} {when(event)}" not in seen:
                 seen.add(f"{pack} {when(event)}")
-                left = (when(later) for later in events[place + 1 :] if _has_left(later, one, pack))
+                left = (when(later) for later in events[at + 1 :] if _has_left(later, one, pack))
                 waiting.append((pack, when(event), next(left, until)))
     return sorted(found, key=when)
 

@@ -87,7 +87,8 @@ async def medicines(stage: TypedStage) -> None:
     forged = PACKAGE.format("forged")
     await stage.types(PHARMACY, "medicine", "check", forged, fails_with=Code.E_UNKNOWN_UNIT)
     await stage.types(PHARMACY, "medicine", "suspect", forged)
-    tell.check("a number that no maker has made is told to all", True)
+    alerts = await stage.types(PHARMACY, "medicine", "alerts")
+    tell.check("a number that no maker has made is on the ledger, for all to see", len(alerts) == 1)
 
     tell.step(6, "The maker calls the lot back")
     await stage.types(MAKER, "medicine", "recall", *lot)

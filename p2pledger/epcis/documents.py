@@ -56,7 +56,17 @@ def read_document(data: bytes) -> tuple[Event, ...]:
 
 
 def write_document(events: Iterable[Event], created: str) -> bytes:
-    """An EPCISDocument that was made at this time. Where two events have one prefix for two things, they say so."""
+    """An EPCISDocument that was made at this time."""
+    return _written(events, created, None)
+
+
+def write_answer(events: Iterable[Event], created: str, query: str = "SimpleEventQuery") -> bytes:
+    """An EPCISQueryDocument with the results of the query of this name."""
+    return _written(events, created, query)
+
+
+def _written(events: Iterable[Event], created: str, query: str | None) -> bytes:
+    """Where two events have one prefix for two things, they say so."""
     shared: dict[str, str] = {}
     listed = []
     for event in events:
@@ -65,12 +75,13 @@ def write_document(events: Iterable[Event], created: str) -> bytes:
             shared.setdefault(prefix, meaning)
         others = {prefix: meaning for prefix, meaning in event.context.items() if shared[prefix] != meaning}
         listed.append({**fields, "@context": others} if others else fields)
+    body = {"eventList": listed}
     document = {
         "@context": [CONTEXT, *({prefix: meaning} for prefix, meaning in shared.items())],
-        "type": "EPCISDocument",
+        "type": "EPCISDocument" if query is None else "EPCISQueryDocument",
         "schemaVersion": "2.0",
         "creationDate": created,
-        "epcisBody": {"eventList": listed},
+        "epcisBody": body if query is None else {"queryResults": {"queryName": query, "resultsBody": body}},
     }
     return msgspec.json.format(msgspec.json.encode(document), indent=2) + b"\n"
 

@@ -98,6 +98,9 @@ class ErrorDeclaration(_Extended, frozen=True, kw_only=True):
     reason: Annotated[str, _word(ERRORS, "a reason")] | None = None
     corrective_event_ids: tuple[Uri, ...] = field(name="correctiveEventIDs", default=())
 
+    def __post_init__(self) -> None:
+        datetime.fromisoformat(self.declaration_time)  # the pattern allows a 31st of February
+
 
 class _Event(_Extended, frozen=True, kw_only=True, tag_field="type"):
     context: Mapping[str, str] = field(name="@context", default_factory=dict)

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any
 from xml.parsers import expat
 
-from p2pledger.epcis.documents import BYTES_MAX, DEPTH_MAX, EVENTS_MAX, event_of, fields_of
+from p2pledger.epcis.documents import BYTES_MAX, DEPTH_MAX, EVENTS_MAX, event_of, fields_of, read_document
 from p2pledger.epcis.events import Event
 from p2pledger.epcis.vocabulary import DISPOSITIONS, ERRORS, PARTIES, STEPS, TRANSACTIONS
 from p2pledger.primitives.errors import InvalidInput
@@ -58,6 +58,11 @@ class _Node:
 
 
 # In
+
+
+def read_json_or_xml(data: bytes) -> tuple[Event, ...]:
+    """The events of a document of either kind; raises InvalidInput."""
+    return read_xml(data) if data.lstrip(b"\xef\xbb\xbf \t\r\n").startswith(b"<") else read_document(data)
 
 
 def read_xml(data: bytes) -> tuple[Event, ...]:

@@ -62,6 +62,12 @@ class CapturedEvents:
         """So many orders were carried out, and whether the next one is under way: the next try goes on there."""
         self._tables.put(BEGUN, {_name(event): encode(Begun(U64(orders), is_sent))})
 
+    def all(self) -> Iterator[tuple[bytes, str, Event]]:
+        """Each with the name of its row, and the id that follows from it."""
+        for name, data in self._tables.all(TABLE):
+            (event,) = read_document(decode(CapturedEvent, data, ROW_BYTES_MAX).document)
+            yield name, name.decode().partition(" ")[0], event
+
     def about(self, name: str) -> Iterator[Event]:
         """Those that name a package or pack. It goes through all: a second for some twenty thousand."""
         for _, data in self._tables.all(TABLE):

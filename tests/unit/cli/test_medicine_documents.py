@@ -241,3 +241,29 @@ def test_nothing_of_it_lies_open_in_the_home(houses: dict[str, House]) -> None:
     maker.captures(write_document(read_document(document(MADE, PACKED)), "2026-03-01T09:00:00Z"))
     table = maker.home().layout.office_tables.read_bytes()
     assert b"S-1" not in table and GTIN.encode() not in table
+
+
+def test_the_counter_tells_copies_apart(houses: dict[str, House]) -> None:
+    """F-61: two packages with one number, one with a later date printed on it, one that another house gave out."""
+    maker, corner, dispense = houses["Maker"], houses["Corner"], inspect.unwrap(medicine.dispense.callback)
+    maker.captures(document(MADE, PACKED, SENT), to=CORNER.public)
+    corner.captures(document(TAKEN))
+    with pytest.raises(InvalidInput, match="one serial number"):
+        dispense(corner, (FIRST, FIRST))
+    with pytest.raises(Refused, match="E_UNKNOWN_UNIT"):
+        dispense(corner, (SECOND, f"{FIRST}(17)351231"))
+    dispense(corner, (FIRST, SECOND))
+    with pytest.raises(Refused, match="E_UNIT_GONE"):
+        dispense(maker, (FIRST,))
+    with pytest.raises(Refused, match="E_UNIT_GONE"):
+        maker.captures(document(GIVEN))
+
+
+def test_documents_are_judged_without_a_home(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """A refused one does not hide those after it."""
+    (tmp_path / "bad").write_bytes(document(FITTED | {"errorDeclaration": {"declarationTime": "2026-02-31T08:00:00Z"}}))
+    (tmp_path / "good").write_bytes(document(MADE))
+    with pytest.raises(InvalidInput, match="1 of 2"):
+        inspect.unwrap(medicine_documents.validate.callback)(CommandContext("", "json"), sorted(tmp_path.iterdir()))
+    bad, good = json.loads(capsys.readouterr().out)
+    assert "errorDeclaration" in bad["refused"] and good["id"] == event_id(*read_document(document(MADE)))

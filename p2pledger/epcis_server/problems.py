@@ -1,0 +1,58 @@
+"""What goes wrong, as the standard's exceptions in the form of RFC 7807."""
+
+from typing import Any
+
+import trio
+from starlette.requests import Request
+from starlette.responses import JSONResponse, Response
+
+from p2pledger.primitives.errors import InvalidInput, P2PLedgerError, Refused, Unavailable
+
+BODY_S_MAX = 120
+
+
+class EpcisProblem(P2PLedgerError):
+    """An answer other than the one that was asked for."""
+
+    def __init__(self, status: int, kind: str, detail: str) -> None:
+        super().__init__(detail)
+        self.status = status
+        self.body: dict[str, Any] = {
+            "type": f"epcisException:{kind}",
+            "title": kind,
+            "status": status,
+            "detail": detail,
+        }
+
+    def response(self) -> Response:
+        headers = {"WWW-Authenticate": "Bearer"} if self.status == 401 else None
+        return JSONResponse(self.body, self.status, headers, "application/problem+json")
+
+
+def problem_of(error: Exception) -> EpcisProblem:
+    """By who is to blame."""
+    match error:
+        case EpcisProblem():
+            return error
+        case Refused():
+            return EpcisProblem(400, "ValidationException", f"{error.code.name}: {error.code.advice}")
+        case InvalidInput():
+            return EpcisProblem(400, "ValidationException", str(error))
+        case _:
+            return EpcisProblem(503 if isinstance(error, Unavailable) else 500, "ImplementationException", str(error))
+
+
+def not_found(what: str) -> EpcisProblem:
+    return EpcisProblem(404, "NoSuchNameException", f"there is no such {what}")
+
+
+async def body_of(request: Request, bytes_max: int, kind: str) -> bytes:
+    """Raises an EpcisProblem of this kind before it has read much more than allowed."""
+    data = bytearray()
+    with trio.move_on_after(BODY_S_MAX):
+        async for piece in request.stream():
+            data += piece
+            if len(data) > bytes_max:
+                raise EpcisProblem(413, kind, f"the limit is {bytes_max} bytes")
+        return bytes(data)
+    raise EpcisProblem(408, kind, f"the limit is {BODY_S_MAX} seconds")
