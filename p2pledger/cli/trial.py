@@ -172,14 +172,21 @@ def analyse(
 
 @trial.command("prove")
 @STUDY
+@click.option("--rows-of", "participants", multiple=True, metavar="PARTICIPANT", help="Prove these rows alone; repeat.")
 @with_connection
-def prove(connection: Connection, folder: Path) -> None:
+def prove(connection: Connection, folder: Path, participants: tuple[str, ...]) -> None:
     """Write what the chain says of the study, with proofs, into STUDY: then anybody can verify it offline."""
+    from p2pledger.client.trials.shown_rows import show_rows
     from p2pledger.storage.files import put_private
 
     files = _folder(folder)
     text, history = _evidence(connection, files)
     put_private(files.papers / "chain.json", text.encode())
+    if participants:
+        shown = [show_rows(files, number, participants) for number in range(1, history.study.cuts + 1)]
+        if absent := set(participants).difference(*shown):
+            raise InvalidInput(f"no data cut has a row of {min(absent)!r}")
+        say("papers/rows-*.json show their data. Keep papers/cut-* at home: those open everybody's")
     _show(connection.session, history)
 
 
@@ -188,19 +195,24 @@ def prove(connection: Connection, folder: Path) -> None:
 @click.option(
     "--chain", "chain", type=Hex(32), metavar="HASH", help="The consortium's chain id. [default: shown, not checked]"
 )
+@click.option("--source", "sources", type=FILE, multiple=True, help="An export whose rows must be in the data; repeat.")
+@click.option("--participant", help="Its column that says whose a row is.")
+@click.option("--code", type=click.Path(exists=True, path_type=Path), multiple=True, help="As given to 'analyse'.")
+@click.option("--environment", type=FILE, help="As given to 'analyse'.")
+@click.option("--document", "documents", type=FILE, multiple=True, help="A protocol, plan or approval; repeat.")
 @with_session
-def verify(session: CommandContext, report: Path, chain: bytes | None) -> None:
+def verify(session: CommandContext, report: Path, chain: bytes | None, **originals: Any) -> None:
     """Check REPORT offline, with the papers in its folder: is it what the study said that it would do?
 
     Status 5: something is not as it was, or the report measures something else than was registered.
     """
     from p2pledger.client.trials.judging import read_report
-    from p2pledger.client.trials.verifying import require_chain, verify_study
+    from p2pledger.client.trials.verifying import StudyOriginals, require_chain, verify_study
 
     files = _folder(report.parent)
     text = files.text(report.name)
     read_report(text)
-    verdict = verify_study(files, text)
+    verdict = verify_study(files, text, StudyOriginals(**originals))
     if chain is not None:
         require_chain(verdict.history, chain)
     _say_verdict(session, verdict)
@@ -212,8 +224,14 @@ def _say_verdict(session: CommandContext, verdict: "StudyVerdict") -> None:
     session.show_all(rows, ["finding", "outcome", "detail"])
     say(f"chain {history.chain.hex()}, study {history.identifier.hex()}, as of {moment(history.proven_ms)}")
     say(f"registered {moment(history.versions[0].time_ms)}; {verdict.analyses} analyses are those that the chain knows")
+    if others := history.study.analyses - verdict.analyses:
+        say(f"{others} more analyses were run, and are not in the report")
+    for line in verdict.traced:
+        say(line)
     if verdict.unseen:
-        say(f"the rows of data cut {', '.join(map(str, verdict.unseen))} are not here, and so not checked")
+        say(
+            f"the rows of data cut {', '.join(map(str, verdict.unseen))} are not all here: only those shown are checked"
+        )
     if history.study.phase != "reported":
         say(f"the study is {history.study.phase}: its sponsor can still add to it")
     if verdict.is_as_said:

@@ -91,6 +91,11 @@ def read_history(text: str) -> StudyHistory:
     assert len(evidence.genesis) <= GENESIS_BYTES_MAX, "parse_genesis refuses longer ones"
     charters = Charters(founding)
     check_history(evidence.passages, charters)
+    return check_study(evidence, charters)
+
+
+def check_study(evidence: StudyEvidence, charters: Charters) -> StudyHistory:
+    """What its values prove to whoever trusts these members; raises ProofError."""
     if not evidence.values:
         raise ProofError("state proof: there is none")
     study_key = keys.study(evidence.study)
@@ -102,7 +107,7 @@ def read_history(text: str) -> StudyHistory:
     data = [value for _, value in found]
     cuts, runs = study.versions, study.versions + study.cuts
     return StudyHistory(
-        founding.chain,
+        charters.chain,
         evidence.study,
         _proven(evidence.values[0], study_key, charters)[0],
         study,

@@ -6,6 +6,7 @@ were open and are only listed.
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import Any, Literal
 
 from p2pledger.client.trials.design import DESIGN_CHARACTERS_MAX, DesignPaper, Measured, read_outcome
@@ -36,14 +37,14 @@ class ReportedOutcome:
 class ReportFinding:
     """One thing that a reader should know."""
 
-    kind: Switch | Literal["amended"]
+    kind: Switch | Literal["amended", "after lock"]
     outcome: str
     detail: str
 
     @property
     def is_switch(self) -> bool:
         """Whether the report says something else than the study did; amendments in time are no switches."""
-        return self.kind != "amended"
+        return self.kind not in ("amended", "after lock")
 
 
 def read_report(text: str) -> tuple[ReportedOutcome, ...]:
@@ -75,7 +76,7 @@ def switches(designs: Sequence[tuple[Phase, DesignPaper]], report: Sequence[Repo
     blind = [_by_name(paper) for phase, paper in designs if phase in BLIND]
     late = [_by_name(paper) for phase, paper in designs if phase not in BLIND]
     promised, reported = blind[-1], {one.outcome.name: one.outcome for one in report}
-    found = [*_amended(blind), *_missing(promised, reported)]
+    found = [*_amended(blind), *_missing(promised, reported), *_documents(designs)]
     for name, outcome in reported.items():
         before = promised.get(name)
         if before is not None:
@@ -101,6 +102,18 @@ def _amended(blind: Sequence[Mapping[str, Measured]]) -> list[ReportFinding]:
         changes = _differences(name, first[name], last[name]) if name in last else []
         found += [ReportFinding("amended", name, f"in time, {one.detail}") for one in changes]
     return found
+
+
+def _documents(designs: Sequence[tuple[Phase, DesignPaper]]) -> list[ReportFinding]:
+    """Another analysis of the same outcome is a way to switch it, too."""
+    return [
+        ReportFinding("amended", "", f"the {name} was changed in time")
+        if phase in BLIND
+        else ReportFinding("too late", "", f"the {name} was changed when it was known who got what")
+        for (_, before), (phase, after) in pairwise(designs)
+        for name in ("protocol", "plan")
+        if getattr(before, name) != getattr(after, name)
+    ]
 
 
 def _missing(promised: Mapping[str, Measured], reported: Mapping[str, Measured]) -> list[ReportFinding]:

@@ -5,9 +5,10 @@
                                                      papers/cut-N.json, .jsonl   each data cut: its salt, its rows
                                                      papers/run-N.json, -output.json   each analysis with its results
                                                      papers/chain.json       what the chain says, with proofs
+                                                     papers/rows-N.json      chosen rows of a cut, with proofs
 
-A paper that the chain knows is never written over. Whoever has the folder can check the report; without `cut-N.jsonl`
-it shows nobody's data, and its rows are not checked.
+A paper that the chain knows is never written over. Whoever has the folder can check the report; without `cut-N.*`
+it shows only the chosen rows, and the others are not checked.
 """
 
 import json
@@ -185,10 +186,11 @@ class Leaves:
         self._hashes = bytearray()
 
     def add(self, row: bytes) -> None:
-        salt = blake2b(
-            self.count.to_bytes(8, "big"), key=self._salt, digest_size=32, person=b"p2pl/trial-row/1"
-        ).digest()
-        self._hashes += merkle.leaf_hash(salt + row)
+        self._hashes += merkle.leaf_hash(self.salt(self.count) + row)
+
+    def salt(self, place: int) -> bytes:
+        """Of one row; it says nothing of the others'."""
+        return blake2b(place.to_bytes(8, "big"), key=self._salt, digest_size=32, person=b"p2pl/trial-row/1").digest()
 
     @property
     def count(self) -> int:
@@ -196,7 +198,11 @@ class Leaves:
 
     @property
     def root(self) -> bytes:
-        return merkle.root_of_hashes([bytes(self._hashes[at : at + 32]) for at in range(0, len(self._hashes), 32)])
+        return merkle.root_of_hashes(self.hashes)
+
+    @property
+    def hashes(self) -> list[bytes]:
+        return [bytes(self._hashes[at : at + 32]) for at in range(0, len(self._hashes), 32)]
 
 
 def _lines_of(path: Path) -> Iterator[bytes]:

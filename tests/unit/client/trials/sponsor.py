@@ -67,10 +67,10 @@ class Sponsor:
         self.files.keep_cut(1, paper)
         self._submit(DataCut(STUDY, paper.root, paper.rows, paper.participants, 0))
 
-    def analyse(self) -> None:
-        paper = RunPaper(1, hash32("code").hex(), hash32("environment").hex(), OUTPUT, b"t" * 32)
+    def analyse(self, cut: int = 1, code: str = "c0" * 32, environment: str = "e0" * 32) -> None:
+        paper = RunPaper(cut, code, environment, OUTPUT, b"t" * 32)
         self.files.keep_run(1, paper)
-        self._submit(AnalysisRun(STUDY, 1, hash32("code"), hash32("environment"), paper.committed))
+        self._submit(AnalysisRun(STUDY, cut, bytes.fromhex(code), bytes.fromhex(environment), paper.committed))
 
     def prove(self) -> None:
         self.chain.tick()

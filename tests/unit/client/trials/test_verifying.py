@@ -1,14 +1,20 @@
 """F-52 and F-53: a study's papers check its report offline, and each way to switch outcomes is named."""
 
 import json
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
-from p2pledger.client.trials.verifying import StudyVerdict, verify_study
+from p2pledger.client.trials.design import document_hash
+from p2pledger.client.trials.papers import code_hash
+from p2pledger.client.trials.rows import read_rows_of
+from p2pledger.client.trials.shown_rows import show_rows
+from p2pledger.client.trials.verifying import StudyOriginals, StudyVerdict, verify_study
+from p2pledger.health.trials import DataCut
 from p2pledger.primitives.errors import InvalidInput, ProofError
-from tests.unit.client.trials.sponsor import FALLS, PAIN, SLEEP, Sponsor, report
+from tests.unit.client.trials.sponsor import FALLS, PAIN, SLEEP, STUDY, Sponsor, report
 
 
 @pytest.fixture
@@ -120,3 +126,53 @@ def test_what_is_no_report(sponsor: Sponsor) -> None:
             verify_study(sponsor.files, text)
     with pytest.raises(ProofError, match="analysis 2: the chain has 1"):
         verify_study(sponsor.files, report({**PAIN, "analysis": 2}))
+
+
+def test_a_source_record_is_followed_to_the_report_without_the_others(sponsor: Sponsor) -> None:
+    """F-51: with all rows at hand, and with the proof of one participant's alone."""
+    files, source = sponsor.files, sponsor.files.root / "site.csv"
+    source.write_text("record_id,pain\nP1,40\nP11,20\nP3,7\n")
+    paper = files.commit_rows(2, read_rows_of(source), frozenset(), None)
+    files.keep_cut(2, paper)
+    sponsor._submit(DataCut(STUDY, paper.root, 3, 3, 0))
+    sponsor.analyse(cut=2)
+    sponsor.prove()
+
+    def verdict(rows: str) -> StudyVerdict:
+        source.write_text(f"record_id,pain\n{rows}\n")
+        return verify_study(files, report(PAIN, SLEEP), StudyOriginals([source]))
+
+    assert verdict("P3,7\nP1,40").traced == ("all 2 rows of site.csv are in data cut 2",)
+    assert kinds(verdict("P1,40")) == [("after lock", "pain"), ("after lock", "sleep")]
+    assert show_rows(files, 2, ["P1", "P9"]) == {"P1"}
+    for path in list(files.papers.glob("cut-*")):
+        path.unlink()
+    assert verdict("P1,40").is_as_said
+    for other in ("P1,41", "P11,20"):
+        with pytest.raises(ProofError, match="source: 1 of 1 rows"):
+            verdict(other)
+    shown = files.papers / "rows-2.json"
+    shown.write_text(shown.read_text().replace('\\"40', '\\"41'))
+    with pytest.raises(ProofError, match="data cut 2: row 1"):
+        verdict("P1,41")
+
+
+def test_programs_and_documents_are_those_of_the_study(sponsor: Sponsor) -> None:
+    files, plan, other = sponsor.files, sponsor.files.root / "plan.pdf", sponsor.files.root / "approval.pdf"
+    sponsor.analyse(code=code_hash([plan]), environment=document_hash(plan))
+    sponsor.prove()
+    given = StudyOriginals(code=[plan], environment=plan, documents=[plan])
+    assert len(verify_study(files, report(PAIN, SLEEP), given).traced) == 3
+    for wrong in (StudyOriginals(code=[other]), StudyOriginals(environment=other), StudyOriginals(documents=[other])):
+        with pytest.raises(ProofError, match=r"analysis: none|design: no version"):
+            verify_study(files, report(PAIN, SLEEP), wrong)
+    files.keep_design(1, replace(files.design(1), approval=document_hash(other)))
+    with pytest.raises(ProofError, match="its approval is not"):
+        verify_study(files, report(PAIN, SLEEP))
+
+
+def test_a_plan_that_changes_after_the_unblinding_is_a_switch(sponsor: Sponsor) -> None:
+    (sponsor.files.root / "plan.pdf").write_text("another test")
+    finished(sponsor, PAIN, SLEEP)
+    verdict = verify_study(sponsor.files, report(PAIN, SLEEP))
+    assert kinds(verdict) == [("too late", "")] and not verdict.is_as_said
