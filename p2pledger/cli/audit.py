@@ -10,7 +10,7 @@ from p2pledger.cli.connect import FILE, Connection, with_connection
 from p2pledger.cli.output import CommandGroup, say
 from p2pledger.cli.values import Hex, Instant
 from p2pledger.client.moments import moment
-from p2pledger.primitives.errors import ProofError
+from p2pledger.primitives.errors import InvalidInput, ProofError
 
 if TYPE_CHECKING:
     from p2pledger.client.joint_keys import Audited
@@ -81,6 +81,9 @@ def log(connection: Connection, pid: bytes | None) -> None:
     "--suspension", "suspensions", type=FILE, multiple=True, help="Accounting: an agency's statement; repeat."
 )
 @click.option("--font", type=FILE, help="PDF: a TrueType font, for names beyond Latin letters.")
+@click.option("--study", type=Hex(16), help="Instead of a log: every design, data cut and analysis of this study.")
+@click.option("--package", metavar="CODE", help="Instead of a log: the state, lot and holder of this package.")
+@click.option("--vitals", is_flag=True, help="Instead of a log: this home's anchors of vital signs, all or --since.")
 @with_connection
 def export(
     connection: Connection,
@@ -93,6 +96,9 @@ def export(
     addresses: Path | None,
     suspensions: tuple[Path, ...],
     font: Path | None,
+    study: bytes | None,
+    package: str | None,
+    vitals: bool,
 ) -> None:
     """Write the access log, verified, into FILE.
 
@@ -102,6 +108,14 @@ def export(
     from p2pledger.cli.audit_papers import PatientPapers
     from p2pledger.node.home import write_new
 
+    if subjects := (study is not None) + (package is not None) + vitals:
+        from p2pledger.cli.audit_extracts import proofs_of, write_extract
+
+        is_of_patient = any((pid, cards, slips, addresses, suspensions, font, since_ms and not vitals))
+        if subjects > 1 or is_of_patient or kind not in ("json", "csv"):
+            raise InvalidInput("--study, --package and --vitals each stand alone, as json or csv")
+        write_extract(connection, file, kind, proofs_of(connection, study, package, since_ms))
+        return
     asking, patient = connection.about(pid)
     papers = PatientPapers(connection, patient, cards, slips)
     chain = connection.founding().chain

@@ -30,11 +30,17 @@ _FILE_BYTES_MAX = 512 * 1024 * 1024
 @with_session
 def verify(session: CommandContext, file: Path, genesis: str | None) -> None:
     """Check FILE offline and show what it proves. Status 5 names the step that fails."""
+    from p2pledger.client.audit.extracts import COLUMNS, is_extract, verify_extract
     from p2pledger.client.export import chain_in, is_line, verify_export, verify_line
     from p2pledger.node.home import read_text
 
     chain, known = _trusted(session, genesis)
     data = read_text(file, _FILE_BYTES_MAX).encode()
+    if is_extract(data):
+        extract = verify_extract(data, chain, known)
+        session.show_all(extract.lines, COLUMNS)
+        say(f"verified: this is what chain {chain.hex()} says of {extract.about}")
+        return
     before = None if known is None else _chain_before(known)
     if before is not None and chain_in(data) == before:
         chain, known = before, None

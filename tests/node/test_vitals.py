@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from p2pledger.client.vitals.minutes import GatewayFolder
 from p2pledger.demo.cluster import Cluster
 from tests.node.test_wallet import Terminal
 
@@ -29,14 +30,19 @@ async def test_a_sample_from_the_monitor_to_its_proof(consortium: Callable[..., 
     pid = await terminal.registers(wallet, hospital)
 
     await confirmed(terminal, home, [LINE.format(second, 70 + second) for second in range(10)])
-    (tmp_path / "more.ndjson").write_text(LINE.format(10, 80))
+    (tmp_path / "more.ndjson").write_text(LINE.format(10, 80) + LINE.format(0, 60).replace("bed-1", "bed-2"))
     taken = await terminal.types("vitals", "take", tmp_path / "more.ndjson", *home)
-    assert (taken["samples"], taken["anchors"]) == (1, 1)
+    assert (taken["samples"], taken["anchors"]) == (2, 1)
 
-    (tmp_path / "beds.csv").write_text("device,patient,from,until\nbed-1,P1,-,-\n")
+    (tmp_path / "beds.csv").write_text("device,patient,from,until\nbed-1,P1,-,-\nbed-2,P2,-,-\n")
     (tmp_path / "patients.csv").write_text(f"P1,{pid}\n")
     tables = ("--beds", tmp_path / "beds.csv", "--patients", tmp_path / "patients.csv")
     (batch,) = await terminal.types("vitals", "file", *tables, "--without-release", *home)
+    folder = GatewayFolder(cluster.member(hospital).layout.vitals, cluster.wallet(hospital).custodian.box)
+    waiting = [stream.device for number in folder.minutes() for _, stream in folder.minute(number).streams]
+    assert waiting == ["bed-2"], "its patient has no chart yet"
+    await terminal.types("audit", "export", tmp_path / "anchors.json", "--vitals", *home)
+    assert "anchor 1" in [line["what"] for line in await terminal.types("verify", tmp_path / "anchors.json", *home)]
     record, proof = tmp_path / "pulse.json", tmp_path / "pulse.proof"
     await terminal.types("record", "open", f"{batch['batch']}/0", "--to", record, *home)
     await terminal.types("vitals", "prove", record, "--time", "2026-09-21T14:13:05Z", "--to", proof, *home)

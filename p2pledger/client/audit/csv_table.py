@@ -2,7 +2,7 @@
 
 import csv
 import io
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from p2pledger.client.audit import words
 from p2pledger.client.audit.disclosures import PART2_NOTICE, PART2_NOTICE_REFERENCE, Named
@@ -18,11 +18,16 @@ _FORMULA = ("=", "+", "-", "@", "\t", "\r")
 
 
 def to_csv(rows: Sequence[Named]) -> bytes:
+    """The access log."""
+    return table(COLUMNS, map(_values, rows))
+
+
+def table(columns: Sequence[str], rows: Iterable[Iterable[object]]) -> bytes:
     """UTF-8, RFC 4180. A cell that a spreadsheet would take for a formula begins with an apostrophe."""
     text = io.StringIO()
     writer = csv.writer(text)
-    writer.writerow(COLUMNS)
-    writer.writerows([_cell(value) for value in _values(row)] for row in rows)
+    writer.writerow(columns)
+    writer.writerows([_cell(value) for value in row] for row in rows)
     return text.getvalue().encode()
 
 
