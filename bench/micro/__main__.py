@@ -3,7 +3,7 @@
 import sys
 from collections.abc import Callable, Sequence
 
-from bench.micro import blocks, disk, epochs, intake, port, release, shares, vitals
+from bench.micro import blocks, disk, epochs, intake, medicines, port, release, shares, vitals
 
 BENCHMARKS: dict[str, Callable[[Sequence[str]], None]] = {
     "port": port.main,
@@ -13,6 +13,7 @@ BENCHMARKS: dict[str, Callable[[Sequence[str]], None]] = {
     "epochs": epochs.main,
     "intake": intake.main,
     "vitals": vitals.main,
+    "medicines": medicines.main,
 }
 
 
