@@ -65,6 +65,7 @@ def capturing(
     from msgspec.structs import replace
 
     from p2pledger.client.medicine_documents import orders
+    from p2pledger.epcis.documents import read_document, write_document
     from p2pledger.epcis.events import when
 
     captured = _captured(connection)
@@ -73,6 +74,7 @@ def capturing(
     planned = nothing if unsaid is None else orders(events, are_known, desk._names(connection), unsaid)
     for event in events:
         _place(event)
+        read_document(write_document([event], event.event_time))  # one that cannot be read back would fail every query
 
     def step(event: "Event", its: "Sequence[Order]") -> str | Refused:
         if all(captured.known([event])):  # also from this document, or from one that was waiting before it

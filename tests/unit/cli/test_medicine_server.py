@@ -1,5 +1,6 @@
 """F-62: a house's systems capture and query by the standard's paths, on the contracts themselves."""
 
+import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
@@ -99,8 +100,10 @@ async def test_what_cannot_be_done_is_an_exception_of_the_standard(houses: dict[
     monkeypatch.setattr(capturing, "BYTES_MAX", 5_000)
     async with served(houses["Maker"]) as client:
         post = partial(client.post, "/capture", content=document(COOLED))
+        deep = COOLED | {"@context": CONTEXT, "acme:deep": json.loads("[" * 30 + "]" * 30)}
         for answer, status, kind in (
             (await post(content=document(COOLED, MADE | {"action": "CREATE"})), 400, "Validation"),
+            (await client.post("/events", json=deep), 400, "Validation"),
             (await post(params={"keeponly": "true"}), 400, "Validation"),
             (await post(content=bytes(5_001)), 413, "CaptureLimitExceeded"),
             (await post(headers={"Content-Type": "text/plain"}), 415, "UnsupportedMediaType"),
