@@ -197,7 +197,7 @@ def prove(connection: Connection, folder: Path, participants: tuple[str, ...]) -
 )
 @click.option("--source", "sources", type=FILE, multiple=True, help="An export whose rows must be in the data; repeat.")
 @click.option("--participant", help="Its column that says whose a row is.")
-@click.option("--code", type=click.Path(exists=True, path_type=Path), multiple=True, help="As given to 'analyse'.")
+@click.option("--code", type=click.Path(path_type=Path), multiple=True, help="As given to 'analyse'.")
 @click.option("--environment", type=FILE, help="As given to 'analyse'.")
 @click.option("--document", "documents", type=FILE, multiple=True, help="A protocol, plan or approval; repeat.")
 @with_session
