@@ -191,7 +191,10 @@ def house_in(session: CommandContext, folder: Path) -> "GatewaySetup":
     ]
     guests = () if config.overlay is None else config.overlay.welcome
     welcome = frozenset(_named(connection, "overlay.welcome", name) for name in guests)
-    return GatewaySetup(folder, config, founding, card, nodes, office, others, houses, welcome)
+    named = {one.organisation: config.vault.custodians[one.name].stand_in for one in others}
+    named[card.organisation] = config.vault.stand_in
+    stand_ins = {whose: vault_address(connection, text) for whose, text in named.items() if text}
+    return GatewaySetup(folder, config, founding, card, nodes, office, others, houses, welcome, stand_ins=stand_ins)
 
 
 def _named(connection: Connection, setting: str, name: str) -> bytes:

@@ -62,6 +62,8 @@ class CustodianSection(_Section, frozen=True):
     """The port of its vault service, HOST:PORT=NODE."""
     people: str
     """The system of its patients' ids in our house's table of identifiers."""
+    stand_in: str = ""
+    """The vault service that is asked while that one is silent, HOST:PORT=NODE: one of its `vault.stand_ins`."""
 
 
 class HouseSection(_Section, frozen=True):
@@ -80,6 +82,8 @@ class VaultsSection(_Section, frozen=True):
 
     people: str = ""
     """The system of our patients' ids in the house's table of identifiers."""
+    stand_in: str = ""
+    """The vault service that is asked while ours is silent, HOST:PORT=NODE: one of our `vault.stand_ins`."""
     custodians: dict[str, CustodianSection] = msgspec.field(default_factory=dict)
     """By a name of your choice."""
 

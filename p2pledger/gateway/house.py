@@ -1,8 +1,8 @@
 """Puts the gateway together: from its folder to everything that a request needs."""
 
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
@@ -32,6 +32,7 @@ from p2pledger.gateway.enquiries import RecordReading
 from p2pledger.gateway.export_desk import ExportDesk
 from p2pledger.gateway.export_files import ExportFolder
 from p2pledger.gateway.exporting import Exports
+from p2pledger.gateway.failover import Failover, FailoverLinks
 from p2pledger.gateway.folder import LABELS, STAFF
 from p2pledger.gateway.front_desk import FrontDesk
 from p2pledger.gateway.guest_desk import GuestDesk
@@ -95,6 +96,8 @@ class GatewaySetup:
     welcome: frozenset[bytes] = frozenset()
     """Organisations whose people may ask here."""
     now_s: Callable[[], float] = time
+    stand_ins: Mapping[bytes, VaultAddress] = field(default_factory=dict)
+    """By the organisation for which each serves."""
 
     def staff_keys(self) -> StaffKeys:
         """Raises ConfigError."""
@@ -143,7 +146,7 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
         client(limits.upstream_s) as http,
         trio.open_nursery() as nursery,
     ):
-        links = VaultLinks(nursery, house.founding.chain, own.signing)
+        links = FailoverLinks(nursery, house.founding.chain, own.signing)
         office = SteadyOffice(links, house.office, house.card.organisation)
         upstream = None if config.overlay is None else house.upstream(http, config.overlay)
         people = config.vault.people
@@ -165,9 +168,7 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
             if house.welcome:
                 guests.append(GuestDesk(upstream, desk, context, writer, house.welcome, staff_keys.offer_key()))
         else:
-            houses = [VaultHouse(office, house.card.name, people)]
-            for one in house.custodians:
-                houses.append(VaultHouse(HouseOffice(links, one.office, one.organisation), one.name, one.people))
+            houses = list(_custodians(house, links, office))
             records = VaultReading(houses, desk, VaultSessions(house.founding.chain, ledgers, decisions))
             changes = VaultWriting(desk, records, ChainRules(ledger))
         interface = OVERLAY if config.mode == "overlay" else VAULT
@@ -196,6 +197,20 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
         fhir = replace(fhir, beside=beside)
         yield Running(fhir, desk, ledger, journal, decisions, upstream, CollectorRegistry(), exports, teller)
         nursery.cancel_scope.cancel()
+
+
+def _custodians(house: GatewaySetup, links: FailoverLinks, own: HouseOffice) -> Iterator[VaultHouse]:
+    """Ours first. Stand-ins become known to the links; a request has time left for them, and for the other houses."""
+    request_s = house.config.limits.request_s
+    found = [VaultHouse(own, house.card.name, house.config.vault.people)]
+    for other in house.custodians:
+        office = HouseOffice(links, other.office, other.organisation)
+        found.append(VaultHouse(office, other.name, other.people, patience_s=0.7 * request_s))
+    for one in found:
+        whose, address = one.office.organisation, one.office.address
+        if whose in house.stand_ins:
+            links.failovers[address] = Failover(whose, house.stand_ins[whose], patience_s=0.3 * request_s)
+        yield replace(one, failover=links.failovers.get(address))
 
 
 async def _fetched(http: httpx2.AsyncClient, url: str) -> bytes:

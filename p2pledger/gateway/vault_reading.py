@@ -1,6 +1,7 @@
 """Reading from vaults: a patient's sealed records at one or several custodians, as one chart (F-37)."""
 
 import json
+import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, field
 from typing import TypeVar
@@ -16,10 +17,11 @@ from p2pledger.fhir.spans import Extracted, read
 from p2pledger.gateway.break_glass import refusal, requester
 from p2pledger.gateway.desks import PeopleDesk
 from p2pledger.gateway.enquiries import Enquiry, Slice, Visible
+from p2pledger.gateway.failover import Failover
 from p2pledger.gateway.judging import Requester
 from p2pledger.gateway.outcomes import NO_LEDGER, NO_METHOD, NOT_FOUND, TOO_MANY, Ended
 from p2pledger.gateway.pace import DecisionPace
-from p2pledger.gateway.vault_sessions import SESSION_MS, Readable, VaultSessions
+from p2pledger.gateway.vault_sessions import SESSION_MS, Readable, VaultSessions, VaultSilent
 from p2pledger.health.commitments import FHIR_JSON, RecordRef, record_handle
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
 
@@ -39,6 +41,14 @@ class VaultHouse:
     name: str
     people: str
     """The system of its patients' ids in our house's table of identifiers."""
+    patience_s: float = math.inf
+    """After so long an answer leaves without its records, and says so."""
+    failover: Failover | None = None
+
+    @property
+    def is_from_copies(self) -> bool:
+        """Whether an access that is in use may rest on what its stand-in has listed."""
+        return self.failover is not None and trio.current_time() - self.failover.served_s < SESSION_MS / 1000
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,7 +141,7 @@ class VaultReading:
     ) -> Visible:
         asker = await self._asker(enquiry)
         readable, silent = await self._readable(enquiry, asker, patient)
-        remarks = tuple(map(_silent, sorted(silent)))
+        remarks = self._remarks(silent)
         if not readable:
             raise refusal(enquiry, await self.desk.member(enquiry.caller))
         found = [one for one in readable if one.record.resource_type in resource_types and _is_named(one, parameters)]
@@ -140,12 +150,21 @@ class VaultReading:
         if codes or enquiry.caller.scopes.has_conditions:
             if len(found) > _OPENED_MAX:
                 raise Ended(TOO_MANY)
-            items = [item for item in await self._opened(enquiry, asker, found) if _has_codes(item, codes)]
-            return Visible(tuple(part.of(items)), len(items), remarks=remarks)
-        shown = part.of(found)
-        items = await self._opened(enquiry, asker, shown) if part.count != 0 else []
-        provenance = tuple(self._provenance(one, enquiry) for one in shown)
-        return Visible(tuple(items), len(found), provenance=provenance, remarks=remarks)
+            fitting = [
+                (one, item) for one, item in await self._paired(enquiry, asker, found) if _has_codes(item, codes)
+            ]
+            shown, total = part.of(fitting), len(fitting)
+        else:
+            shown, total = await self._paired(enquiry, asker, part.of(found)), len(found)
+        provenance = tuple(self._provenance(one, enquiry) for one, _ in shown)
+        return Visible(tuple(item for _, item in shown), total, provenance=provenance, remarks=remarks)
+
+    def _remarks(self, silent: Collection[str]) -> tuple[Extracted, ...]:
+        """One OperationOutcome about all that may be missing, or none."""
+        texts = [f"{name} does not answer just now." for name in sorted(silent)]
+        copied = (house.name for house in self.houses if house.is_from_copies and house.name not in silent)
+        texts += [f"Records of {name} may come from a copy, which can lack the newest." for name in copied]
+        return (_incomplete(texts),) if texts else ()
 
     async def committed(
         self, enquiry: Enquiry, resource_types: Sequence[str], patient: str
@@ -158,7 +177,7 @@ class VaultReading:
         readable, silent = await self._readable(enquiry, asker, patient)
         if not readable:
             raise refusal(enquiry, await self.desk.member(enquiry.caller))
-        yield [(_silent(house), None) for house in sorted(silent)]
+        yield [(one, None) for one in self._remarks(silent)]
         found = [one for one in readable if one.record.resource_type in resource_types]
         for start in range(0, len(found), _PART):
             opened = await self.sessions.open(asker, found[start : start + _PART])
@@ -174,8 +193,9 @@ class VaultReading:
 
         async def at(house: VaultHouse, pid: bytes) -> None:
             try:
-                found[house.name] = await self.sessions.records(asker, house.office, pid, enquiry.now_ms)
-            except (Unavailable, PeerFault):
+                with trio.fail_after(house.patience_s):
+                    found[house.name] = await self.sessions.records(asker, house.office, pid, enquiry.now_ms)
+            except (Unavailable, PeerFault, trio.TooSlowError):
                 silent.append(house.name)
 
         known = await self._charts(patient)
@@ -200,8 +220,14 @@ class VaultReading:
         return [(house, pid) for house, pid in pids if pid is not None]
 
     async def _opened(self, enquiry: Enquiry, asker: Requester, wanted: Sequence[Readable]) -> list[Extracted]:
-        items = [_item(one) for one in await self.sessions.open(asker, wanted)]
-        return [item for item in items if item is not None and enquiry.caller.scopes.show(item.resource)]
+        return [item for _, item in await self._paired(enquiry, asker, wanted)]
+
+    async def _paired(
+        self, enquiry: Enquiry, asker: Requester, wanted: Sequence[Readable]
+    ) -> list[tuple[Readable, Extracted]]:
+        """Those that the token's scopes show, each with its content."""
+        items = zip(wanted, map(_item, await self.sessions.open(asker, wanted)), strict=True)
+        return [(one, item) for one, item in items if item is not None and enquiry.caller.scopes.show(item.resource)]
 
     def _provenance(self, one: Readable, enquiry: Enquiry) -> Extracted:
         """Which custodian has committed to a record, and to which."""
@@ -212,7 +238,7 @@ class VaultReading:
         resource = {
             "resourceType": "Provenance",
             "id": f"{record.ref.batch_id.hex()}-{record.ref.index}",
-            "target": [{"reference": f"{record.resource_type}/{record.resource_id}"}],
+            "target": [{"reference": f"{record.resource_type}/{record.resource_id}/_history/{version_id(record.ref)}"}],
             "recorded": instant(enquiry.now_ms),
             "agent": [{"type": kind, "who": {"identifier": who, "display": house.name}}],
             "entity": [{"role": "source", "what": {"identifier": what}}],
@@ -220,17 +246,18 @@ class VaultReading:
         return Extracted(0, json.dumps(resource, ensure_ascii=False).encode(), resource)
 
 
-def _silent(house: str) -> Extracted:
-    """A remark that a custodian does not answer."""
-    issue = {"severity": "warning", "code": "incomplete", "details": {"text": f"{house} does not answer just now."}}
-    resource = {"resourceType": "OperationOutcome", "id": "incomplete", "issue": [issue]}
+def _incomplete(texts: Sequence[str]) -> Extracted:
+    issues = [{"severity": "warning", "code": "incomplete", "details": {"text": text}} for text in texts]
+    resource = {"resourceType": "OperationOutcome", "id": "incomplete", "issue": issues}
     return Extracted(0, json.dumps(resource, ensure_ascii=False).encode(), resource)
 
 
 async def _in_last_version(ask: Callable[[], Awaitable[T]]) -> T:
-    """Asked once more where a record has had a new version since the chain was asked."""
+    """Asked once more where a record has had a new version since the chain was asked, or its vault has gone."""
     try:
         return await ask()
+    except VaultSilent:
+        pass
     except Rejected as error:
         if error.code is not Code.E_SUPERSEDED:
             raise

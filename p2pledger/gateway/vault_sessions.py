@@ -6,6 +6,7 @@ shares: sealed records and the list of those that may be asked for. Keys and ope
 
 from collections import OrderedDict
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from secrets import token_bytes
 
@@ -22,13 +23,17 @@ from p2pledger.gateway.judging import Request, Requester, slip_of
 from p2pledger.gateway.ledgers import Ledgers
 from p2pledger.health.commitments import RecordRef
 from p2pledger.health.versions import KEEPING
-from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
 from p2pledger.primitives.ids import ChainId
 from p2pledger.vault.office_wire import AllowedRecord
 
 SESSION_MS = 15 * 60 * 1000
 _SESSIONS_MAX = 1_024
 _SEALED_BYTES_MAX = 256 * 1024 * 1024
+
+
+class VaultSilent(Unavailable):
+    """A vault has stopped answering while one of its charts was being read."""
 
 
 class SealedCache:
@@ -62,10 +67,14 @@ class CachedSource:
     async def fetch(
         self, access_id: bytes, salt: bytes, scope: Sequence[RecordRef], wanted: Sequence[RecordRef]
     ) -> tuple[SealedRecord, ...]:
-        """As the vault does."""
+        """As the vault does; raises VaultSilent."""
         found = {(ref.batch_id, ref.index): self.cache.get(ref) for ref in wanted}
         missing = [ref for ref in wanted if found[ref.batch_id, ref.index] is None]
-        for record in await self.source.fetch(access_id, salt, scope, missing) if missing else ():
+        try:
+            fetched = await self.source.fetch(access_id, salt, scope, missing) if missing else ()
+        except (Unavailable, PeerFault) as error:
+            raise VaultSilent(str(error)) from error
+        for record in fetched:
             self.cache.put(record)
             found[record.ref.batch_id, record.ref.index] = record
         return tuple(record for record in found.values() if record is not None)
@@ -124,7 +133,7 @@ class VaultSessions:
         return tuple(found[ref] for ref in newest_first if ref in found)
 
     def outdate(self, pid: bytes) -> None:
-        """A record of this patient has a new version."""
+        """This patient's chart must be listed anew: a record has a new version, or its vault is silent."""
         for key, session in self._sessions.items():
             session.is_outdated |= key[3] == pid
 
@@ -134,7 +143,8 @@ class VaultSessions:
         for (account, purpose, _, pid), session in list(self._sessions.items()):
             is_read = (account, purpose) == mine and session.until_ms > now_ms
             if is_read and session.is_outdated and session.office is not None:
-                await self.records(asker, session.office, pid, now_ms)
+                with suppress(Unavailable, PeerFault):  # whoever asks for a record of that chart hears it
+                    await self.records(asker, session.office, pid, now_ms)
 
     def open_to(self, asker: Requester, now_ms: int, pids: Collection[bytes] | None = None) -> list[Readable]:
         """All that somebody may read under accesses that are in use; with `pids` only of these patients."""
@@ -187,6 +197,9 @@ class VaultSessions:
             vault = VaultSource(office.address, asker.persona.signing, self._chain, office.links)
             try:
                 reading = await read_records(ledger, CachedSource(vault, self._cache), first.ticket, refs)
+            except VaultSilent:
+                self.outdate(first.ticket.pid)
+                raise
             except Rejected as error:
                 if error.code is Code.E_SUPERSEDED:
                     self.outdate(first.ticket.pid)

@@ -189,6 +189,8 @@ class VaultSection(_Section, frozen=True):
     ops_listen: str = "127.0.0.1:7424"
     replicas: dict[str, str] = msgspec.field(default_factory=dict)
     """Who keeps copies for us: member name, organisation or node id in hexadecimal -> host:port of its vault."""
+    stand_ins: dict[str, str] = msgspec.field(default_factory=dict)
+    """Lines of `replicas` again: who also serves our readers, and sees our manifests and consent cards for that."""
     copies: Annotated[int, Meta(ge=0, le=50)] = 0
     """Durable ones before a record counts as kept, our own included; 0: two where there are replicas, else one."""
     sessions_max: Annotated[int, Meta(ge=4, le=65_536)] = 64

@@ -141,6 +141,10 @@ class Layout:
         """The folder of what we keep for other custodians, a folder for each."""
         return self.root / "vault-copies"
 
+    def stand_in_tables(self, custodian: bytes) -> Path:
+        """The file with what another custodian has told us, so that we can serve its readers."""
+        return self.root / f"stand-in-{custodian.hex()}.db"
+
     @property
     def vault_lock(self) -> Path:
         return self.root / "vault.lock"

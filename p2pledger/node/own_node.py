@@ -55,6 +55,10 @@ class OwnNode:
             self._ledger = LedgerClient(founding, links, self.account, patience, self._now_s, self._epochs)
         return self._ledger
 
+    def now_ms(self) -> int:
+        """By this machine's clock, also while the node is down."""
+        return int(self._now_s() * 1000)
+
     def follow_account(self) -> None:
         """Sign with the organisation's present key, which 'keys rotate' may have replaced. Raises ConfigError."""
         account = SigningKey(load_seed(self.home.layout.account_present))

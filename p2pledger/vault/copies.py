@@ -1,8 +1,7 @@
 """Copies that an organisation keeps for other custodians: each custodian's apart, and for nobody but itself.
 
 What is kept is sealed to its custodian and its patients. Who keeps it can lose it, or withhold it, and read nothing.
-Nor can it serve readers while that custodian is down: it cannot open the manifest with the salts. Sealed salts here
-would change that, but need a second path for every rule by which records are released.
+It serves readers only where that custodian has made it a stand-in (`office/stand_in.py`).
 """
 
 from collections.abc import Callable

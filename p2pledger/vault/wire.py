@@ -12,8 +12,8 @@ from p2pledger.health.commitments import RecordRef
 from p2pledger.network.api import InNameOf
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape
-from p2pledger.primitives.ids import Bytes16, Bytes32
-from p2pledger.vault.office_wire import OfficeAnswer, OfficeQuestion
+from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32
+from p2pledger.vault.office_wire import ListAllowed, ListVersions, OfficeAnswer, OfficeQuestion
 
 READER_FRAME_BYTES_MAX = limits.CLIENT_FRAME_BYTES_MAX
 """A scope of 10,000 records takes 210 KB."""
@@ -67,9 +67,43 @@ class DeleteObject(Record, frozen=True, tag=6):
     name: Name
 
 
+class StandInTerms(Record, frozen=True, tag=70):
+    """Serve the asking custodian's readers from its copies, on these terms. Reply: TermsReply."""
+
+    until_ms: U64
+    gateways: tuple[AccountKey, ...]
+    """Those that may ask."""
+    withheld: tuple[str, ...]
+    """Records, as BATCH/INDEX, of which no reader is given anything."""
+
+
+class BriefCards(Record, frozen=True, tag=71):
+    """Consent cards for a stand-in: (pid, that patient's row in the office's table). Reply: Done."""
+
+    rows: tuple[tuple[Bytes16, bytes], ...]
+
+
+class BriefKeys(Record, frozen=True, tag=72):
+    """(batch, key of its manifest) for a stand-in. Reply: NamesReply, the batches after one whose keys it lacks."""
+
+    keys: Annotated[tuple[tuple[Bytes16, Bytes32], ...], Meta(max_length=NAMES_MAX)]
+    after: Annotated[bytes, Meta(max_length=32)]
+
+
+ReaderQuestion: TypeAlias = FetchRecords | ListAllowed | ListVersions
+
+
+class AskStandIn(Record, frozen=True, tag=73):
+    """A reader's question about the records of another custodian, with its own reply."""
+
+    custodian: Bytes16
+    question: ReaderQuestion
+
+
+Briefing: TypeAlias = StandInTerms | BriefCards | BriefKeys
 CopyQuestion: TypeAlias = PutObject | GetObject | ListNames | Prove | DeleteObject
 """Of custodians."""
-Question: TypeAlias = FetchRecords | CopyQuestion | OfficeQuestion
+Question: TypeAlias = FetchRecords | CopyQuestion | Briefing | AskStandIn | OfficeQuestion
 
 
 class Failed(Record, frozen=True, tag=21):
@@ -104,7 +138,13 @@ class ProofsReply(Record, frozen=True, tag=26):
     proofs: tuple[Bytes32 | None, ...]
 
 
-Answer: TypeAlias = Failed | RecordsReply | Done | ObjectReply | NamesReply | ProofsReply | OfficeAnswer
+class TermsReply(Record, frozen=True, tag=70):
+    """When the terms before these would have ended; 0 where there were none."""
+
+    earlier_until_ms: U64
+
+
+Answer: TypeAlias = Failed | RecordsReply | Done | ObjectReply | NamesReply | ProofsReply | TermsReply | OfficeAnswer
 
 REQUEST: Shape[Question | InNameOf] = Shape(Question | InNameOf)
 QUESTION: Shape[Question] = Shape(Question)

@@ -331,12 +331,15 @@ def _bound(context: bytes, algorithm: Algorithm, keys: tuple[bytes, ...]) -> byt
 
 def _open(sealed: bytes, context: bytes, reader: BoxKey, bytes_max: int) -> bytes:
     parts = decode(_Sealed, sealed, bytes_max)
+    return _decrypted(parts, context, _key_in(parts, reader))
+
+
+def _key_in(parts: _Sealed, reader: BoxKey) -> bytes:
     for box in parts.keys:
         try:
-            key = reader.open(box)
+            return reader.open(box)
         except InvalidInput:
             continue  # sealed to the other of the two
-        return _decrypted(parts, context, key)
     raise InvalidInput(f"not sealed to key {reader.public.hex()}")
 
 
@@ -383,6 +386,19 @@ def seal_manifest(manifest: Manifest, custodian: Custodian, patient: Patient) ->
 def open_manifest(sealed: bytes, batch_id: bytes, reader: BoxKey) -> Manifest:
     """The manifest of a batch; raises InvalidInput for another reader, another batch or a changed byte."""
     data = _open(sealed, _MANIFEST_CONTEXT + batch_id, reader, _MANIFEST_BYTES_MAX + 4096)
+    return decode(Manifest, data, _MANIFEST_BYTES_MAX)
+
+
+def key_of_manifest(sealed: bytes, batch_id: bytes, reader: BoxKey) -> bytes:
+    """The key that opens this sealed manifest and nothing else; raises as `open_manifest` does."""
+    key = _key_in(decode(_Sealed, sealed, _MANIFEST_BYTES_MAX + 4096), reader)
+    open_manifest_with_key(sealed, batch_id, key)  # records are sealed alike, and their keys must not leave
+    return key
+
+
+def open_manifest_with_key(sealed: bytes, batch_id: bytes, key: bytes) -> Manifest:
+    """As `open_manifest`, for whoever was given its key."""
+    data = _decrypted(decode(_Sealed, sealed, _MANIFEST_BYTES_MAX + 4096), _MANIFEST_CONTEXT + batch_id, key)
     return decode(Manifest, data, _MANIFEST_BYTES_MAX)
 
 

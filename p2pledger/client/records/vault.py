@@ -9,7 +9,14 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from p2pledger.client.records.manifest import Manifest, ManifestEntry, SealedRecord, open_manifest, open_record
+from p2pledger.client.records.manifest import (
+    Manifest,
+    ManifestEntry,
+    SealedRecord,
+    key_of_manifest,
+    open_manifest,
+    open_record,
+)
 from p2pledger.health.commitments import RecordProof, RecordRef, check_commitment
 from p2pledger.health.release import RecordOpening
 from p2pledger.primitives.crypto import BoxKey, sha256
@@ -160,6 +167,10 @@ class Vault:
     def sealed_manifest(self, batch_id: bytes) -> bytes:
         """The manifest as it is kept, for the patient to open. Raises Rejected(E_NOT_FOUND)."""
         return self.store.get(batch_id)
+
+    def manifest_key(self, batch_id: bytes) -> bytes:
+        """What opens the manifest, and no record. Raises Rejected(E_NOT_FOUND), and InvalidInput for what is none."""
+        return key_of_manifest(self.sealed_manifest(batch_id), batch_id, self._reader)
 
     def open_record(self, ref: RecordRef, root: bytes | None = None) -> bytes:
         """The exact bytes that were committed to; with the batch's `root` from the chain, proven to be.

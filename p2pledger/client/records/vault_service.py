@@ -29,6 +29,7 @@ from p2pledger.vault.wire import MEMBER_FRAME_BYTES_MAX, FetchRecords, RecordsRe
 
 Judge = Callable[[ReleaseRequest, AccountKey], Awaitable[Code]]
 """What the custodian's own node says of a request by this reader, on its final state now."""
+Gather = Callable[[Sequence[RecordRef]], Awaitable[Sequence[SealedRecord]]]
 Alarm = Callable[[RecordRef, Spoiled], None]
 """Told once for each question that meets a changed byte in our own store; from another thread."""
 
@@ -53,16 +54,7 @@ class RecordService:
         Raises Rejected with the code of the judgement: E_NOT_FOUND, E_ROLE, E_SCOPE, E_EXPIRED, E_REVOKED and what
         else `may_release` says; and Unavailable where no copy of a record is left.
         """
-        if not set(question.wanted) <= set(question.scope) or len(set(question.wanted)) < len(question.wanted):
-            raise Rejected(Code.E_SCOPE, f"{len(question.wanted)} records that are not each once in the scope")
-        records = await self._sealed(question.wanted)
-        openings = [opening_of(record) for record in records]
-        for portion in portions(openings):
-            asked = tuple(openings[place] for place in portion)
-            code = await self._judge(ReleaseRequest(question.access_id, question.salt, question.scope, asked), reader)
-            if code != Code.OK:
-                raise Rejected(code, f"access {question.access_id.hex()} gives its reader no record now")
-        return RecordsReply(_fitting(records))
+        return await hand_out(reader, question, self._sealed, self._judge)
 
     async def _sealed(self, refs: Sequence[RecordRef]) -> tuple[SealedRecord, ...]:
         try:
@@ -91,6 +83,20 @@ class RecordService:
             for name in names_of(manifests[ref.batch_id].entry(ref.index)):
                 gathered.put(name, await self._replicas.get(name))
         return vault.sealed_records(refs)
+
+
+async def hand_out(reader: AccountKey, question: FetchRecords, sealed: Gather, judge: Judge) -> RecordsReply:
+    """What `RecordService.fetch` does, wherever the records lie."""
+    if not set(question.wanted) <= set(question.scope) or len(set(question.wanted)) < len(question.wanted):
+        raise Rejected(Code.E_SCOPE, f"{len(question.wanted)} records that are not each once in the scope")
+    records = await sealed(question.wanted)
+    openings = [opening_of(record) for record in records]
+    for portion in portions(openings):
+        asked = tuple(openings[place] for place in portion)
+        code = await judge(ReleaseRequest(question.access_id, question.salt, question.scope, asked), reader)
+        if code != Code.OK:
+            raise Rejected(code, f"access {question.access_id.hex()} gives its reader no record now")
+    return RecordsReply(_fitting(records))
 
 
 def _fitting(records: Sequence[SealedRecord]) -> tuple[bytes, ...]:
