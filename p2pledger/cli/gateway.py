@@ -1,5 +1,6 @@
 """`p2pledger gateway`: FHIR over HTTP for the systems that a hospital has."""
 
+import gc
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -101,6 +102,7 @@ def start(connection: Connection, folder: Path | None, vaults: tuple[str, ...], 
     house = house_in(connection.session, folder)
     become_daemon()
     configure_logs(house.config.log_level, house.config.log_format)
+    gc.freeze()  # or each full collection walks through all modules, while every answer waits
     trio.run(run, house)
 
 

@@ -9,6 +9,7 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Hashable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from typing import Generic, TypeVar
 
 from p2pledger.client.audit.disclosures import Slip
@@ -17,6 +18,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.records.chart_index import ChartIndex
 from p2pledger.client.signing import Draft
 from p2pledger.client.wallet.keyring import Persona
+from p2pledger.fhir.pcf import FOREVER_MS
 from p2pledger.fhir.spans import Extracted
 from p2pledger.gateway.context import Sensitive
 from p2pledger.gateway.judging import Chart, Colleague
@@ -39,6 +41,8 @@ _KEPT_MS = 60_000
 _KEPT = 10_000
 _SIGNED_FOR_MS = 23 * 3_600_000
 """A registration may wait for a day, as accesses do; clocks differ."""
+_NOBODY = bytes(16)
+"""No patient has this pid."""
 _TRUSTED = ("auditor", "clerk")
 """They see logs and consents for which the chain is not asked, so the office is, each minute."""
 
@@ -92,6 +96,7 @@ class FrontDesk:
         self._house, self._staff_keys, self._marking, self.people = house, staff_keys, marking, people
         self._staff: _Kept[str, Practitioner] = _Kept()
         self._patients: _Kept[tuple[bytes, str, str], tuple[bytes | None]] = _Kept()
+        self._ordinary: _Kept[tuple[bytes, str, int, int], ChartIndex] = _Kept()
 
     # Staff
 
@@ -190,7 +195,16 @@ class FrontDesk:
 
     async def ordinary(self, pid: bytes, resource_type: str) -> ChartIndex:
         """One ordinary record, as every chart might have."""
-        return await self._marking.of_type(pid, resource_type)
+        now = datetime.now(UTC)  # it is of this month, and its handles never change
+
+        async def ask() -> tuple[int, ChartIndex]:
+            return FOREVER_MS, await self._marking.of_type(pid, resource_type)
+
+        return await self._ordinary.get((pid, resource_type, now.year, now.month), self.ledger.time.now_ms(), ask)
+
+    async def index_nothing(self, resource_type: str) -> None:
+        """Ask the office as much as `index` would about a record, where there is none."""
+        await self._marking.of_type(_NOBODY, resource_type)
 
 
 def deciding(found: DescribedChart, ledger: LedgerClient) -> Chart:

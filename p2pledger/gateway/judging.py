@@ -123,9 +123,11 @@ class Chart:
         """As few requests as possible for those of the records that this basis allows."""
         most = BREAK_GLASS_RECORDS_MAX if asker.purpose == "BTG" else len(index.entries)
         kinds = [part for kind in _kinds(index, places, basis) for part in _parts(kind, most)]
-        kinds = [kind for kind in kinds if self._request(asker, index, kind, basis).is_foreseen]
-        if not kinds:
+        allowed = [one for kind in kinds if (one := self._request(asker, index, kind, basis)).is_foreseen]
+        if len(allowed) <= 1:
+            yield from allowed
             return
+        kinds = [one.places for one in allowed]
         whole = self._request(asker, index, frozenset[int]().union(*kinds), basis)
         if whole.is_foreseen:
             yield whole

@@ -8,6 +8,7 @@ from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import partial
 from typing import TypeAlias
 
 import trio
@@ -30,6 +31,8 @@ from p2pledger.primitives.crypto import sha256
 from p2pledger.vault.office_wire import HANDLE_NAME_MAX, HandleKind
 
 _CHARTS_MAX = 1_024
+_QUICK_BYTES = 16 * 1024
+"""So few records are not worth the way to a thread and back."""
 Names: TypeAlias = tuple[HandleKind, str]
 _SOMETHING: Names = ("class", "other")
 """Asked for where nothing is missing: the office must not be asked more often because a record is there and hidden."""
@@ -53,7 +56,9 @@ class Marking:
         Raises Rejected for a date that is none, and what asking the office raises.
         """
         earlier = [(*name, labels) for name, labels in known.items()]
-        judged = await trio.to_thread.run_sync(self.judges.label, items, lambda: earlier)
+        label = partial(self.judges.label, items, lambda: earlier)
+        is_quick = self.judges.program is None and sum(len(item.data) for item in items) <= _QUICK_BYTES
+        judged = label() if is_quick else await trio.to_thread.run_sync(label)
         labels = [_with(own, item, known) for item, own in zip(items, judged.labels, strict=True)]
         handles = self._handles(pid)
         marks = _Marks(handles, set(), excluded(consents), excluded_months(consents), Origins.of(items))

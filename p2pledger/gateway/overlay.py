@@ -27,8 +27,6 @@ from p2pledger.office.people import identifiers_in
 
 _ACCESS_MS = 60_000
 """An access lasts no longer than its answer needs."""
-_NOBODY = bytes(16)
-"""No patient has this pid."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,7 +117,7 @@ class OverlayReading:
             pid, chart = await self.desk.chart_of(patient or NOBODY)
             if patient is not None and pid is not None:
                 return pid, chart
-            await self.desk.ordinary(_NOBODY, resource_type)
+            await self.desk.index_nothing(resource_type)
         await self.pace.wait()
         raise Ended(NOT_FOUND)
 
@@ -156,11 +154,13 @@ class OverlayReading:
         asker = requester(enquiry, member, self.desk, _ACCESS_MS)
         with self.accesses.coming(asker, pid):
             chart = await PatientChart.of(self.desk, pid, resource_types[0])
-            is_open, selection = chart.is_open_to(asker), chart.nothing(asker)
+            is_open = chart.is_open_to(asker)
             if is_open:
                 items = await self._found(resource_types, patient, parameters)
                 items = [item for item in items if enquiry.caller.scopes.show(item.resource)]
                 selection = await chart.select(asker, items, await self.context.of(patient), part)
+            else:
+                selection = chart.nothing(asker)
         decided = await self._decided(enquiry, asker, chart.rules, selection.asked)
         if not is_open:
             raise refusal(enquiry, member)

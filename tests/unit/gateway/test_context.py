@@ -1,5 +1,6 @@
 """How long it is known which records of a chart are sensitive."""
 
+import json
 from collections.abc import Sequence
 
 import trio
@@ -16,6 +17,8 @@ class Server:
     asked = 0
 
     async def chart(self, types: Sequence[str], patient: str) -> list[Extracted]:
+        if "Condition" not in types:
+            return []
         self.asked += 1
         await trio.sleep(1)
         security = [{"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}]
@@ -39,8 +42,25 @@ async def test_only_who_begins_to_read_a_chart_waits_for_it(autojump_clock: Mock
         assert await known() == (1, 0.0)
         await trio.sleep(KEPT_S * 0.6)
         assert [await known() for _ in range(3)] == [(1, 0.0)] * 3
-        await trio.sleep(1)
+        await trio.sleep(KEPT_S * 0.3)
         while await known() != (2, 0.0):  # it is judged in a thread, for which the clock does not wait
             await trio.lowlevel.checkpoint()
         await trio.sleep(KEPT_S)
         assert await known() == (3, 1.0)
+
+
+async def test_a_chart_is_judged_again_when_only_its_bundle_is_marked(nursery: trio.Nursery) -> None:
+    """The same bytes are not judged twice, but a mark around them counts."""
+    record, around, clock = {"resourceType": "Condition", "id": "1"}, dict[str, object](), [0.0]
+
+    class Unchanged:
+        async def chart(self, types: Sequence[str], patient: str) -> list[Extracted]:
+            return [Extracted(0, json.dumps(record).encode(), record, around=around)]
+
+    context = ChartContext(Unchanged(), Judges(), nursery, lambda: clock[0])  # type: ignore[arg-type]
+    first = await context.of("ann")
+    clock[0] += KEPT_S
+    assert await context.of("ann") is first and not first
+    clock[0] += KEPT_S
+    around["meta"] = {"security": [{"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}]}
+    assert "HIV" in (await context.of("ann"))["Condition", "1"]
