@@ -14,11 +14,13 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 
-from p2pledger.gateway.house import GatewaySetup, Running, opened
+from p2pledger.gateway.house import GatewaySetup, Running, office_of, opened
 from p2pledger.gateway.http import client, get
 from p2pledger.gateway.other_house import NO_HOUSE
 from p2pledger.gateway.outcomes import FHIR_JSON, Ended
 from p2pledger.primitives.errors import P2PLedgerError
+from p2pledger.vault.office_wire import AllowedReply, ListAllowed
+from p2pledger.vault.wire import AskStandIn
 
 _CHECK_S = 3.0
 Check = Callable[[], Awaitable[object]]
@@ -53,8 +55,20 @@ async def findings(running: Running, beside: Mapping[str, Check] | None = None) 
 
 async def check_house(house: GatewaySetup) -> dict[str, str]:
     """The same of a gateway that does not run yet, and whether other houses answer it. Raises ConfigError."""
-    async with opened(house) as running, client(_CHECK_S) as http:
-        others = {f"another house (houses.{one.name})": partial(_answers, http, one.base) for one in house.houses}
+    async with opened(house) as running, office_of(house) as office, client(_CHECK_S) as http:
+        others: dict[str, Check] = {
+            f"another house (houses.{one.name})": partial(_answers, http, one.base) for one in house.houses
+        }
+        links, nothing = office.links, ListAllowed(house.card.organisation, bytes(16), "TREAT")
+        for one in house.custodians:
+            others[f"another vault (vault.custodians.{one.name})"] = partial(
+                links.ask, one.office, nothing, AllowedReply
+            )
+        for whose, where in house.stand_ins.items():
+            name = next((f"custodians.{one.name}." for one in house.custodians if one.organisation == whose), "")
+            others[f"stand-in (vault.{name}stand_in)"] = partial(
+                links.ask, where, AskStandIn(whose, nothing), AllowedReply
+            )
         return await findings(running, others)
 
 
@@ -70,8 +84,8 @@ def ops_app(running: Running) -> Starlette:
     Gauge("p2pledger_gateway_degraded", "1 while the chain does not decide.", registry=registry).set_function(
         lambda: float(running.decisions.is_degraded)
     )
-    Gauge("p2pledger_gateway_journal", "Accesses that wait for the chain.", registry=registry).set_function(
-        lambda: float(len(running.journal))
+    Gauge("p2pledger_gateway_journal", "Granted accesses that wait for the chain.", registry=registry).set_function(
+        lambda: float(running.journal.shown)
     )
     Gauge(
         "p2pledger_gateway_contradicted", "Journalled accesses that the chain has denied.", registry=registry

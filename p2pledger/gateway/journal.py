@@ -76,6 +76,11 @@ class Journal:
         return sum(1 for _ in self._files(self._waiting))
 
     @property
+    def shown(self) -> int:
+        """How many of those that wait have shown records. A count of the others would tell of hidden ones."""
+        return sum(1 for _ in self._waiting.glob(f"*{_SHOWN}"))
+
+    @property
     def contradicted(self) -> int:
         """How many accesses the privacy officer should look at."""
         return sum(1 for _ in self._files(self._contradicted))

@@ -32,7 +32,7 @@ async def send_always(office: HouseOffice, ledger: LedgerClient, journal: Journa
         try:
             decisions.is_degraded = not await send_once(office, ledger, journal, known)
         except P2PLedgerError:
-            _log.warning("journal_not_sent", waiting=len(journal), exc_info=True)
+            _log.warning("journal_not_sent", waiting=journal.shown, exc_info=True)
 
 
 async def send_once(

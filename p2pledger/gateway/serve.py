@@ -39,7 +39,7 @@ async def run(house: GatewaySetup, task_status: trio.TaskStatus[list[str]] = tri
                 async for _ in signals:
                     break
             stopping.set()
-        _log.info("gateway_stopped", waiting=len(running.journal))
+        _log.info("gateway_stopped", waiting=running.journal.shown)
         nursery.cancel_scope.cancel()
 
 

@@ -197,7 +197,7 @@ class VaultSessions:
             vault = VaultSource(office.address, asker.persona.signing, self._chain, office.links)
             try:
                 reading = await read_records(ledger, CachedSource(vault, self._cache), first.ticket, refs)
-            except VaultSilent:
+            except (VaultSilent, trio.Cancelled):  # a vault that hangs lets the request run out of time
                 self.outdate(first.ticket.pid)
                 raise
             except Rejected as error:

@@ -8,7 +8,7 @@ from typing import Any
 
 from tests.consents import consent, data, permit
 from tests.unit.gateway.test_overlay import HIV, shown
-from tests.unit.gateway.vaults import finding, vault_place
+from tests.unit.gateway.vaults import ANN, finding, vault_place
 
 VIRUS = {"reference": "Observation/virus"}
 LABORATORYS = {"identifier": {"system": "urn:laboratory", "value": "7"}}
@@ -26,6 +26,7 @@ CASES: list[tuple[str, str, str, Any, int]] = [
     ("dr-weber", "GET", "Observation?patient=ann&_id=x,virus", None, 200),
     ("dr-weber", "GET", "Observation/virus", None, 404),
     ("dr-weber", "GET", "Observation/virus/_history", None, 404),
+    ("dr-weber", "GET", "Observation/virus/_history/1", None, 404),
     ("dr-weber", "GET", "Patient/ann/$accounting", None, 403),
     ("dr-weber", "POST", "Observation", finding("new"), 201),
     ("dr-weber", "POST", "Observation", finding("new", hasMember=[VIRUS]), 422),
@@ -71,3 +72,18 @@ async def test_a_hidden_record_in_a_vault_leaves_no_trace(tmp_path: Path) -> Non
             finding("x"), finding("virus", performer=[{"reference": "Practitioner/secret"}], **NUMBER, **HIV)
         )
         assert await answers("72 kg") == without
+
+
+async def test_counts_and_provenance_tell_of_no_hidden_record(tmp_path: Path) -> None:
+    """Also for a token whose scope has a condition: each record that is shown has its Provenance, and no other."""
+    sign = {"category": [{"coding": [{"code": "ours"}]}]}
+    scope, found = "user/Patient.r user/Observation.rs?category=ours", list[object]()
+    async with vault_place(tmp_path) as place:
+        for record in (finding("x", **sign), finding("virus", **sign, **HIV)):
+            await place.take(record)
+            place.writing.records.sessions.outdate(ANN[1])
+            chart = (await place.ask("GET", "Patient/ann/$everything", scope=scope)).json()
+            one, provenance = (entry["resource"] for entry in chart["entry"])
+            assert provenance["target"] == [{"reference": f"Observation/x/_history/{one['meta']['versionId']}"}]
+            found.append((chart["total"], shown(await place.ask("GET", "Observation?patient=ann&_count=1"))))
+    assert found[0] == found[1]

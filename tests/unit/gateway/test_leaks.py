@@ -13,7 +13,11 @@ import pytest
 from structlog.testing import capture_logs
 
 from p2pledger.gateway import context
+from p2pledger.gateway.health import ops_app
+from p2pledger.gateway.pace import DecisionPace
 from tests.unit.gateway.place import Place, observation
+from tests.unit.gateway.test_export import finished
+from tests.unit.gateway.test_export import lines as lines_of
 from tests.unit.gateway.test_overlay import HIV, shown
 
 ANN = {"patient": {"reference": "Patient/ann"}, "subject": {"reference": "Patient/ann"}}
@@ -42,6 +46,11 @@ def requests(kind: str, deeds: set[str]) -> list[tuple[str, str, Any]]:
 
 async def test_hidden_records_leave_no_trace_in_any_interaction(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(context, "KEPT_S", 3600)  # however long the test takes
+
+    async def wait(_: DecisionPace) -> None:
+        place.node.asked["waited as long as a decision"] += 1
+
+    monkeypatch.setattr(DecisionPace, "wait", wait)  # the class of an answer's time is counted, not timed
     place.patient("ann", observation("pulse"))
     place.consent("ann")
     stated = (await place.get("metadata")).json()["rest"][0]["resource"]
@@ -51,7 +60,15 @@ async def test_hidden_records_leave_no_trace_in_any_interaction(place: Place, mo
     asked = [one for kind, deeds in kinds.items() for one in requests(kind, deeds)]
     await place.get("Patient/ann/$everything")  # what is kept for a while is kept from now on
     asked += [("GET", f"Patient/ann/$everything{more}", None) for more in ("", "?_count=1")]
-    without = await answers(place, asked)
+    tricks = ("_summary=count", "_sort=-date", "_count=1", "_total=accurate", "_revinclude=Observation:has-member")
+    asked += [("GET", f"Observation?patient=ann&{more}", None) for more in tricks]
+    entries = [{"request": {"method": "GET", "url": "Observation/hidden"}}]
+    asked += [("POST", "", {"resourceType": "Bundle", "type": "batch", "entry": entries})]
+    asked += [("POST", "Observation/_search?patient=ann", None)]
+    for kind in (*kinds, "Patient"):
+        await place.running.desk.ordinary(place.people["ann"].did, kind)
+    ops_app(place.running)  # which brings the gauges
+    without, export = await answers(place, asked), await exported(place)
     for kind in kinds:
         place.behind.put(record(kind, "hidden", meta={**VERSION["meta"], **HIV["meta"]}))
     found = await answers(place, asked)
@@ -59,11 +76,25 @@ async def test_hidden_records_leave_no_trace_in_any_interaction(place: Place, mo
         assert after == before, one
     assert (found[1] - without[1], without[1] - found[1]) == (Counter(), Counter())
     assert found[2] == without[2]
+    assert await exported(place) == export
+
+
+async def exported(place: Place) -> object:
+    """The files of an export, and its errors."""
+    found = (await finished(place, await place.get("Patient/ann/$export"))).json()
+    return [(one["type"], await lines_of(place, one)) for one in found["output"]], found["error"]
+
+
+def metrics(place: Place) -> Counter[str]:
+    """All but times."""
+    samples = (one for family in place.running.registry.collect() for one in family.samples)
+    times = ("_bucket", "_sum", "_created")
+    return Counter({f"{one.name} {one.labels}": one.value for one in samples if not one.name.endswith(times)})
 
 
 async def answers(place: Place, asked: list[tuple[str, str, Any]]) -> tuple[list[object], Counter[str], list[str]]:
     """(what came, who was asked how often for what, the lines of the log)."""
-    before, found, headers = place.asked(), list[object](), place.token(scope="user/*.cruds")
+    before, found, headers = place.asked() + metrics(place), list[object](), place.token(scope="user/*.cruds")
     with capture_logs() as lines:
         for method, path, body in asked:  # one after the other: those that come together share an access
             content = None if body is None else json.dumps(body)
@@ -71,6 +102,6 @@ async def answers(place: Place, asked: list[tuple[str, str, Any]]) -> tuple[list
             found.append((answer.status_code, shown(answer)))
     told = sorted(re.sub(r"'ms': \d+", "", str(line)) for line in lines)
     assert not re.search("ann|hidden|Patient/[^{]", " ".join(told))
-    cost = place.asked() - before
+    cost = place.asked() + metrics(place) - before
     del cost["office: FindPerson"]  # asked for once a minute, whatever is there
     return found, cost, told
