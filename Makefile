@@ -12,7 +12,7 @@ HOURS ?= 1
 MINUTES ?= 2
 
 .DEFAULT_GOAL := help
-.PHONY: help demo gateway test check lint types imports unit consent-reference process first-step renewals observers chaos simulate fuzz sim-long model model-short test-system gateway-faults gateway-peers mutants mutation bench bench-pairs native packages pages test-pages requirements clean
+.PHONY: help demo gateway test check lint types imports unit consent-reference process first-step renewals observers chaos simulate fuzz sim-long model model-short test-system gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages test-pages requirements clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | sort | expand -t 16
@@ -128,12 +128,20 @@ build/peers/classpath: tests/peers/pom.xml $(wildcard tests/peers/src/main/java/
 	mvn -q -B -f tests/peers/pom.xml compile dependency:build-classpath -Dmdep.outputFile=../../$@
 	@touch $@
 
+build/peers/.npm: $(wildcard tests/peers/package*.json tests/peers/*.mjs)
+	mkdir -p build/peers
+	cp $^ build/peers/
+	npm --prefix build/peers ci --no-audit --no-fund --loglevel=error
+	@touch $@
+
+gateway-figures: $(VENV)/.dev build/peers/classpath  ## what gateways add and carry, and a tenth of a hospital's day; for a quiet machine
+	$(PY) -m bench.gateway --patients 6 --rounds 1
+	$(PY) -m bench.gateway.replay --reads 1000
+
 soak: $(VENV)/.dev  ## four nodes under load and among strangers, whose memory must stay flat, HOURS=1
 	$(PY) -m tests.soak --minutes $$(($(HOURS) * 60))
 
-gateway-peers: $(VENV)/.dev build/peers/classpath  ## the gateway among programs of others: FHIR server, clients, validator, identity provider; needs Java, Maven and npm
-	cp tests/peers/package*.json tests/peers/*.mjs build/peers/
-	npm --prefix build/peers ci --no-audit --no-fund --silent
+gateway-peers: $(VENV)/.dev build/peers/classpath build/peers/.npm  ## the gateway among programs of others: FHIR server, clients, validator, identity provider; needs Java, Maven and npm
 	test -x build/peers/venv/bin/python || $(PYTHON) -m venv build/peers/venv
 	build/peers/venv/bin/python -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/peers.txt
 	$(PY) -m pytest -q -m system tests/peers

@@ -2,6 +2,7 @@
 
 import subprocess
 from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
 from pathlib import Path
 
 import pytest
@@ -22,19 +23,26 @@ def java(name: str) -> list[str]:
 @pytest.fixture
 async def hospital(tmp_path: Path) -> AsyncIterator[tuple[Place, str]]:
     """A gateway in front of HAPI's server with one chart, whose patient has consented; and the patient's id."""
+    async with hapi_server(tmp_path) as (upstream, patient), place_in(tmp_path, upstream) as place:
+        place.enrol(patient)
+        place.consent(patient)
+        yield place, patient
+
+
+@asynccontextmanager
+async def hapi_server(folder: Path) -> AsyncIterator[tuple[str, str]]:
+    """Its address, and the id of its one patient."""
     records = R4Server()
     patient = records.load(sample("Fidel_Bins"))
     assert patient is not None
-    chart = tmp_path / "chart.json"
+    chart = folder / "chart.json"
     chart.write_bytes(records.collection())
     process = subprocess.Popen([*java("Hospital"), str(chart)], stdout=subprocess.PIPE, text=True)
     try:
         assert process.stdout is not None
         upstream = (await trio.to_thread.run_sync(process.stdout.readline)).strip()
-        async with place_in(tmp_path, upstream) as place:
-            place.enrol(patient)
-            place.consent(patient)
-            yield place, patient
+        assert upstream, "HAPI's server has not started"
+        yield upstream, patient
     finally:
         process.kill()
         process.wait()

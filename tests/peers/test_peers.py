@@ -54,7 +54,7 @@ async def test_fhir_kit_client_reads_and_turns_pages(hospital: tuple[Place, str]
 
 
 @asynccontextmanager
-async def provided(folder: Path, key: ECKey) -> AsyncIterator[Place]:
+async def provided(folder: Path, key: ECKey, upstream: str | None = None) -> AsyncIterator[Place]:
     """A gateway for whom oidc-provider is the house's identity provider; the program `payer` has this key."""
     port = await free_port()
     issuer, jwks = f"http://127.0.0.1:{port}", json.dumps(KeySet([key]).as_dict(private=False))
@@ -68,7 +68,7 @@ async def provided(folder: Path, key: ECKey) -> AsyncIterator[Place]:
     try:
         assert process.stdout is not None
         await trio.to_thread.run_sync(process.stdout.readline)
-        async with place_in(folder, provider=issuer) as place:
+        async with place_in(folder, upstream, provider=issuer) as place:
             place.chain.now_ms = time.time_ns() // 1_000_000
             yield place
     finally:

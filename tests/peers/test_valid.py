@@ -1,6 +1,7 @@
 """Everything that leaves the gateway is valid FHIR R4, and what says that it follows a profile of IHE's does."""
 
 import json
+import shutil
 from pathlib import Path
 from typing import Any, get_args
 
@@ -21,7 +22,8 @@ from tests.unit.gateway.test_subscriptions import subscribe
 from tests.unit.gateway.vaults import VaultPlace, finding, vault_place
 
 pytestmark = pytest.mark.system
-PROFILES = Path(test_balp.__file__).parent / "balp"
+PROFILES = (Path(test_balp.__file__).parent / "balp", Path(__file__).parent / "pcf")
+PCF = "https://profiles.ihe.net/ITI/PCF/StructureDefinition/IHE.PCF.consentAdvanced"
 Found = dict[str, bytes]
 
 
@@ -108,12 +110,14 @@ def of_an_audit_log() -> Found:
 
 
 async def faults(found: Found, folder: Path) -> str:
-    """What HAPI's validator says against them, by R4 and the profiles of BALP."""
+    """What HAPI's validator says against them, by R4 and the profiles of BALP and PCF."""
     files = []
     for name, data in found.items():
         (folder / f"{name}.json").write_bytes(data)
         files.append(str(folder / f"{name}.json"))
-    command: list[Any] = [*java("Validator"), str(PROFILES), *files]
+    for one in PROFILES:
+        shutil.copytree(one, folder / "profiles", dirs_exist_ok=True)
+    command: list[Any] = [*java("Validator"), str(folder / "profiles"), *files]
     return (await trio.run_process(command, capture_stdout=True)).stdout.decode()
 
 
@@ -123,9 +127,15 @@ async def test_records_leave_as_valid_r4(hospital: tuple[Place, str], tmp_path: 
 
 
 async def test_what_the_ledger_knows_leaves_as_valid_r4(tmp_path: Path) -> None:
-    """AuditEvents follow IHE's BALP, whoever exports them."""
+    """AuditEvents follow IHE's BALP, whoever exports them, and Consents its PCF: one without a date is found out."""
     async with place_in(tmp_path) as place:
-        assert await faults(await of_the_ledger(place) | of_an_audit_log(), tmp_path) == ""
+        found = await of_the_ledger(place) | of_an_audit_log()
+    consents = [{**one["resource"], "meta": {"profile": [PCF]}} for one in json.loads(found["consents"])["entry"]]
+    assert {one["status"] for one in consents} == {"proposed", "active", "inactive"}
+    found |= {f"consent-{number}": json.dumps(one).encode() for number, one in enumerate(consents)}
+    found["undated"] = json.dumps({name: value for name, value in consents[0].items() if name != "dateTime"}).encode()
+    said = await faults(found, tmp_path)
+    assert {line.partition(":")[0] for line in said.splitlines()} == {"undated.json"}, said
 
 
 async def test_records_of_a_vault_leave_as_valid_r4(tmp_path: Path) -> None:

@@ -37,6 +37,7 @@ from tests.unit.gateway.place import ids
 pytestmark = pytest.mark.system
 
 WHERE = Addresses("http://127.0.0.1/r4", "http://127.0.0.1/fhir", "http://127.0.0.1/login", "not used", "not used")
+ORDINARY = Scope(labels=())
 DOCTOR = Bearer("http://127.0.0.1/login", "dr-weber", Scopes.parse("user/*.rs"), None, False, None, 2.0**40)
 
 
@@ -123,12 +124,12 @@ async def setup_of(cluster: Cluster, name: str, folder: Path, service: Served) -
     return GatewaySetup(folder, config, cluster.founding, card, nodes, await service.address())
 
 
-async def consent(cluster: Cluster, name: str, patient: Persona) -> ConsentCard:
+async def consent(cluster: Cluster, name: str, patient: Persona, scope: Scope = ORDINARY) -> ConsentCard:
     """The patient registers at a hospital, and lets the first one's staff read there."""
     async with open_ledger(cluster.founding, cluster.addresses(), patient.signing) as ledger:
         await ledger.submit(patient.registration("patient", bytes(32)), cosigners=(cluster.wallet(name).account,))
         reader, now = cluster.wallet(A).organisation, now_ms()
-        period, scope = (now - 60_000, now + DAY_MS), Scope(labels=())
+        period = now - 60_000, now + DAY_MS
         grant, card = grant_consent(patient, reader, (), ("TREAT",), *period, kind="organisation", scope=scope)
         await ledger.submit(grant)
     return card

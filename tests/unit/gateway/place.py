@@ -12,6 +12,7 @@ from typing import Any
 
 import httpx2
 import trio
+from msgspec.structs import replace
 
 from p2pledger.client.ledger import open_ledger
 from p2pledger.client.links import Node
@@ -22,7 +23,7 @@ from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.issuer import Issuer
 from p2pledger.demo.r4_server import BASE, R4Server
 from p2pledger.fhir.spans import Extracted
-from p2pledger.gateway.config import GatewayConfig, checked
+from p2pledger.gateway.config import GatewayConfig, LimitsSection, checked
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.house import GatewaySetup, Running, opened
 from p2pledger.gateway.http import client
@@ -246,6 +247,8 @@ async def place_in(folder: Path, other: str | None = None, provider: str | None 
         office = await office_of(nursery, home, chain, nodes, own, account, now_s, office_port, node.asked)
         told_at = await free_port()
         settings = _settings(base, issuer.url, upstream, told_at)
+        if other is not None:  # a Java server that has just started takes its time
+            settings = replace(settings, limits=LimitsSection(request_s=120, decision_s=60, upstream_s=100))
         welcome = frozenset({homes[1].card.organisation})
         house = GatewaySetup(own, settings, home.founding, home.card, nodes, office, welcome=welcome, now_s=now_s)
         async with opened(house) as running:

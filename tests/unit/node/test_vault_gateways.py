@@ -11,7 +11,7 @@ from p2pledger.client.records.vault import Vault
 from p2pledger.client.wallet.keyring import Wallet
 from p2pledger.node.home import Home
 from p2pledger.node.own_node import OwnNode
-from p2pledger.node.vault import VaultProcess, own_store
+from p2pledger.node.vault import VaultProcess, holders_of, own_store, stand_ins_of
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code, ConfigError, InvalidInput, Rejected
 from p2pledger.primitives.ids import AccountKey, NodeId
@@ -80,3 +80,14 @@ def test_a_key_that_is_none_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyP
         node = OwnNode(home, lambda: NodeAddress("127.0.0.1", 1, home.node), home.office().account)
         with pytest.raises(ConfigError, match=r"vault.gateways.fhir = 'abc' is no account key"):
             VaultProcess(home, Vault(own_store(home), home.office().box), node)
+
+
+def test_a_stand_in_is_one_of_the_replicas(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """That one alone is told of manifests and cards."""
+    first, second = f"{NAMES[1]}=127.0.0.1:1", f"{NAMES[2]}=127.0.0.1:2"
+    with town_in(tmp_path, monkeypatch) as town:
+        named = {"P2PLEDGER_VAULT__STAND_INS": second}
+        home = Home.load(town.home(), named | {"P2PLEDGER_VAULT__REPLICAS": f"{first},{second}"})
+        assert [holders_of(home)[place].name for place in stand_ins_of(home)] == [NAMES[2]]
+        with pytest.raises(ConfigError, match=r"needs the same line in vault\.replicas"):
+            stand_ins_of(Home.load(town.home(), named))

@@ -75,7 +75,9 @@ async def outage(tmp_path: Path, nursery: trio.Nursery) -> AsyncIterator[Outage]
 
     places = []
     for own, answer in ((VAULT, at_berg), (TAL, at_tal)):
-        port = vault_port(own, make_certificate(own), chain.chain, {VAULT.public: id16("Berg")}, answer, {PARTNER.public})
+        port = vault_port(
+            own, make_certificate(own), chain.chain, {VAULT.public: id16("Berg")}, answer, {PARTNER.public}
+        )
         places.append(VaultAddress("a house", HOST, await nursery.start(port.serve, HOST, 0), NodeId(own.public)))
     (berg, tal), links = places, FailoverLinks(nursery, chain.chain, PARTNER)
     links.failovers[berg] = Failover(id16("Berg"), tal, math.inf)
