@@ -15,7 +15,7 @@ import trio
 from bench.arithmetic import median, quantile
 from bench.gateway.charts import copies
 from bench.gateway.hospital import hapi, small_server
-from bench.gateway.measuring import Measurement, Pairs, Point, measured_hospital
+from bench.gateway.measuring import MODES, Measurement, Pairs, Point, measured_hospital
 from bench.gateway.programs import stop_in_order
 from bench.show import Show
 
@@ -55,8 +55,10 @@ def table_of_loads(rounds: Sequence[Sequence[Point]]) -> str:
 
 async def loads(measurement: Measurement, clients: int, seconds: float) -> list[Point]:
     """One round, in turn."""
-    one, two, vault = (measurement.base(number) for number in range(3))
-    cases = {"no ledger": [measurement.direct], "one gateway": [one], "two gateways": [one, two], "vault": [vault]}
+    cases = {"no ledger": [measurement.direct]}
+    for mode in dict.fromkeys(MODES):
+        both = [measurement.base(number) for number, one in enumerate(MODES) if one == mode]
+        cases |= {f"{mode}, one gateway": both[:1], f"{mode}, two gateways": both}
     return [await measurement.load(name, bases, clients, seconds) for name, bases in cases.items()]
 
 

@@ -1,10 +1,12 @@
 """What the gateway costs: beside the same FHIR server without a ledger, in turn, within one run."""
 
+import math
 import secrets
 import time
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from itertools import islice
 from pathlib import Path
 
 import trio
@@ -28,6 +30,7 @@ from p2pledger.gateway.staff import StaffKeys
 from p2pledger.health.commitments import RecordRef
 
 OVERLAY, VAULT = "overlay", "vault"
+MODES = (OVERLAY, OVERLAY, VAULT, VAULT)
 _SEARCH = "AllergyIntolerance?patient="
 """Small answers, so that what is measured is the gateway."""
 
@@ -59,7 +62,7 @@ class Point:
     p50_ms: float
     p99_ms: float
     gateway_mb: float
-    """Resident, the largest one."""
+    """Resident, the largest one of those that were asked."""
     gateway_ms: float
     nodes_ms: float
     """Both: processor time per read, of all of them together; the vault service counts as a part of the gateway."""
@@ -134,6 +137,10 @@ class Measurement:
                 turn += 1
                 yield Ask(_SEARCH + self.patients[turn % len(self.cards)], tokens[number % len(tokens)])
 
+        def each_chart(number: int) -> Iterator[Ask]:
+            return islice(draw(number), len(self.cards))
+
+        await closed_loop(bases, clients, math.inf, each_chart)  # opening a chart is a figure of its own
         nodes = self.hospital.cluster.pids().values()
         before = [_cpu_s(nodes), self._gateways_s()]
         began = trio.current_time()
@@ -143,7 +150,8 @@ class Measurement:
         good = [one for one in answers if one.status == 200]
         took, count = sorted(map(_ms, good)), len(good)
         spent = [1000 * (late - early) / count for early, late in zip(before, after, strict=True)]
-        resident = max(one.usage.rss_bytes for one in self.hospital.gateways) / 1e6
+        asked = (one for number, one in enumerate(self.hospital.gateways) if self.base(number) in bases)
+        resident = max((one.usage.rss_bytes for one in asked), default=0) / 1e6
         quantiles = quantile(took, 0.5), quantile(took, 0.99)
         return Point(name, count / lasted, *quantiles, resident, spent[1], spent[0], len(answers) - count)
 
@@ -155,12 +163,12 @@ class Measurement:
 async def measured_hospital(
     folder: Path, upstream: Program, charts: dict[str, bytes], show: Show, doctors: int
 ) -> AsyncIterator[Measurement]:
-    """Two gateways in front of this server, and one in front of a vault with the same charts."""
+    """Two gateways in front of this server, and two in front of a vault with the same charts."""
     names = [f"dr-{number}" for number in range(doctors + 1)]
     with Cluster.create(folder / "consortium", MEMBERS) as cluster:
         await cluster.start()
         await cluster.wait_ready()
-        with standing(await made(cluster, folder, upstream, modes=(OVERLAY, OVERLAY, VAULT))) as hospital:
+        with standing(await made(cluster, folder, upstream, modes=MODES)) as hospital:
             hospital.staff(dict.fromkeys(names, "physician"))
             await hospital.start()
             house = cluster.wallet(hospital.member)
@@ -189,7 +197,7 @@ async def measured_hospital(
             physician = StaffKeys.load(secret, house.organisation).persona(hospital.issuer.url, names[-1])
             async with open_ledger(cluster.founding, cluster.addresses(), physician.signing) as ledger:
                 measurement = Measurement(hospital, ledger, physician, cards, names[:-1])
-                for gateway in range(3):
+                for gateway in range(len(MODES)):
                     async with client(measurement.base(gateway)) as one:
                         for who in names:
                             answer = await one.ask(Ask(_SEARCH + next(iter(charts)), hospital.token(who)))
