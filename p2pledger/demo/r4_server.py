@@ -153,8 +153,8 @@ class R4Server:
 
     async def _search(self, request: Request) -> Response:
         self._note(request)
-        query = request.query_params
-        found = [one for one in self.records.values() if self.is_meant(one, request)]
+        query, wanted = request.query_params, request.path_params["type"]
+        found = [one for (kind, _), one in self.records.items() if kind == wanted and self.is_meant(one, request)]
         count, start = int(query.get("_count", _PAGE)), int(query.get("_start", 0))
         return _response(_bundle("searchset", found, request, start, count))
 
@@ -163,7 +163,8 @@ class R4Server:
         query = request.query_params
         if one.resource_type != request.path_params["type"]:
             return False
-        if "patient" in query and query["patient"] not in subjects_of(one.resource).names:
+        patient = query.get("patient")  # a look at the bytes rules out most records, and is much faster
+        if patient is not None and (patient.encode() not in one.data or patient not in subjects_of(one.resource).names):
             return False
         if "_id" in query and query["_id"] != one.resource["id"]:
             return False

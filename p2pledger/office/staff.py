@@ -1,8 +1,9 @@
 """The house answers for its staff: whom its list has is entered on the chain, and whoever leaves it is suspended."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
+from functools import lru_cache
 from pathlib import Path
 from typing import get_args
 from weakref import WeakValueDictionary
@@ -170,14 +171,14 @@ class Staff:
             raise Rejected(Code.E_ROLE, "the house's staff list does not have this person now")
         return employee
 
-    def _list(self) -> dict[str, ListedPerson | None]:
+    def _list(self) -> Mapping[str, ListedPerson | None]:
         """As `read_staff`. Raises InvalidInput."""
         try:
             with self.path.open("rb") as file:
                 data = file.read(LIST_BYTES_MAX + 1)
         except OSError as error:
             raise InvalidInput(f"staff list {self.path} cannot be read: {error.strerror}") from error
-        found = read_staff(text_of(data, str(self.path), LIST_BYTES_MAX))
+        found = _read_once(text_of(data, str(self.path), LIST_BYTES_MAX))
         without = sum(employee is None for employee in found.values())
         if without and without not in self._told:
             self._told.add(without)
@@ -291,3 +292,9 @@ def _registration(draft: Draft, wallet: OrganisationWallet) -> IdentityRegister:
             if operation.organisation == wallet.organisation and operation.key == draft.body.sender:
                 return operation
     raise Rejected(Code.E_ROLE, "the house signs only the registration of its own staff, each by its own key")
+
+
+@lru_cache(maxsize=1)
+def _read_once(text: str) -> Mapping[str, ListedPerson | None]:
+    """When a shift begins, hundreds sign in by the same list."""
+    return read_staff(text)
