@@ -130,6 +130,10 @@ class Submitter(Asker):
         """A nonce that this client has not used; the first time the nodes are asked."""
         return await self._numbers.take()
 
+    def collided(self) -> None:
+        """A nonce of `sign` or `next_nonce` was refused: the nodes are asked before the next one."""
+        self._numbers.collided()
+
     async def send(self, data: bytes) -> Receipt:
         """Submit signed bytes and wait for the proven receipt, whatever its code; for those signed elsewhere too.
 

@@ -7,12 +7,14 @@ soon as the chain moves.
 
 from collections import OrderedDict
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 
 import structlog
 import trio
 
+from p2pledger.client.asking import FAULTS
 from p2pledger.client.bulk import Told
 from p2pledger.client.ledger import LedgerClient, Outcome
 from p2pledger.client.links import Node
@@ -23,6 +25,7 @@ from p2pledger.gateway.judging import Request, Requester
 from p2pledger.gateway.ledgers import Ledgers
 from p2pledger.gateway.outcomes import NO_LEDGER, Ended
 from p2pledger.health.consent import AccessRequest
+from p2pledger.network.api import AccountReply, GetAccount
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
 
 _log = structlog.get_logger()
@@ -49,6 +52,8 @@ class Decisions:
         self._ledgers, self._journal, self._own = ledgers, journal, own
         self._resumed: set[bytes] = set()
         """Accounts whose numbers begin after those that the journal has from an earlier life."""
+        self._caught_up: set[bytes] = set()
+        """Accounts about which our node was asked since the chain has last decided."""
         self._denied: OrderedDict[object, float] = OrderedDict()
         """Denials that were written down, and until when that is enough."""
         self.is_degraded = False
@@ -60,13 +65,18 @@ class Decisions:
         `may_wait`: without a quorum the journal will do, for records that our house has in the clear.
         """
         ledger = self._ledgers.of(asker.persona.signing)
+        if self.is_degraded and may_wait:
+            await self._catch_up(ledger)
         signed = await self._signed(ledger, asker, requests)
         if not self.is_degraded and not asker.is_waiting:
             outcomes = await ledger.send_all(signed, prove=ledger.nodes[0] != self._own)
             if any(isinstance(outcome, Rejected) and outcome.code is Code.E_NONCE for outcome in outcomes):
-                signed = await self._signed(ledger, asker, requests)  # another gateway was faster with this number
+                ledger.collided()  # another gateway has used this number, or has left it far behind
+                self._resumed.discard(ledger.account)
+                signed = await self._signed(ledger, asker, requests)
                 outcomes = await ledger.send_all(signed, prove=ledger.nodes[0] != self._own)
             if not any(isinstance(outcome, Unavailable) for outcome in outcomes):
+                self._caught_up.clear()
                 return AccessOutcome(_places(requests, [self._is_allowed(outcome) for outcome in outcomes]))
             self.is_degraded = True
             _log.warning("decisions_missing")
@@ -74,6 +84,16 @@ class Decisions:
             raise Ended(NO_LEDGER)
         await self._keep(signed, requests)
         return AccessOutcome(_places(requests, [request.is_foreseen for request in requests]), is_journalled=True)
+
+    async def _catch_up(self, ledger: LedgerClient) -> None:
+        """Skip the numbers that other gateways have left behind: the chain would never take them from the journal."""
+        if self._own is None or ledger.account in self._caught_up:
+            return
+        with suppress(*FAULTS):
+            free = (await ledger.ask_one(self._own, GetAccount(0), AccountReply)).next_nonce
+            while await ledger.next_nonce() < free:
+                pass
+        self._caught_up.add(ledger.account)
 
     async def later(self, asker: Requester, requests: Sequence[Request]) -> None:
         """Have denials written down after the answer, which looks like that about nothing: it must not wait for them.

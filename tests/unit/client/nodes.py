@@ -193,6 +193,8 @@ class HonestNode:
         self.submitted.append(data)
         sender, nonce = transaction.body.sender, transaction.body.nonce
         if not self.nonces(sender).is_used(nonce):
+            if self.nonces(sender).use(nonce) is None and (sender, nonce) not in self.chain.receipts:
+                return place, Rejected(Code.E_NONCE, f"nonce {nonce} is outside the window")
             self.chain.run(data)
         executed = self.chain.receipts[sender, nonce]
         if executed.receipt.transaction == transaction.id:

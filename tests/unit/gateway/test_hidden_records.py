@@ -51,6 +51,7 @@ async def test_a_hidden_record_in_a_vault_leaves_no_trace(tmp_path: Path) -> Non
     """
 
     async def answers(value: str) -> tuple[list[tuple[str, str]], Counter[str]]:
+        place.writing.records.sessions.outdate(ANN[1])  # or the record would be missing only for being new
         for who in ("archive", "audit", "dr-weber"):  # whom the chain knows from then on
             await place.ask("GET", "Observation?patient=ann&_id=x", who=who)
         before = cost()
@@ -76,14 +77,15 @@ async def test_a_hidden_record_in_a_vault_leaves_no_trace(tmp_path: Path) -> Non
 
 async def test_counts_and_provenance_tell_of_no_hidden_record(tmp_path: Path) -> None:
     """Also for a token whose scope has a condition: each record that is shown has its Provenance, and no other."""
-    sign = {"category": [{"coding": [{"code": "ours"}]}]}
-    scope, found = "user/Patient.r user/Observation.rs?category=ours", list[object]()
+    order = {"resourceType": "ServiceRequest", "category": [{"coding": [{"code": "ours"}]}]}
+    scope, found = "user/Patient.r user/ServiceRequest.rs?category=ours", list[object]()
     async with vault_place(tmp_path) as place:
-        for record in (finding("x", **sign), finding("virus", **sign, **HIV)):
+        for record in (finding("x", **order), finding("virus", **order, **HIV)):
             await place.take(record)
             place.writing.records.sessions.outdate(ANN[1])
             chart = (await place.ask("GET", "Patient/ann/$everything", scope=scope)).json()
+            assert chart["total"] == 1, [entry["fullUrl"] for entry in chart["entry"]]
             one, provenance = (entry["resource"] for entry in chart["entry"])
-            assert provenance["target"] == [{"reference": f"Observation/x/_history/{one['meta']['versionId']}"}]
-            found.append((chart["total"], shown(await place.ask("GET", "Observation?patient=ann&_count=1"))))
+            assert provenance["target"] == [{"reference": f"ServiceRequest/x/_history/{one['meta']['versionId']}"}]
+            found.append((chart["total"], shown(await place.ask("GET", "ServiceRequest?patient=ann&_count=1"))))
     assert found[0] == found[1]

@@ -82,7 +82,7 @@ async def vault_place(folder: Path, rules: int = 2) -> AsyncIterator[VaultPlace]
     house.staff("dr-weber,physician,,", "archive,clerk,,", "audit,auditor,,")
     PeopleTable(Tables(folder / "office.db", CUSTODIAN)).enter({(SYSTEM, "ann"): Person(Bytes16(id16("Berg")), PID)})
     chain.register("gateway of Berg", "practitioner", BERG, "Berg")
-    assert chain.grant(compartments=None, actor_commits=(), purposes=("TREAT", "RECORDMGT")) == Code.OK
+    assert chain.grant(compartments=None, labels=(), actor_commits=(), purposes=("TREAT", "RECORDMGT")) == Code.OK
     chain.tick()
 
     def now_s() -> float:
