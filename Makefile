@@ -134,9 +134,9 @@ build/peers/.npm: $(wildcard tests/peers/package*.json tests/peers/*.mjs)
 	npm --prefix build/peers ci --no-audit --no-fund --loglevel=error
 	@touch $@
 
-gateway-figures: $(VENV)/.dev build/peers/classpath  ## what gateways add and carry, and a tenth of a hospital's day; for a quiet machine
+gateway-figures: $(VENV)/.dev build/peers/classpath  ## what gateways add and carry, and a sample of a hospital's day; for a quiet machine
 	$(PY) -m bench.gateway --patients 6 --rounds 1
-	$(PY) -m bench.gateway.replay --reads 1000
+	$(PY) -m bench.gateway.replay --reads 300
 
 soak: $(VENV)/.dev  ## four nodes under load and among strangers, whose memory must stay flat, HOURS=1
 	$(PY) -m tests.soak --minutes $$(($(HOURS) * 60))

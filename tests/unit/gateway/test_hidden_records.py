@@ -1,6 +1,5 @@
 """Two vaults that differ in one record, which the caller may not see, give the same answer to everything (F-38)."""
 
-import json
 import re
 from collections import Counter
 from pathlib import Path
@@ -50,15 +49,13 @@ async def test_a_hidden_record_in_a_vault_leaves_no_trace(tmp_path: Path) -> Non
     Clerks, who take consents down, and auditors see no records at all.
     """
 
-    async def answers(value: str) -> tuple[list[tuple[str, str]], Counter[str]]:
-        place.writing.records.sessions.outdate(ANN[1])  # or the record would be missing only for being new
+    async def answers() -> tuple[list[tuple[str, str]], Counter[str]]:
         for who in ("archive", "audit", "dr-weber"):  # whom the chain knows from then on
             await place.ask("GET", "Observation?patient=ann&_id=x", who=who)
         before = cost()
         tag, found = (await place.ask("GET", "Observation/x")).headers["etag"], list[tuple[str, str]]()
         for who, method, path, body, status in CASES:
-            text = json.dumps(body).replace("70 kg", value)  # what was sent before would get the same answer
-            answer = await place.ask(method, path, json.loads(text), who, **{"If-Match": tag})
+            answer = await place.ask(method, path, body, who, **{"If-Match": tag})
             assert answer.status_code == status, (who, method, path, answer.text)
             found.append((path, re.sub(r"[0-9a-f]{32}|[0-9]+", "…", str(shown(answer)))))  # new ids, and the time
         return found, cost() - before
@@ -66,13 +63,13 @@ async def test_a_hidden_record_in_a_vault_leaves_no_trace(tmp_path: Path) -> Non
     def cost() -> Counter[str]:
         return place.house.asked + Counter({"transactions": len(place.house.node.submitted)})
 
-    async with vault_place(tmp_path) as place:
-        await place.take(finding("x"))
-        without = await answers("71 kg")
-        await place.take(
-            finding("x"), finding("virus", performer=[{"reference": "Practitioner/secret"}], **NUMBER, **HIV)
-        )
-        assert await answers("72 kg") == without
+    hidden, worlds = finding("virus", performer=[{"reference": "Practitioner/secret"}], **NUMBER, **HIV), []
+    for name, more in {"without": (), "with": (hidden,)}.items():
+        (tmp_path / name).mkdir()
+        async with vault_place(tmp_path / name) as place:
+            await place.take(finding("x"), *more)
+            worlds.append(await answers())
+    assert worlds[0] == worlds[1]
 
 
 async def test_counts_and_provenance_tell_of_no_hidden_record(tmp_path: Path) -> None:
