@@ -14,6 +14,7 @@ from functools import partial
 import structlog
 import trio
 
+from p2pledger.chain.transaction import Transaction, parse
 from p2pledger.client.asking import FAULTS
 from p2pledger.client.bulk import Told
 from p2pledger.client.ledger import LedgerClient, Outcome
@@ -30,6 +31,7 @@ from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailabl
 
 _log = structlog.get_logger()
 _DENIED_S = 60.0
+_DEFERRED_MAX = 1_024
 _AFTER_REGISTRATION = 2
 """The first nonce that is free: the registration has number 1, and may still wait."""
 
@@ -56,6 +58,8 @@ class Decisions:
         """Accounts about which our node was asked since the chain has last decided."""
         self._denied: OrderedDict[object, float] = OrderedDict()
         """Denials that were written down, and until when that is enough."""
+        self._deferred: OrderedDict[bytes, tuple[Requester, Request]] = OrderedDict()
+        """The newest denials that went into the journal, by transaction: what it takes to sign them again."""
         self.is_degraded = False
         """The chain did not decide in time, and journalled accesses still wait for it."""
 
@@ -71,8 +75,7 @@ class Decisions:
         if not self.is_degraded and not asker.is_waiting:
             outcomes = await ledger.send_all(signed, prove=ledger.nodes[0] != self._own)
             if any(isinstance(outcome, Rejected) and outcome.code is Code.E_NONCE for outcome in outcomes):
-                ledger.collided()  # another gateway has used this number, or has left it far behind
-                self._resumed.discard(ledger.account)
+                self._collided(ledger)
                 signed = await self._signed(ledger, asker, requests)
                 outcomes = await ledger.send_all(signed, prove=ledger.nodes[0] != self._own)
             if not any(isinstance(outcome, Unavailable) for outcome in outcomes):
@@ -101,11 +104,31 @@ class Decisions:
         They are in the journal when this returns; without any node, which would say how to number them, they are not.
         Equal ones are written down once a minute: a program that follows all links of a chart would soon be shut out.
         """
-        new = [one for one in requests if self._is_new(asker, one.operation)]
+        await self._defer(asker, [one for one in requests if self._is_new(asker, one.operation)])
+
+    async def renumber(self, transaction: Transaction) -> bool:
+        """Put a denial whose nonce another gateway has used into the journal again; whether it was one."""
+        if transaction.id not in self._deferred:
+            return False
+        asker, request = self._deferred.pop(transaction.id)
+        self._collided(self._ledgers.of(asker.persona.signing))
+        await self._defer(asker, [request])
+        return True
+
+    def _collided(self, ledger: LedgerClient) -> None:
+        """Another gateway has used a nonce of ours, or has left it far behind."""
+        ledger.collided()
+        self._resumed.discard(ledger.account)
+
+    async def _defer(self, asker: Requester, denials: Sequence[Request]) -> None:
         try:
-            await self._keep(await self._signed(self._ledgers.of(asker.persona.signing), asker, new), new)
+            signed = await self._signed(self._ledgers.of(asker.persona.signing), asker, denials)
+            self._deferred.update((parse(data).id, (asker, one)) for data, one in zip(signed, denials, strict=True))
+            while len(self._deferred) > _DEFERRED_MAX:
+                self._deferred.popitem(last=False)
+            await self._keep(signed, denials)
         except Ended:
-            _log.warning("denials_not_logged", requests=len(new))
+            _log.warning("denials_not_logged", requests=len(denials))
 
     def _is_new(self, asker: Requester, operation: AccessRequest) -> bool:
         """Whether such a denial was not written down within the last minute."""

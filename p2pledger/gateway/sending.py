@@ -30,17 +30,21 @@ async def send_always(office: HouseOffice, ledger: LedgerClient, journal: Journa
         if not decisions.is_degraded and not len(journal):
             continue
         try:
-            decisions.is_degraded = not await send_once(office, ledger, journal, known)
+            decisions.is_degraded = not await send_once(office, ledger, journal, known, decisions)
         except P2PLedgerError:
             _log.warning("journal_not_sent", waiting=journal.shown, exc_info=True)
 
 
 async def send_once(
-    office: HouseOffice, ledger: LedgerClient, journal: Journal, known: set[AccountKey] | None = None
+    office: HouseOffice,
+    ledger: LedgerClient,
+    journal: Journal,
+    known: set[AccountKey] | None = None,
+    decisions: Decisions | None = None,
 ) -> bool:
     """Send all that waits; whether the chain has decided all of it. Raises what asking the office raises.
 
-    `known`: whom the chain is known to have; it grows.
+    `known`: whom the chain is known to have; it grows. `decisions` signs denials again whose nonces are gone.
     """
     everything, now_ms = await trio.to_thread.run_sync(journal.waiting), ledger.time.now_ms()
     old = [one for one in everything if one.body.expires_ms < now_ms]  # nobody is entered for these any more
@@ -51,6 +55,10 @@ async def send_once(
         part = waiting[start : start + _AT_ONCE]
         outcomes = await ledger.send_all([transaction.data for transaction in part])
         for transaction, outcome in zip(part, outcomes, strict=True):
+            is_stale = isinstance(outcome, Rejected) and outcome.code is Code.E_NONCE
+            if is_stale and decisions is not None and await decisions.renumber(transaction):
+                journal.settle(transaction, is_allowed=False)
+                continue
             is_allowed = await _was_allowed(office, ledger, transaction, outcome)
             if is_allowed is None:
                 is_done = is_done and not isinstance(outcome, Unavailable)

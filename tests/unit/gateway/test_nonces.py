@@ -7,8 +7,18 @@ from p2pledger.client.wallet.consents import revoke_consent
 from p2pledger.gateway.folder import STAFF
 from p2pledger.gateway.sending import send_once
 from p2pledger.gateway.staff import StaffKeys
+from p2pledger.primitives.errors import Code
 from p2pledger.primitives.limits import NONCE_WINDOW
 from tests.unit.gateway.place import Place, ids, observation
+from tests.unit.gateway.test_overlay import HIV
+
+
+async def works_elsewhere(place: Place) -> None:
+    ledger = place.running.ledger
+    she = StaffKeys.load(place.folder / STAFF, place.home.card.organisation).persona(place.issuer.url, "dr-weber")
+    for nonce in (NONCE_WINDOW, 2 * NONCE_WINDOW):  # whatever she signs there uses its number
+        elsewhere = sign(place.chain.chain, she.signing, nonce, ledger.expiry(), [revoke_consent(bytes(16))])
+        await ledger.send_all([elsewhere])
 
 
 @pytest.mark.parametrize("is_degraded", [False, True])
@@ -18,11 +28,22 @@ async def test_numbers_that_another_gateway_has_left_behind_are_skipped(place: P
     place.consent("ann")
     running, ledger = place.running, place.running.ledger
     assert ids(await place.get("Observation?patient=ann")) == ["pulse"]
-    she = StaffKeys.load(place.folder / STAFF, place.home.card.organisation).persona(place.issuer.url, "dr-weber")
-    for nonce in (NONCE_WINDOW, 2 * NONCE_WINDOW):  # whatever she signs there uses its number
-        elsewhere = sign(place.chain.chain, she.signing, nonce, ledger.expiry(), [revoke_consent(bytes(16))])
-        await ledger.send_all([elsewhere])
+    await works_elsewhere(place)
     running.decisions.is_degraded = is_degraded
     assert ids(await place.get("Observation?patient=ann")) == ["pulse"]
     await send_once(running.desk.office, ledger, running.journal)
     assert (len(place.log("ann")), len(running.journal)) == (2, 0)
+
+
+async def test_a_denial_with_such_a_number_is_signed_again(place: Place) -> None:
+    """It is numbered without asking a node, because the answer about a hidden record must not wait."""
+    place.patient("ann", observation("pulse"), observation("virus", **HIV))
+    place.consent("ann")
+    running = place.running
+    assert (await place.get("Observation/pulse")).status_code == 200
+    await works_elsewhere(place)
+    assert (await place.get("Observation/virus")).status_code == 404
+    for logged in ([Code.OK], [Code.OK, Code.E_NO_CONSENT]):
+        await send_once(running.desk.office, running.ledger, running.journal, decisions=running.decisions)
+        assert [line.decision for line in place.log("ann")] == logged
+    assert len(running.journal) == 0
