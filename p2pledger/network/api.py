@@ -12,6 +12,7 @@ from p2pledger.consensus.messages import Certificate
 from p2pledger.health.recovery_release import ShareRequest
 from p2pledger.health.release import RecordOpening, ReleaseRequest
 from p2pledger.moved import names_of
+from p2pledger.network.affairs_api import AffairsQuery, ValuesReply
 from p2pledger.network.epoch_api import GetPassages, PassagesReply
 from p2pledger.network.feed_api import FeedReply, Subscribe
 from p2pledger.network.judge_api import ForeseeReply, JudgeQuery
@@ -256,6 +257,7 @@ Query: TypeAlias = (
     | GetBlock
     | GetState
     | GetCurrent
+    | AffairsQuery
     | GetLog
     | GetAccount
     | GetConsents
@@ -469,6 +471,7 @@ Reply: TypeAlias = (
     | BlockReply
     | StateReply
     | CurrentReply
+    | ValuesReply
     | LogReply
     | AccountReply
     | ConsentsReply

@@ -13,9 +13,10 @@ from p2pledger.engine.ports import LedgerStore, StateSnapshot
 from p2pledger.execution import keys
 from p2pledger.health import integrity, medicine_stock, queries
 from p2pledger.health.log import decode_line
-from p2pledger.network import api, epoch_api, judge_api, medicine_api, settings_api, status_api
+from p2pledger.network import affairs_api, api, epoch_api, judge_api, medicine_api, settings_api, status_api
 from p2pledger.network.clients import Decided, Session
 from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
+from p2pledger.node.affairs import Affairs
 from p2pledger.node.deposits import Depositing
 from p2pledger.node.feed import Feed
 from p2pledger.node.intake import Intake
@@ -47,10 +48,12 @@ class Server:
     compact: Callable[[bool], None] = lambda _: None
     """Leaves to compact the stores, True: whatever becomes of the chain meanwhile; raises ConfigError."""
     feed: Feed = field(init=False)
+    affairs: Affairs = field(init=False)
     log_page_bytes: int = limits.LOG_PAGE_BYTES_MAX
     """Of log lines in one reply."""
 
     def __post_init__(self) -> None:
+        self.affairs = Affairs(self.engine, self.ledger, self._checkpoint)
         receipts = self.receipts
         first = Height(self.engine.executor.genesis + 1)
         self.feed = Feed(
@@ -89,6 +92,8 @@ class Server:
             case api.GetCurrent():
                 self._demand_state(session, request.key)
                 return api.CurrentReply(request.id, self.engine.executor.state.get(request.key))
+            case affairs_api.GetAffairs() | affairs_api.GetValues() | affairs_api.GetDuties():
+                return self.affairs.answer(session.account, request)
             case api.GetLog():
                 return self._log(session, request)
             case api.GetLine():
