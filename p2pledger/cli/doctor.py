@@ -55,15 +55,31 @@ async def _decisions(connection: Connection, ledger: "LedgerClient") -> list[dic
     return []
 
 
-def _show(connection: Connection, found: "Diagnosis", decisions: list[dict[str, Any]]) -> None:
+def examine(connection: Connection) -> dict[str, Any]:
+    """What the command prints as JSON, for the operator's console."""
+    report: dict[str, Any] = {}
+
+    async def keep(found: "Diagnosis", ledger: "LedgerClient | None") -> None:
+        decisions = [] if ledger is None or not found.answers else await _decisions(connection, ledger)
+        report.update(_report(found, decisions))
+
+    diagnose(connection, keep)
+    return report
+
+
+def _report(found: "Diagnosis", decisions: list[dict[str, Any]]) -> dict[str, Any]:
     from dataclasses import asdict
 
+    findings, remarks = ([asdict(one) for one in some] for some in (found.findings, found.remarks))
+    told = {"findings": findings, "remarks": remarks, "proposals": decisions}
+    return {"chain": chain_in_short(found), "spare": found.spare, "members": list(member_rows(found)), **told}
+
+
+def _show(connection: Connection, found: "Diagnosis", decisions: list[dict[str, Any]]) -> None:
     session, members = connection.session, list(member_rows(found))
     chain = chain_in_short(found)
     if session.form != "table":
-        findings, remarks = ([asdict(one) for one in some] for some in (found.findings, found.remarks))
-        told = {"findings": findings, "remarks": remarks, "proposals": decisions}
-        session.show({"chain": chain, "spare": found.spare, "members": members, **told})
+        session.show(_report(found, decisions))
     else:
         is_last = found.moves and not found.spare and found.sees_members
         session.show({"chain": chain + ("; if one more member stops, it stops" if is_last else "")})

@@ -79,7 +79,7 @@ NOUNS = {
     "medicine": Noun("p2pledger.cli.medicine:medicine", "Make, ship, check, dispense and recall medicines."),
     "trial": Noun("p2pledger.cli.trial:trial", "Register studies, commit to their data, verify their reports."),
     "vitals": Noun("p2pledger.cli.vitals:vitals", "Take in vital signs, fix them on the chain, prove samples."),
-    "pages": Noun("p2pledger.cli.pages:pages", "Serve the patient's pages on this machine."),
+    "pages": Noun("p2pledger.cli.pages:pages", "Web pages for patients, privacy officers and operators."),
     "usage": Noun("p2pledger.cli.usage:usage", "Count what each organisation has used in a month."),
     "gateway": Noun("p2pledger.cli.gateway:gateway", "Serve FHIR R4 in front of a hospital's own server."),
     "consent": Noun("p2pledger.cli.consent:consent", "Grant, revoke and list consents."),

@@ -1,28 +1,129 @@
-"""`p2pledger pages`: the patient's pages, served on this machine."""
+"""`p2pledger pages`: the web pages of patients and staff, and what the desk does for them."""
+
+from pathlib import Path
+from typing import TYPE_CHECKING, TextIO
 
 import click
 
-from p2pledger.cli.connect import Connection, with_connection
+from p2pledger.cli.connect import FILE, Connection, vault_of, with_connection
 from p2pledger.cli.output import say
+from p2pledger.cli.values import Hex
+from p2pledger.primitives.errors import InvalidInput
+
+if TYPE_CHECKING:
+    from p2pledger.client.ledger import LedgerClient
+
+_DAY_MS = 24 * 3600 * 1000
 
 
-@click.command()
+@click.group()
+def pages() -> None:
+    """Web pages for patients, privacy officers and operators."""
+
+
+@pages.command("serve")
 @click.option("--listen", default="127.0.0.1:7428", show_default=True, help="Where the browser finds them.")
+@click.option("--names", "files", type=FILE, multiple=True, help="A file from 'pages sign-names'; repeat.")
+@click.option("--operator", is_flag=True, help="Also serve the operator's console, at a secret address.")
 @with_connection
-def pages(connection: Connection, listen: str) -> None:
-    """Serve the patient's pages: who looked at my records, who may, and to stop that.
+def serve(connection: Connection, listen: str, files: tuple[Path, ...], operator: bool) -> None:
+    """Serve the pages: who looked at my records, who may, and how to stop that.
 
-    Keys stay in the browser, and it checks itself what it shows. Others can be served only with HTTPS in front.
+    Keys stay in the browser, and it checks what it shows. Other machines need a server with HTTPS in front.
     """
+    from p2pledger.pages.built import require_pages
+
+    require_pages()
+
     import trio
 
+    from p2pledger.cli.doctor import examine
     from p2pledger.pages.app import pages_app, serve_pages
+    from p2pledger.pages.console import OperatorConsole
+    from p2pledger.pages.names import read_names
 
-    app = pages_app(connection.founding(), connection.nodes())
+    names = [name for file in files for name in read_names(_read(file))]
+    console = OperatorConsole(lambda: examine(connection)) if operator else None
+    app = pages_app(connection.founding(), connection.nodes(), names, console)
 
     async def main() -> None:
         async with trio.open_nursery() as nursery:
             (address, *_) = await nursery.start(serve_pages, app, listen)
-            say(f"open {address}/ in a browser; Ctrl-C ends it")
+            say(f"patients: {address}/")
+            say(f"privacy officers: {address}/?officer")
+            if console is not None:
+                say(f"operator: {address}/?operator#{console.secret}")
 
     trio.run(main)
+
+
+@pages.command("admit")
+@click.argument("slip", type=click.File(errors="replace"), default="-")
+@click.option(
+    "--auditor-days",
+    type=click.IntRange(1, 3650),
+    help="Admit a privacy officer's device instead of a patient, for so many days.",
+)
+@with_connection
+def admit(connection: Connection, slip: TextIO, auditor_days: int | None) -> None:
+    """Register the person whose browser made SLIP. Check first who they are.
+
+    Without SLIP it reads one line, as a scanner types the QR code.
+    """
+    from p2pledger.client.wallet.consents import issue_credential
+    from p2pledger.pages.slips import SLIP_CHARACTERS_MAX, read_slip
+
+    house, chain = connection.organisation(), connection.founding().chain
+    text = slip.readline(SLIP_CHARACTERS_MAX)
+    draft, entry = read_slip(text, chain, house.organisation, "patient" if auditor_days is None else "auditor")
+
+    async def work(ledger: "LedgerClient") -> None:
+        await ledger.send(draft.signed(house.account).transaction().data)
+        if auditor_days is not None:
+            from_ms = (await ledger.status()).block_time_ms
+            await ledger.submit(issue_credential(entry.did, "auditor", from_ms, from_ms + auditor_days * _DAY_MS))
+
+    connection.ask(house.account, work)
+    connection.session.show({"registered": entry.kind, "id": entry.did})
+
+
+@pages.command("copy")
+@click.argument("pid", type=Hex(16))
+@click.option("--to", "target", type=FILE, required=True, help="Write the sealed copy here.")
+@with_connection
+def copy(connection: Connection, pid: bytes, target: Path) -> None:
+    """Copy a patient's sealed records into one file, which the patient opens under "My records"."""
+    from p2pledger.node.home import write_new
+    from p2pledger.pages.copies import sealed_copy
+
+    write_new(target, sealed_copy(vault_of(connection, connection.organisation()), pid), 0o600)
+    say(f"written to {target}")
+
+
+@pages.command("sign-names")
+@click.argument("table", type=FILE)
+@click.option("--to", "target", type=FILE, required=True, help="Write the signed names here.")
+@with_connection
+def sign(connection: Connection, table: Path, target: Path) -> None:
+    """Sign the names of this organisation's staff, so that patients see who looked. TABLE has CSV rows: id,name.
+
+    Give the file to every member that serves pages. Whoever knows an id can ask there for its name.
+    """
+    from p2pledger.node.home import write_new
+    from p2pledger.pages.names import FILE_BYTES_MAX, people_in, sign_names
+    from p2pledger.primitives.text import text_of
+
+    house = connection.organisation()
+    people = dict(people_in(text_of(_read(table), str(table), FILE_BYTES_MAX)))
+    write_new(target, sign_names(house.account, house.organisation, connection.founding().chain, people.items()), 0o600)
+    say(f"written to {target}; serve it with 'pages serve --names'")
+
+
+def _read(path: Path) -> bytes:
+    from p2pledger.node.home import read_bounded
+    from p2pledger.pages.names import FILE_BYTES_MAX
+
+    try:
+        return read_bounded(path, FILE_BYTES_MAX)
+    except FileNotFoundError as error:
+        raise InvalidInput(f"{path} does not exist") from error

@@ -1,29 +1,30 @@
 """Serves the pages, and carries their frames to nodes. The pages believe neither this nor the nodes, only proofs."""
 
 from collections.abc import Sequence
-from pathlib import Path
 
 import trio
 from anycorn.config import Config as ServerConfig
 from starlette.applications import Starlette
 from starlette.middleware import Middleware
-from starlette.responses import JSONResponse
+from starlette.requests import Request
+from starlette.responses import JSONResponse, Response
 from starlette.routing import Mount, Route
-from starlette.staticfiles import StaticFiles
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from p2pledger.chain.genesis import Founding
 from p2pledger.client.links import Node
 from p2pledger.gateway.port import serve_at
 from p2pledger.gateway.relay import BrowserRelay
+from p2pledger.pages.built import ASSETS
+from p2pledger.pages.compressed import CompressedFiles
+from p2pledger.pages.console import OperatorConsole
+from p2pledger.pages.names import StaffName
 from p2pledger.primitives.codec import encode
-from p2pledger.primitives.errors import ConfigError
 
-ASSETS = Path(__file__).with_name("assets")
 POLICY = (
     "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; font-src 'self'; connect-src 'self'; "
-    "manifest-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
-    "require-trusted-types-for 'script'; trusted-types svelte-trusted-html"
+    "worker-src 'self'; manifest-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
+    "require-trusted-types-for 'script'; trusted-types svelte-trusted-html own-worker"
 )
 HEADERS = {
     b"content-security-policy": POLICY.encode(),
@@ -51,10 +52,16 @@ class Guarded:
         await self._app(scope, receive, guarded)
 
 
-def pages_app(founding: Founding, nodes: Sequence[Node]) -> Starlette:
-    """Raises ConfigError where the pages were not built."""
-    if not (ASSETS / "index.html").exists():
-        raise ConfigError("the pages are not here: run 'make pages' in a checkout, or install a wheel that has them")
+def pages_app(
+    founding: Founding, nodes: Sequence[Node], names: Sequence[StaffName] = (), console: OperatorConsole | None = None
+) -> Starlette:
+    """Needs the built pages (`built.require_pages`)."""
+    named = {f"{one.organisation.hex()}-{one.did.hex()}": one for one in names}
+
+    async def name(request: Request) -> Response:
+        found = named.get(request.path_params["person"])
+        return JSONResponse(None if found is None else {"name": found.name, "signature": found.signature.hex()})
+
     ledger = {
         "chain": founding.chain.hex(),
         "genesis": encode(founding.signed).hex(),
@@ -62,8 +69,10 @@ def pages_app(founding: Founding, nodes: Sequence[Node]) -> Starlette:
     }
     routes = [
         Route("/ledger.json", lambda _: JSONResponse(ledger)),
+        Route("/names/{person}", name),
+        *([] if console is None else [console.route()]),
         BrowserRelay(nodes).route(),
-        Mount("/", StaticFiles(directory=ASSETS, html=True)),
+        Mount("/", CompressedFiles(directory=ASSETS, html=True)),
     ]
     return Starlette(routes=routes, middleware=[Middleware(Guarded)])
 

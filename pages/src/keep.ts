@@ -1,73 +1,50 @@
-/** What stays in this browser: keys that no script can read again, and the cards of consents that were given here. */
+/** What stays in this browser. Ids in keys are hexadecimal. */
 
-import { type Bytes, concat } from './core/bytes'
-import { type Persona, personaAt, seedsAt } from './core/keyring'
-import { type Member } from './core/verify'
+import type { Charter } from './core/founding'
+import type { Accepted, Card } from './core/guardians'
+import type { DeviceKey } from './device'
+import type { Given, View } from './patient/view'
+import type { Recovering } from './patient/recovering'
 
-interface Kept { organisation: Bytes; did: Bytes; account: Bytes; box: Bytes; signing: CryptoKey }
-export interface Given { consent: string; whom: string }
+export interface Kept {
+  /** The ledger that this browser met first. */
+  ledger: { chain: string; genesis: string; nodes: string[] }
+  charters: Charter[]
+  /** The wallet's file, sealed by the password. */
+  wallet: string
+  house: string
+  recovering: Recovering
+  /** Cards of people whom the owner helps. */
+  guarded: { name: string; card: Card }[]
+  officer: DeviceKey
+  [house: `key/${string}`]: DeviceKey
+  [account: `view/${string}`]: View
+  [erasure: `letter/${string}`]: Uint8Array
+  [account: `given/${string}`]: Record<string, Given>
+  [account: `accepted/${string}`]: { name: string; place: Accepted }[]
+  [account: `cards/${string}`]: { name: string; card: Card; terms: Uint8Array }[]
+}
 
-const NAME = 'my-records'
+const STORE = 'kept'
+let opening: Promise<IDBDatabase> | undefined
 
-function opened(): Promise<IDBDatabase> {
-  return new Promise((done, broken) => {
-    const request = indexedDB.open(NAME, 1)
-    request.onupgradeneeded = () => {
-      request.result.createObjectStore('personas', { keyPath: 'at' })
-      request.result.createObjectStore('given', { keyPath: 'consent' })
-      request.result.createObjectStore('chosen')
-    }
+/** Done when the transaction is on disk. */
+async function ask<T>(mode: IDBTransactionMode, what: (store: IDBObjectStore) => IDBRequest<T>): Promise<T> {
+  const database = await (opening ??= new Promise((done, broken) => {
+    const request = indexedDB.open('p2pledger', 1)
+    request.onupgradeneeded = () => request.result.createObjectStore(STORE)
     request.onsuccess = () => done(request.result)
     request.onerror = () => broken(request.error)
+  }))
+  return new Promise((done, broken) => {
+    const transaction = database.transaction(STORE, mode, { durability: 'strict' })
+    const request = what(transaction.objectStore(STORE))
+    transaction.oncomplete = () => done(request.result)
+    transaction.onabort = () => broken(transaction.error)
   })
 }
 
-async function ask<T>(store: string, mode: IDBTransactionMode, what: (store: IDBObjectStore) => IDBRequest<T>): Promise<T> {
-  const database = await opened()
-  try {
-    return await new Promise((done, broken) => {
-      const request = what(database.transaction(store, mode).objectStore(store))
-      request.onsuccess = () => done(request.result)
-      request.onerror = () => broken(request.error)
-    })
-  } finally {
-    database.close()
-  }
-}
-
-/** Ed25519 in PKCS #8 (RFC 8410), as browsers take a seed in. */
-const pkcs8 = (seed: Bytes) => concat(new Uint8Array([0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20]), seed)
-
-/** Keep who the owner of the words is at each house. The words themselves are not kept. */
-export async function keepPersonas(secret: Bytes, members: readonly Member[]): Promise<void> {
-  for (const { organisation, name } of members) {
-    const { did, account, box } = personaAt(secret, organisation)
-    const signing = await crypto.subtle.importKey('pkcs8', pkcs8(seedsAt(secret, organisation).sign), 'Ed25519', false, ['sign'])
-    const kept: Kept & { at: string } = { at: name, organisation, did, account, box, signing }
-    await ask('personas', 'readwrite', (store) => store.put(kept))
-  }
-}
-
-/** Who we are at a house; null where this browser has no keys. */
-export async function personaOf(name: string): Promise<Persona | null> {
-  const kept = (await ask('personas', 'readonly', (store) => store.get(name))) as Kept | undefined
-  if (!kept) return null
-  const sign = async (message: Bytes) => new Uint8Array(await crypto.subtle.sign('Ed25519', kept.signing, concat(message)))
-  return { ...kept, sign }
-}
-
-/** Hand text to the browser as a file. */
-export function saveAs(name: string, text: string): void {
-  const link = document.createElement('a')
-  link.href = URL.createObjectURL(new Blob([text], { type: 'application/json' }))
-  link.download = name
-  link.click()
-  URL.revokeObjectURL(link.href)
-}
-
-export const chosenHouse = (): Promise<string | undefined> => ask('chosen', 'readonly', (store) => store.get('house') as IDBRequest<string | undefined>)
-export const chooseHouse = (name: string): Promise<IDBValidKey> => ask('chosen', 'readwrite', (store) => store.put(name, 'house'))
-
-/** Whom a consent is for: the ledger does not know it in words. */
-export const keepGiven = (given: Given): Promise<IDBValidKey> => ask('given', 'readwrite', (store) => store.put(given))
-export const givenHere = (): Promise<Given[]> => ask('given', 'readonly', (store) => store.getAll() as IDBRequest<Given[]>)
+export const kept = <K extends keyof Kept>(key: K): Promise<Kept[K] | undefined> => ask('readonly', (store) => store.get(key))
+export const keep = <K extends keyof Kept>(key: K, value: Kept[K]): Promise<Kept[K]> => ask('readwrite', (store) => store.put(value, key)).then(() => value)
+export const forget = (key: keyof Kept): Promise<undefined> => ask('readwrite', (store) => store.delete(key))
+export const forgetAll = (): Promise<undefined> => ask('readwrite', (store) => store.clear())

@@ -1,133 +1,147 @@
-/** The owner's own questions to the ledger, through whoever serves the page; only what is proven comes back. */
+/** Questions to the ledger, through whoever serves the page. Where one node fails or lies, the next is asked. */
 
-import { type Bytes, ProofError, demand, equal, hex, unhex } from './core/bytes'
-import { type Value, unpack } from './core/codec'
-import { type Persona } from './core/keyring'
-import { draft, register, transaction } from './core/operations'
-import { Session, Unavailable } from './core/session'
-import { Founding, type Log, type LogParts, type Member, checkLog, checkReceipt } from './core/verify'
+import { type Bytes, demand, equal, hex, random, unhex } from './core/bytes'
+import { type Value } from './core/codec'
+import { Code, ProofError, Refused, Unavailable, unless } from './core/errors'
+import { Founding, type Member, UnknownValidators } from './core/founding'
+import { type Persona, type Signer, signerOf } from './core/keyring'
+import { transaction } from './core/operations'
+import { type Row, bytes, maybe, number, row, text } from './core/rows'
+import { Session } from './core/session'
+import { type Kind, Values, keyOf } from './core/values'
+import { checkReceipt } from './core/verify'
+import { type Kept, keep, kept } from './keep'
 
-type Row = readonly Value[]
+const TRANSACTION_MS = 600_000
+const KEYS_MAX = 64
+const CHECKPOINT_TRIES = 30
 
-export interface Standing {
-  consent: Bytes
-  purposes: readonly string[]
-  fromMs: number
-  toMs: number
-  isRevoked: boolean
-}
-
-interface Places { chain: string; genesis: string; nodes: string[] }
-
-const CHAIN = 'chain'
-const TRANSACTION_MS = 120_000
-
-/** The ledger that this browser met first: whoever serves the page cannot put another in its place. */
-export async function foundingHere(): Promise<{ founding: Founding; nodes: readonly string[] }> {
-  const answer = await fetch('./ledger.json').catch(() => null)
-  if (!answer?.ok) throw new Unavailable('nobody serves the ledger')
-  const places = (await answer.json()) as Places
-  const known = localStorage.getItem(CHAIN)
-  demand(known === null || known === places.chain, 'another ledger than the one that this device knows')
-  const founding = new Founding(unhex(places.genesis), unhex(places.chain))
-  localStorage.setItem(CHAIN, places.chain)
-  return { founding, nodes: places.nodes }
-}
-
-/** All pages of a log, with the proof of the last one: a reply has some 4 MB at most. */
-export async function wholeLog(pid: Bytes, ask: (line: number, report: number) => Promise<Row>): Promise<LogParts> {
-  let lines: Bytes[] = []
-  let releases: Bytes[] = []
-  for (;;) {
-    const [of, height, more, head, state, anchor, , reports] = await ask(lines.length + 1, releases.length + 1)
-    demand(equal(of as Bytes, pid), 'the list of somebody else')
-    lines = lines.concat(more as Bytes[])
-    releases = releases.concat(reports as Bytes[])
-    const [count, , reported] = head === null ? [0, null, 0] : (unpack(head as Bytes) as Row)
-    const isWhole = lines.length >= (count as number) && releases.length >= (reported as number)
-    const isEmpty = (more as Bytes[]).length + (reports as Bytes[]).length === 0
-    if (isWhole || isEmpty) return { pid, height: height as number, lines, releases, head: head as Bytes | null, state: state as Row, anchor: anchor as Row }
-  }
-}
+/** Null where nobody answers. */
+export const served = <T>(path: string): Promise<T | null> =>
+  fetch(path, { signal: AbortSignal.timeout(15_000) }).then((answer) => (answer.ok ? answer.json() : null)).catch(() => null)
 
 export class Ledger {
-  private constructor(
-    readonly founding: Founding,
-    private readonly session: Session,
-    private readonly persona: Persona,
-    readonly pid: Bytes | null,
-    private next: number,
-  ) {}
+  private constructor(readonly founding: Founding, private readonly nodes: readonly string[]) {}
 
-  /** A session as this persona, with the house's own node or another that answers. */
-  static async open(persona: Persona): Promise<Ledger> {
-    const { founding, nodes } = await foundingHere()
-    const own = founding.members.find((member) => equal(member.organisation, persona.organisation))
-    const members = [own, ...founding.members].filter((one): one is Member => one !== undefined && nodes.includes(hex(one.node)))
-    let reason: unknown = new Unavailable('no node is reached from here')
-    for (const member of new Set(members)) {
+  /** The ledger that this browser met first: whoever serves the page cannot put another in its place. */
+  static async open(): Promise<Ledger> {
+    const [told, known, charters] = await Promise.all([served<Kept['ledger']>('./ledger.json'), kept('ledger'), kept('charters')])
+    const places = told ?? known
+    if (!places) throw new Unavailable('nobody serves the ledger')
+    demand(!known || known.chain === places.chain, 'another ledger than the one that this device knows')
+    const founding = new Founding(unhex(places.genesis), unhex(places.chain), charters)
+    await keep('ledger', places)
+    if (!charters) await keep('charters', founding.charters)
+    return new Ledger(founding, places.nodes)
+  }
+
+  get chain(): Bytes {
+    return this.founding.chain
+  }
+
+  /** Never by a node's mere word: a liar could make what we sign last longer. */
+  nowMs(): number {
+    return Math.max(this.founding.timeMs, Date.now())
+  }
+
+  /** With the node of the signer's own organisation first, so that no other sees the question without need. */
+  async ask<T>(signer: Signer & { organisation?: Bytes }, work: (session: Session) => Promise<T>): Promise<T> {
+    const seat = this.founding.charters.at(-1)!.seats.find((one) => signer.organisation && equal(one[2], signer.organisation))
+    const failures: unknown[] = []
+    for (const node of new Set([...this.nodes.filter((one) => seat && one === hex(seat[1])), ...this.nodes])) {
+      let session: Session | undefined
       try {
-        const address = new URL(`./ledger/${hex(member.node)}`, location.href)
-        address.protocol = address.protocol === 'https:' ? 'wss:' : 'ws:'
-        const session = await Session.open(address.href, member.node, founding.chain, persona)
-        const [, next, pid] = await session.call(16)
-        return new Ledger(founding, session, persona, pid as Bytes | null, next as number)
+        session = await Session.open(new URL(`./ledger/${node}`, location.href).href.replace('http', 'ws'), unhex(node), this.chain, signer)
+        return await work(session)
       } catch (error) {
-        reason = error
+        if (!(error instanceof ProofError || error instanceof Unavailable)) throw error
+        failures.push(error)
+      } finally {
+        session?.close()
       }
     }
-    throw reason
+    throw failures.find((one) => one instanceof ProofError) ?? new Unavailable('no node answers')
   }
 
-  close(): void {
-    this.session.close()
+  /** What the check returns. If it meets validators that are not known, the node is asked who they are first. */
+  private async believed<T>(session: Session, check: () => T): Promise<T> {
+    for (;;) {
+      try {
+        return check()
+      } catch (error) {
+        if (!(error instanceof UnknownValidators)) throw error
+        const { epoch } = this.founding
+        const passages = row((await session.call('passages', epoch))[0]).map(row)
+        for (const passage of passages.slice(this.founding.epoch - epoch)) this.founding.follow(passage)
+        if (this.founding.epoch === epoch) throw error
+        await keep('charters', this.founding.charters)
+      }
+    }
   }
 
-  /** Every request about us; throws ProofError where the answer is not the whole truth. */
-  async log(): Promise<Log> {
-    const pid = this.ownPid()
-    return checkLog(this.founding, await wholeLog(pid, (line, report) => this.session.call(15, pid, line, report)))
+  async proven(session: Session, question: 'affairs' | 'values' | 'duties', ...fields: Value[]): Promise<Values> {
+    const reply = await session.call(question, ...fields)
+    return this.believed(session, () => measured(() => new Values(this.founding, reply)))
   }
 
-  /** Our consents, ended ones too; as the node says. */
-  async consents(): Promise<Standing[]> {
-    const [found] = await this.session.call(17, this.ownPid())
-    return (found as Bytes[]).map((data) => {
-      const [terms, , , revoked] = unpack(data) as Row
-      const [, consent, pid, , , , purposes, , , fromMs, toMs] = terms as Row
-      demand(equal(pid as Bytes, this.ownPid()), 'the consent of somebody else')
-      return { consent: consent as Bytes, purposes: purposes as string[], fromMs: fromMs as number, toMs: toMs as number, isRevoked: revoked !== null }
+  /** What has just happened is proven by the next checkpoint. */
+  async provenWhen(isThere: (values: Values) => boolean, ask: () => Promise<Values>): Promise<Values> {
+    for (let tried = 1; tried <= CHECKPOINT_TRIES; tried++) {
+      const values = await ask()
+      if (isThere(values)) return values
+      await new Promise((done) => setTimeout(done, 50 * tried))
+    }
+    throw new Unavailable('no checkpoint has it yet')
+  }
+
+  /** The proven values of these ids; those that are absent are left out. */
+  async rows(session: Session, kind: Kind, ids: readonly Bytes[]): Promise<Row[]> {
+    const wanted = [...new Set(ids.map(hex))].map(unhex)
+    const found: Row[] = []
+    for (let at = 0; at < wanted.length; at += KEYS_MAX) {
+      const some = wanted.slice(at, at + KEYS_MAX)
+      const values = await this.proven(session, 'values', some.map((id) => keyOf(kind, id)))
+      found.push(...some.map((id) => maybe(row, values.get(kind, id))).filter((one) => one !== null))
+    }
+    return found
+  }
+
+  /** The organisations that the node lists and those `named`, each with its proven name and keys. */
+  async members(session: Session, named: readonly Bytes[] = []): Promise<Member[]> {
+    const listed = row((await session.call('organisations'))[0]).map((one) => bytes(row(one)[0]))
+    const found = await this.rows(session, 'organisation', [...listed, ...named])
+    return found
+      .map(([id, name, , account, box]) => ({ organisation: bytes(id), name: text(name), account: bytes(account), box: bytes(box) }))
+      .sort((a, b) => a.name.localeCompare(b.name))
+  }
+
+  /** For somebody without a key. A new ledger has no checkpoint to prove them by, but its genesis does. */
+  houses(): Promise<readonly Member[]> {
+    return this.ask(signerOf(random(32)), (session) => this.members(session)).catch((error) => {
+      if (error instanceof Unavailable && this.founding.epoch === 0) return this.founding.founders
+      throw error
     })
   }
 
-  /** By the newest block: the ledger judges by that, not by this device's clock. */
-  async timeMs(): Promise<number> {
-    const status = await this.session.call(12)
-    return Math.max(status[9] as number, Date.now())
+  /** Sign an operation, once, and wait until it is final; its height. Throws Refused. */
+  async submit(persona: Persona, operation: Value): Promise<number> {
+    const nonce = await this.ask(persona, async (session) => number((await session.call('account'))[1]))
+    const { id, data } = await transaction(this.chain, persona, nonce, this.nowMs() + TRANSACTION_MS, [operation])
+    return this.ask(persona, async (session) => {
+      await session.call('submit', data).catch(unless(Code.nonce)) // the node before may have taken it
+      const [, evidence] = await session.call('receipt', persona.account, nonce, true, 30_000)
+      const receipt = await this.believed(session, () => checkReceipt(this.founding, row(evidence)))
+      demand(equal(receipt.transaction, id), 'the receipt of something else')
+      if (receipt.code !== 0) throw new Refused(receipt.code)
+      return receipt.height
+    })
   }
+}
 
-  /** Sign an operation and wait until it is final; throws ProofError for a receipt of something else. */
-  async submit(operation: Value): Promise<number> {
-    const number = this.next++
-    const { id, data } = await transaction(this.founding.chain, this.persona, number, (await this.timeMs()) + TRANSACTION_MS, [operation])
-    await this.session.call(10, data)
-    const [, evidence] = await this.session.call(11, this.persona.account, number, true, 30_000)
-    const receipt = checkReceipt(this.founding, evidence as Row)
-    demand(equal(receipt.transaction, id), 'the receipt of something else')
-    return receipt.code
-  }
-
-  /** What the house signs to know us as its patient. */
-  async slip(): Promise<string> {
-    const house = this.founding.members.find((one) => equal(one.organisation, this.persona.organisation))
-    if (!house) throw new ProofError('a house that is no member')
-    const attestation = crypto.getRandomValues(new Uint8Array(32))
-    const expiresMs = (await this.timeMs()) + 23 * 3_600_000
-    return draft(this.founding.chain, this.persona, 1, expiresMs, [register(this.persona, attestation)], house.account)
-  }
-
-  private ownPid(): Bytes {
-    if (this.pid === null) throw new ProofError('nobody knows us here yet')
-    return this.pid
-  }
+/** A check, with its time in the browser's own profile. */
+export function measured<T>(check: () => T): T {
+  const start = performance.now()
+  const checked = check()
+  performance.measure('proof', { start })
+  return checked
 }

@@ -1,8 +1,19 @@
 import { mount } from 'svelte'
 import '@fontsource-variable/source-sans-3/wght.css'
 import './style.css'
-import App from './App.svelte'
+import Welcome from './Welcome.svelte'
 import { language } from './words'
 
+declare const trustedTypes: { createPolicy<P>(name: string, policy: P): P } | undefined
+
+/** Where a browser has no workers, the pages work online. */
+function keepForOffline(): void {
+  const own = { createScriptURL: (_: string) => './worker.js' }
+  const policy = typeof trustedTypes === 'undefined' ? own : trustedTypes.createPolicy('own-worker', own)
+  navigator.serviceWorker?.register(policy.createScriptURL('')).catch(console.warn)
+}
+
 document.documentElement.lang = language
-mount(App, { target: document.querySelector('#app')! })
+const screens = import('./screens')
+mount(Welcome, { target: document.querySelector('#app')!, props: { screens } })
+screens.then(keepForOffline, console.warn)

@@ -1,0 +1,22 @@
+"""Static files that the build has compressed already: NAME.br lies beside NAME."""
+
+from contextlib import suppress
+
+from starlette.datastructures import Headers
+from starlette.exceptions import HTTPException
+from starlette.responses import Response
+from starlette.staticfiles import StaticFiles
+from starlette.types import Scope
+
+
+class CompressedFiles(StaticFiles):
+    """Every browser that can keep keys takes Brotli; others get the plain file."""
+
+    async def get_response(self, path: str, scope: Scope) -> Response:
+        """Raises HTTPException as Starlette does."""
+        if "br" in Headers(scope=scope).get("accept-encoding", "").replace(" ", "").split(","):
+            with suppress(HTTPException):
+                response = await super().get_response(f"{path}.br", scope)
+                response.headers.update({"content-encoding": "br", "vary": "accept-encoding"})
+                return response
+        return await super().get_response(path, scope)

@@ -1,0 +1,29 @@
+/** What can go wrong, by who is to blame. */
+
+/** What a node or the server gave us does not show what it claims. */
+export class ProofError extends Error {}
+
+/** Nobody answers; the same request may succeed later. */
+export class Unavailable extends Error {}
+
+/** The person chose a file that does not belong here. */
+export class WrongFile extends Error {}
+
+/** The codes of p2pledger/primitives/errors.py that the pages tell apart. */
+export const Code = {
+  nonce: 5, late: 6, unknownSender: 7, duplicate: 20, role: 21, notFound: 22, state: 23, notOwner: 24, unknownActor: 25,
+  noConsent: 40, revoked: 41, expired: 42, scope: 46, label: 47, frozen: 63, timelock: 97,
+} as const
+
+/** A rule of the ledger says no. */
+export class Refused extends Error {
+  constructor(readonly code: number) {
+    super(`refused with code ${code}`)
+  }
+}
+
+/** For `catch`: null in place of these refusals. */
+export const unless = (...codes: number[]) => (error: unknown): null => {
+  if (error instanceof Refused && codes.includes(error.code)) return null
+  throw error
+}

@@ -1,0 +1,19 @@
+<script lang="ts">
+  import { type Snippet } from 'svelte'
+  import Progress from './Progress.svelte'
+  import { Task } from './task.svelte'
+
+  const { action, work, children }: { action: string; work: () => unknown; children?: Snippet } = $props()
+  const task = new Task()
+
+  function onsubmit(event: Event) {
+    event.preventDefault()
+    void task.run(work)
+  }
+</script>
+
+<form {onsubmit}>
+  {@render children?.()}
+  <p class="actions"><button class="solid" aria-disabled={task.isBusy}>{action}</button></p>
+  <Progress {task} />
+</form>

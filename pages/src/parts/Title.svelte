@@ -1,0 +1,14 @@
+<!-- A screen's heading takes the focus, so that keyboards and screen readers begin there. -->
+<script lang="ts">
+  const { text, lead }: { text: string; lead?: string } = $props()
+  let heading: HTMLElement
+
+  $effect(() => {
+    document.title = text
+    heading.focus({ preventScroll: true })
+    scrollTo(0, 0)
+  })
+</script>
+
+<h1 tabindex="-1" bind:this={heading}>{text}</h1>
+{#if lead}<p class="lead">{lead}</p>{/if}

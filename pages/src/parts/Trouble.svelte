@@ -1,0 +1,22 @@
+<script lang="ts">
+  import { Code, ProofError, Refused, Unavailable, WrongFile } from '../core/errors'
+  import { words } from '../words'
+
+  const { error, again }: { error: unknown; again?: () => void } = $props()
+  const told = words.errors
+  const refusals: Record<number, string> = { [Code.late]: told.clock, [Code.notOwner]: told.key, [Code.unknownSender]: told.key, [Code.frozen]: told.frozen }
+
+  function sentence(): string {
+    if (error instanceof ProofError) return told.unproven
+    if (error instanceof Refused) return refusals[error.code] ?? told.refused(error.code)
+    if (error instanceof WrongFile) return told.file
+    if (error instanceof Unavailable) return told.away
+    console.error(error)
+    return told.browser
+  }
+</script>
+
+<div class="note" class:alarm={error instanceof ProofError} role="alert">
+  <p>{sentence()}</p>
+  {#if again}<p class="actions"><button onclick={again}>{told.again}</button></p>{/if}
+</div>

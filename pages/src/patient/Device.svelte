@@ -1,0 +1,24 @@
+<script lang="ts">
+  import { saveAs } from '../files'
+  import { forget, forgetAll, kept } from '../keep'
+  import Form from '../parts/Form.svelte'
+  import Title from '../parts/Title.svelte'
+  import { words } from '../words'
+
+  const { next }: { next: () => void } = $props()
+  const told = words.device
+</script>
+
+<Title text={words.nav.device} lead={told.lead} />
+{#await kept('wallet') then wallet}
+  {#if wallet}
+    <p class="actions">
+      <button onclick={() => saveAs('wallet.key', wallet)}>{told.save}</button>
+      <button onclick={() => forget('house').then(next)}>{told.other}</button>
+    </p>
+  {/if}
+{/await}
+<h2>{told.remove}</h2>
+<Form action={told.remove} work={() => forgetAll().then(() => location.assign('./'))}>
+  <label><input type="checkbox" required /> {told.sure}</label>
+</Form>

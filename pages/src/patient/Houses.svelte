@@ -1,0 +1,34 @@
+<script lang="ts">
+  import { hex, unhex } from '../core/bytes'
+  import { type Member } from '../core/founding'
+  import { type Wallet } from '../core/keyring'
+  import { keepKey } from '../device'
+  import { keep, kept } from '../keep'
+  import Choice from '../parts/Choice.svelte'
+  import Form from '../parts/Form.svelte'
+  import Title from '../parts/Title.svelte'
+  import { words } from '../words'
+  import Unlock from './Unlock.svelte'
+
+  const { houses, wallet, next }: { houses: readonly Member[]; wallet: Wallet | undefined; next: () => void } = $props()
+  const answers = $derived(Object.fromEntries(houses.map((one) => [hex(one.organisation), one.name])))
+  /** A hospital's invitation is the address with `?at=ITS NAME`. */
+  let chosen = $derived(Object.keys(answers).find((id) => answers[id] === new URLSearchParams(location.search).get('at')))
+  let isLocked = $state(false)
+
+  async function enter(open: Wallet | undefined) {
+    if (open) await keepKey(open.secret, unhex(chosen!))
+    isLocked = !(await kept(`key/${chosen}`))
+    if (isLocked) return
+    await keep('house', chosen!)
+    next()
+  }
+</script>
+
+{#if isLocked}
+  <Title text={answers[chosen!]!} />
+  <Unlock action={words.start.go} use={enter} />
+{:else}
+  <Title text={words.start.house} />
+  <Form action={words.start.go} work={() => enter(wallet)}><Choice question={words.hospital} {answers} bind:chosen /></Form>
+{/if}

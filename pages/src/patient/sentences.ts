@@ -1,0 +1,37 @@
+/** A visit in words. */
+
+import { equal, hex } from '../core/bytes'
+import { Code } from '../core/errors'
+import { type Line } from '../core/log'
+import { memberOf, staffId } from '../names'
+import { shown, words } from '../words'
+import { type View, isEmergency } from './view'
+
+const told = words.looked
+const REASONS: Record<number, string> = {
+  [Code.noConsent]: told.noPermission, [Code.revoked]: words.may.ended, [Code.expired]: words.may.over, [Code.scope]: told.tooMuch, [Code.label]: told.tooMuch,
+}
+
+export const purposeOf = (code: string): string => (words.purposes as Record<string, string>)[code === 'BTG' ? 'ETREAT' : code] ?? words.purposes.other
+
+export const outcomeOf = (line: Line) => (line.decision !== 0 ? 'refused' : isEmergency(line) ? 'emergency' : line.isReleased ? 'opened' : 'allowed')
+
+export function who(view: View, line: Line): string {
+  if (line.person && equal(line.person, view.pid)) return told.you
+  if (line.basis === 'proxy') return words.may.proxy
+  const house = memberOf(view.members, line.organisation)
+  if (!house || line.decision === Code.unknownActor) return told.stranger // anybody can name any organisation
+  const name = view.names[staffId(line)]
+  return name ? `${name}, ${house.name}` : told.somebody(house.name)
+}
+
+export function what(line: Line): string {
+  const outcome = outcomeOf(line)
+  return outcome === 'refused' ? `${told.refused} ${REASONS[line.decision] ?? ''}` : told[outcome](words.count(line.records))
+}
+
+export function reviewOf(view: View, line: Line): string {
+  const review = view.reviews[hex(line.access)]
+  if (!review) return ''
+  return review.verdict ? told.verdicts[review.verdict] : told.due(shown.day(review.dueMs))
+}

@@ -1,0 +1,98 @@
+<!-- A privacy officer has no words and no wallet: the key is this device's, and the employer approves and ends it. -->
+<script lang="ts">
+  import { hex, random, unhex } from '../core/bytes'
+  import { type Value } from '../core/codec'
+  import { type Member } from '../core/founding'
+  import { type Persona } from '../core/keyring'
+  import { deviceKey, personaOf } from '../device'
+  import { forget, keep, kept } from '../keep'
+  import { Ledger } from '../ledger'
+  import { memberOf } from '../names'
+  import Choice from '../parts/Choice.svelte'
+  import Form from '../parts/Form.svelte'
+  import Slip from '../parts/Slip.svelte'
+  import Title from '../parts/Title.svelte'
+  import Trouble from '../parts/Trouble.svelte'
+  import { shown, words } from '../words'
+  import { type Duties, fetchDuties } from './duties'
+  import Review from './Review.svelte'
+
+  let found = $state.raw<{ ledger: Ledger; persona?: Persona; duties?: Duties | null; houses: readonly Member[] }>()
+  let trouble = $state.raw<unknown>(null)
+  let chosen = $state<string>()
+  let signed = 0
+
+  async function find() {
+    try {
+      const [ledger, key] = [await Ledger.open(), await kept('officer')]
+      const persona = key && personaOf(key)
+      const duties = persona && (await fetchDuties(ledger, persona, signed))
+      found = { ledger, persona, duties, houses: duties ? [] : await ledger.houses() }
+      trouble = null
+    } catch (error) {
+      trouble = error
+    }
+  }
+  void find()
+
+  async function sign(operation: Value) {
+    signed = await found!.ledger.submit(found!.persona!, operation)
+    await find()
+  }
+
+  const enrol = async () => keep('officer', await deviceKey(random(32), unhex(chosen!))).then(find)
+</script>
+
+{#snippet due(ms: number, nowMs: number)}<p class:late={ms <= nowMs}>{ms <= nowMs ? 'Overdue since' : 'Due'} {shown.moment(ms)}</p>{/snippet}
+
+<main>
+  <Title text="Privacy officer" />
+  {#if trouble}<Trouble error={trouble} again={find} />{/if}
+  {#if found?.duties}
+    {@const { reviews, deletions, provenMs, isCut } = found.duties}
+    <p class="lead">As of {shown.moment(provenMs)}. {isCut ? 'More may be waiting after these.' : ''}</p>
+    <Form action={words.looked.renew} work={find} />
+    <h2>To review</h2>
+    <ul class="cards">
+      {#each reviews as one (hex(one.access))}
+        <li>
+          <h3>{one.reader}</h3>
+          <p>Emergency access to {words.count(one.records)} of patient <code>{hex(one.pid)}</code>. The reader keeps the written reason.</p>
+          {@render due(one.dueMs, provenMs)}
+          <Review access={one.access} {sign} />
+        </li>
+      {:else}
+        <li>No emergency access waits for a review.</li>
+      {/each}
+    </ul>
+    <h2>Deletions</h2>
+    <ul class="cards">
+      {#each deletions as one (hex(one.id))}
+        <li>
+          <h3>{words.count(one.records)} of patient <code>{hex(one.pid)}</code></h3>
+          {#if one.status === 'requested'}
+            {@render due(one.dueMs, provenMs)}
+            <code>p2pledger erase decide {hex(one.id)} --letter FILE</code>
+          {:else}
+            <p>{words.records.statuses[one.status]}</p>
+          {/if}
+        </li>
+      {:else}
+        <li>No request for deletion is open.</li>
+      {/each}
+    </ul>
+  {:else if found?.persona}
+    {@const house = memberOf(found.houses, found.persona.organisation)}
+    <p class="lead">This device is not approved. Your operator approves a new key with:</p>
+    <code>p2pledger pages admit FILE --auditor-days DAYS</code>
+    {#if house}<Slip ledger={found.ledger} persona={found.persona} {house} kind="auditor" />{/if}
+    <Form action={words.looked.renew} work={find} />
+    <p class="actions"><button onclick={() => forget('officer').then(find)}>Make a new key</button></p>
+  {:else if found}
+    <Form action={words.start.go} work={enrol}>
+      <Choice question="Where do you work?" answers={Object.fromEntries(found.houses.map((one) => [hex(one.organisation), one.name]))} bind:chosen />
+    </Form>
+  {:else if !trouble}
+    <p role="status">{words.working}</p>
+  {/if}
+</main>
