@@ -43,7 +43,7 @@ $(VENV)/.model: $(VENV)/.runtime requirements/model.txt
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/model.txt
 	@touch $@
 
-demo: $(VENV)/.runtime  ## the main job: a real four-node network finalises real health transactions
+demo: $(VENV)/.runtime $(if $(filter --pages,$(DEMO_ARGS)),pages)  ## the main job: a real four-node network finalises real health transactions
 	@$(PY) -m p2pledger demo $(DEMO_ARGS)
 
 $(VENV)/.pages: $(VENV)/.runtime requirements/pages.txt
