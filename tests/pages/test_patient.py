@@ -1,111 +1,166 @@
-"""A patient with a browser, real nodes, and a postman that nobody believes: `make test-pages`."""
+"""A patient's screens against four real nodes. Python takes whatever the browser makes."""
 
-import asyncio
-import os
-import re
-import shutil
-import subprocess
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-import trio
-from playwright.async_api import Page, async_playwright, expect
+from msgspec.structs import replace
 
-from p2pledger.client.wallet.consents import ConsentCard
-from p2pledger.demo.cluster import Cluster
-from tests.node.conftest import consortium  # noqa: F401
-from tests.node.test_wallet import Terminal
+from p2pledger.client.records.emergency import EmergencyShelf
+from p2pledger.client.wallet.consents import ConsentCard, grant_consent
+from p2pledger.client.wallet.keyring import Wallet
+from p2pledger.demo.pages import DOCTOR
+from p2pledger.demo.records import bundle_of
+from p2pledger.demo.stage import DAY_MS, A, B, now_ms
+from p2pledger.health.proxies import ProxyGrant
+from p2pledger.pages.copies import CopiedBatch
+from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.errors import Code
+from tests.pages.conftest import Visit
+from tests.pages.visitor import PASSWORD, Visitor
+from tests.pages.world import World
 
 pytestmark = pytest.mark.pages
 
-QUIET = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-sync"]
-ROOT = ["--no-sandbox"] if hasattr(os, "geteuid") and os.geteuid() == 0 else []
-AXE = Path(__file__).parents[2] / "pages" / "node_modules" / "axe-core" / "axe.min.js"
-HOUSE = "City Hospital"
+
+def reach(visitor: Visitor, name: str, key: str = "Enter") -> None:
+    """With the keyboard alone."""
+    visitor.sees(name)
+    focused = "(document.activeElement.closest('label, button, a')?.innerText ?? '').trim()"
+    for _ in range(40):
+        visitor.page.keyboard.press("Tab")
+        if visitor.page.evaluate(focused) == name:
+            return visitor.page.keyboard.press(key)
+    raise AssertionError(f"no Tab leads to {name}")
 
 
-@contextmanager
-def served(terminal: Terminal) -> Iterator[str]:
-    """The address of the pages, by the command that a patient types."""
-    command = terminal.command("pages", "--listen", "127.0.0.1:0", *terminal.network)
-    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
-        assert process.stderr is not None
-        try:
-            found = re.search(r"http://[^ ]+/", process.stderr.readline())
-            assert found is not None
-            yield found[0]
-        finally:
-            process.terminate()
+def test_an_invited_patient_allows_looks_and_stops_by_keyboard(world: World, visit: Visit) -> None:
+    """F-75: the permission means on the chain what its sentence says."""
+    patient = visit(f"{world.address}?at={A}")
+    patient.can_use("See who looks")
+    reach(patient, "I am new here")
+    patient.can_use("Write down these 24 words")
+    reach(patient, "I have written them down")
+    patient.can_use("Choose a password")
+    reach(patient, "Your password", "End")
+    patient.page.keyboard.type(PASSWORD + "\n")
+    patient.can_use("Where are you a patient?")
+    reach(patient, "Continue")
+    slip = patient.saves("Save the file")
+    patient.can_use("Take this to the desk")
+    pid = bytes.fromhex(world.types("pages", "admit", slip)["id"])
+    reach(patient, "I have done that")
+    patient.can_use("Nobody has asked")
+    assert world.doctor_asks(pid) == Code.E_NO_CONSENT
+    patient.renews_until("You had not allowed it.")
+
+    reach(patient, "Who may look")
+    reach(patient, "Allow somebody to look")
+    reach(patient, f"{DOCTOR}, {B}", "Space")
+    patient.can_use("may read my records that are not sensitive")
+    reach(patient, "I allow this")
+    patient.can_use("It is written down")
+    card = ConsentCard.load(patient.saves("Save their file").read_text())
+    assert world.doctor_asks(pid, card=card) == Code.OK
+    assert world.doctor_asks(pid, card=card, labels=[bytes(16)]) == Code.E_LABEL
+    patient.page.reload()
+    reach(patient, "Who may look")
+    patient.can_use("Stop access")
+    reach(patient, "Stop access")
+    patient.sees("You have stopped this.")
+    assert world.doctor_asks(pid, card=card) == Code.E_REVOKED
 
 
-async def passes_axe(page: Page) -> None:
-    """WCAG 2.2 AA, as far as a tool can say. The policy allows no scripts of others: this one comes by the debugger."""
-    await page.evaluate(AXE.read_text())
-    found = await page.evaluate("axe.run({runOnly: ['wcag2a', 'wcag2aa', 'wcag21aa', 'wcag22aa', 'best-practice']})")
-    assert [(one["id"], one["nodes"][0]["target"]) for one in found["violations"]] == []
+def test_what_was_set_up_elsewhere_is_shown_as_what_it_is(world: World, visit: Visit) -> None:
+    """A ban is no permission, an end beyond every calendar breaks nothing, and a proxy can be ended."""
+    wallet = world.new_patient()
+    own, doctor = world.persona(wallet), world.stage.doctor
+    grant, _ = grant_consent(own, doctor.did, (), ("HRESCH",), 0, 2**62, btg="never")
+    proxy = ProxyGrant(own.did, doctor.did, "attorney", ("read",), 0, now_ms() + DAY_MS, b"\1" * 32)
+    world.acts(own, lambda ledger: ledger.submit(replace(grant, base="deny"), proxy))
+    patient = visit(world.address)
+    patient.restores(wallet.phrase)
+    patient.go("Who may look")
+    patient.can_use("End the ban")
+    patient.sees("Without an end date")
+    patient.press("Stop access")
+    patient.misses("Somebody who acts for you")
+    patient.go("Emergency")
+    patient.sees("Emergency card")
+    patient.sees("You have forbidden emergency access.")
 
 
-def test_a_patient_from_the_first_visit_on(consortium, tmp_path: Path) -> None:  # noqa: F811
-    """F-75: new words, the desk, an empty list, a permission that is given and taken back, all in plain words."""
-    cluster: Cluster = consortium(4, params={"heartbeat_ms": 1_000, "checkpoint_interval": 2})
-    trio.run(cluster.start)
-    trio.run(cluster.wait_ready)
-    terminal = Terminal(cluster, tmp_path)
-    with served(terminal) as address:
-        asyncio.run(visits(address, terminal, tmp_path))
+def test_records_open_unless_changed_and_one_is_erased(world: World, patient: Visitor, tmp_path: Path) -> None:
+    """F-12, F-26: from the desk's file; the custodian's command takes the browser's letter."""
+    copy, forged = tmp_path / "copy", tmp_path / "forged"
+    world.types("pages", "copy", world.stage.patient[A].did.hex(), "--to", copy)
+    form, pid, (batch,) = decode(tuple[str, bytes, tuple[CopiedBatch, ...]], copy.read_bytes(), 2**24)
+    proof, sealed = batch.records[0]
+    redated = replace(proof, leaf=replace(proof.leaf, month=190001))
+    forged.write_bytes(encode((form, pid, (replace(batch, records=((redated, sealed),)),))))
+    patient.go("My records")
+    patient.opens("something else")
+    patient.can_use("This is not the right file")
+    patient.opens(forged)
+    patient.unlocks()
+    patient.sees("did not pass the check")
+    patient.page.reload()
+    patient.opens(copy)
+    patient.unlocks()
+    patient.page.get_by_text("Allergies (7)").click()
+    patient.page.locator(".record summary").first.click()
+    assert patient.saves("Save the file").read_bytes() in bundle_of("Fidel_Bins")
+    patient.page.get_by_label("Mark for deletion").first.check()
+    patient.can_use("Delete 1 record?")
+    patient.page.get_by_text("Allergies (7)").click()
+    patient.press("Ask for deletion")
+    letter = patient.saves("Save the file")
+    world.types("erase", "decide", letter.stem, "--letter", letter)
+    patient.page.reload()
+    patient.sees("Being deleted.")
 
 
-async def visits(address: str, terminal: Terminal, folder: Path) -> None:
-    chromium = shutil.which("chromium") or shutil.which("google-chrome")
-    assert chromium, "install Chromium: apt-get install chromium"
-    async with async_playwright() as play:
-        browser = await play.chromium.launch(executable_path=chromium, args=[*QUIET, *ROOT])
-        page = await (await browser.new_context(viewport={"width": 320, "height": 700}, locale="en-GB")).new_page()
-        wrong: list[str] = []
-        page.on("pageerror", lambda error: wrong.append(str(error)))
-        await page.goto(address)
-        await page.get_by_role("button", name="I am new here").click()
-        await expect(page.locator("ol.words li")).to_have_count(24)
-        await passes_axe(page)
-        words = " ".join(await page.locator("ol.words li").all_inner_texts())
-        await page.get_by_role("button", name="I have written them down").click()
-        await page.get_by_role("button", name=HOUSE).click()
-        async with page.expect_download() as download:
-            await page.get_by_role("button", name="Save the file").click()
-        slip, signed = folder / "registration.json", folder / "signed"
-        await (await download.value).save_as(slip)
-        home = ["--home", terminal.cluster.member(HOUSE).home]
-        for step in (("tx", "sign", slip, *home, "--to", signed), ("tx", "submit", signed, *home)):
-            subprocess.run(terminal.command(*step), check=True, stdout=subprocess.DEVNULL)
+def test_the_emergency_note_opens_at_the_chosen_hospital(world: World, patient: Visitor, tmp_path: Path) -> None:
+    """F-17."""
+    patient.go("Emergency")
+    patient.type("Allergies, medicines", "Penicillin; call Zoë")
+    patient.choose(B)
+    patient.can_use("Emergency card")
+    capsule = patient.saves("Save the file").read_bytes()
+    own, house = world.stage.patient[A], world.stage.organisations[B]
+    shelf = EmergencyShelf(tmp_path / "b", world.stage.cluster.founding.chain, house.organisation, house.custodian.box)
+    world.acts(own, lambda ledger: shelf.keep(ledger, capsule))
+    assert shelf.content(own.did).decode() == "Penicillin; call Zoë"
 
-        await page.get_by_role("button", name="I have done that").click()
-        await expect(page.get_by_text("Nobody has asked for your records.")).to_be_visible()
-        await expect(page.get_by_text("Complete up to")).to_be_visible()
-        await passes_axe(page)
-        await page.get_by_role("link", name="Allow somebody").click()
-        await passes_axe(page)
-        await page.get_by_role("button", name="I allow this").click()
-        await expect(page.get_by_text("It is written down.")).to_be_visible(timeout=30_000)
-        async with page.expect_download() as download:
-            await page.get_by_role("button", name="Save their file").click()
-        await (await download.value).save_as(folder / "permission.json")
-        assert ConsentCard.load((folder / "permission.json").read_text()).purposes == ("TREAT",)
-        await page.get_by_role("main").get_by_role("link", name="Who may look").click()
-        await expect(page.get_by_role("heading", name="Any physician who treats me")).to_be_visible()
-        await passes_axe(page)
-        await page.reload()
-        await page.get_by_role("button", name="Stop access").click()
-        await expect(page.get_by_text("You have stopped this.")).to_be_visible(timeout=30_000)
-        assert await page.evaluate("document.documentElement.scrollWidth <= innerWidth"), "nothing is beside the screen"
 
-        other = await (await browser.new_context(locale="de-CH")).new_page()
-        await other.goto(address)
-        await other.get_by_role("button", name="Ich habe meine 24 Wörter").click()
-        await other.get_by_role("textbox").fill(words)
-        await other.get_by_role("button", name="Öffnen").click()
-        await other.get_by_role("button", name=HOUSE).click()
-        await expect(other.get_by_text("Vollständig bis")).to_be_visible()
-        assert wrong == []
-        await browser.close()
+def test_offline_the_page_shows_what_was_last_proven(patient: Visitor) -> None:
+    """And says so, until the connection is back."""
+    patient.can_use("It was more than you allow")
+    patient.page.evaluate("navigator.serviceWorker.ready.then(() => null)")
+    patient.page.context.set_offline(True)
+    patient.page.reload()
+    patient.can_use("Anything newer is missing")
+    patient.sees("Opened up to 7 records.")
+    patient.page.context.set_offline(False)
+    patient.misses("Anything newer is missing")
+
+
+def test_the_key_file_moves_to_a_device_in_another_language(world: World, patient: Visitor, visit: Visit) -> None:
+    """The command line opens it too, and the first device forgets everything."""
+    patient.go("This device")
+    file = patient.saves("Save the key file")
+    patient.can_use("Whoever uses this browser")
+    assert world.persona(Wallet.load(file, lambda _: PASSWORD)).did == world.stage.patient[A].did
+    patient.page.get_by_role("checkbox").check()
+    patient.press("Remove everything")
+    patient.sees("I am new here")
+    other = visit(world.address, locale="de-CH")
+    other.press("Ich habe meine Schlüsseldatei")
+    other.opens(file)
+    for password, then in (("another one", "nicht das richtige Passwort"), (PASSWORD, "Wo sind Sie")):
+        other.type("Ihr Passwort", password)
+        other.press("Weiter")
+        other.can_use(then)
+    other.choose(A)
+    other.press("Weiter")
+    other.can_use("Vollständig bis")
+    other.sees("Von einem Sprachmodell übersetzt.")

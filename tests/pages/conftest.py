@@ -1,0 +1,79 @@
+"""One Chromium, and one consortium with the story of `p2pledger demo --pages`: `make test-pages`."""
+
+import shutil
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlsplit
+
+import pytest
+from playwright.sync_api import Browser, Playwright, expect, sync_playwright
+
+from p2pledger.client.wallet.keyring import Wallet
+from p2pledger.demo.cluster import Cluster
+from p2pledger.demo.pages import PARAMETERS, live_story, served_pages
+from p2pledger.demo.stage import MEMBERS
+from tests.pages.visitor import Visitor
+from tests.pages.world import World, run, stage_of
+
+QUIET = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-sync"]
+PATIENCE_MS = 90_000
+Visit = Callable[..., Visitor]
+
+
+@pytest.fixture(scope="package")
+def playwright() -> Iterator[Playwright]:
+    expect.set_options(timeout=PATIENCE_MS)
+    with sync_playwright() as started:
+        yield started
+
+
+@pytest.fixture(scope="package")
+def browser(playwright: Playwright) -> Iterator[Browser]:
+    chromium = shutil.which("chromium") or shutil.which("google-chrome")
+    assert chromium, "install Chromium: apt-get install chromium"
+    with playwright.chromium.launch(executable_path=chromium, args=QUIET) as launched:
+        yield launched
+
+
+@pytest.fixture
+def visit(browser: Browser, tmp_path: Path) -> Iterator[Visit]:
+    """A new phone of 320 px at an address. No script may fail, break the content policy or ask anybody else."""
+    wrong: list[str] = []
+
+    def opened(address: str, **options: Any) -> Visitor:
+        context = browser.new_context(**{"viewport": {"width": 320, "height": 700}, "locale": "en-GB", **options})
+        context.set_default_timeout(PATIENCE_MS)
+        own = (urlsplit(address).netloc, "")
+        context.on("request", lambda asked: urlsplit(asked.url).netloc in own or wrong.append(asked.url))
+        page = context.new_page()
+        page.on("pageerror", lambda error: wrong.append(str(error)))
+        page.on("console", lambda said: "Content Security Policy" in said.text and wrong.append(said.text))
+        page.on("console", lambda said: print(said.text))
+        page.goto(address)
+        return Visitor(page, tmp_path)
+
+    yield opened
+    for context in browser.contexts:
+        print(*(page.inner_text("body")[:1000] for page in context.pages))  # shown where the test has failed
+        context.close()
+    assert wrong == []
+
+
+@pytest.fixture(scope="package")
+def world(tmp_path_factory: pytest.TempPathFactory) -> Iterator[World]:
+    folder = tmp_path_factory.mktemp("pages")
+    with Cluster.create(folder / "consortium", MEMBERS, params=PARAMETERS) as cluster:
+        stage = stage_of(cluster, folder)
+        run(cluster.start)
+        run(live_story, stage)
+        with served_pages(stage) as addresses:
+            yield World(stage, addresses)
+
+
+@pytest.fixture
+def patient(world: World, visit: Visit) -> Visitor:
+    """The patient of the story, at the list of visits."""
+    visitor = visit(world.address)
+    visitor.restores(Wallet.load(world.stage.folder / "wallets" / "patient").phrase)
+    return visitor
