@@ -1,8 +1,10 @@
 """Answers `network.affairs_api`: many values of one checkpoint, and headers that show how long they have stood."""
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import assert_never
+
+import trio
 
 from p2pledger.chain.block import Header
 from p2pledger.consensus.anchor import Anchor
@@ -19,6 +21,15 @@ VALUES_MAX = 512
 VALUE_BYTES_MAX = 2 * 1024 * 1024
 QUIET_HEADERS_MAX = 1_024
 """After the checkpoint; by default the next one comes after 100."""
+REST = 4
+"""After an answer the next one waits so many times as long as it took: one question asks for hundreds of proofs, and
+the thread must vote."""
+
+
+@dataclass
+class _Queue:
+    turn: trio.Lock = field(default_factory=trio.Lock)
+    rests_until_s: float = 0.0
 
 
 @dataclass
@@ -30,9 +41,23 @@ class Affairs:
     checkpoint: Callable[[], tuple[StateSnapshot, Anchor]]
     _last: tuple[Height, Height, Anchor] | None = None
     """Checkpoint, tip and their anchor: headers are read once per block, however many ask."""
+    _known: _Queue = field(default_factory=_Queue)
+    _strangers: _Queue = field(default_factory=_Queue)
+    """Apart, so that they cannot keep patients waiting."""
 
-    def answer(self, account: AccountKey, request: AffairsQuery) -> ValuesReply:
+    async def answer(self, account: AccountKey, request: AffairsQuery) -> ValuesReply:
         """Raises Rejected(E_ROLE), Unavailable."""
+        is_stranger = queries.role_of(account, self.engine.executor.state) == queries.STRANGER
+        queue = self._strangers if is_stranger else self._known
+        async with queue.turn:
+            await trio.sleep_until(queue.rests_until_s)
+            began_s = trio.current_time()
+            try:
+                return self._proven(account, request)
+            finally:
+                queue.rests_until_s = began_s + (1 + REST) * (trio.current_time() - began_s)
+
+    def _proven(self, account: AccountKey, request: AffairsQuery) -> ValuesReply:
         snapshot, sealed = self.checkpoint()
         wanted = self._keys(account, request, snapshot)
         values: list[ProvenValue] = []

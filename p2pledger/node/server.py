@@ -93,7 +93,7 @@ class Server:
                 self._demand_state(session, request.key)
                 return api.CurrentReply(request.id, self.engine.executor.state.get(request.key))
             case affairs_api.GetAffairs() | affairs_api.GetValues() | affairs_api.GetDuties():
-                return self.affairs.answer(session.account, request)
+                return await self.affairs.answer(session.account, request)
             case api.GetLog():
                 return self._log(session, request)
             case api.GetLine():

@@ -5,6 +5,8 @@ from itertools import count
 from pathlib import Path
 
 import pytest
+import trio
+from trio.testing import MockClock
 
 from p2pledger.chain.charter import Charters
 from p2pledger.client.signing import Draft
@@ -16,6 +18,7 @@ from p2pledger.health.directory import IdentitySuspend
 from p2pledger.health.erasure import EraseRequest
 from p2pledger.network.affairs_api import AffairsQuery, GetAffairs, GetDuties, GetValues, ValuesReply
 from p2pledger.network.clients import Session
+from p2pledger.node.affairs import REST
 from p2pledger.node.ceremony import create_consortium
 from p2pledger.node.home import Home
 from p2pledger.primitives.codec import Record
@@ -69,7 +72,7 @@ class Ward:
 
 
 @pytest.fixture
-def ward(tmp_path: Path) -> Iterator[Ward]:
+def ward(tmp_path: Path, autojump_clock: MockClock) -> Iterator[Ward]:
     (created,) = create_consortium(tmp_path / "one", [(HOSPITAL, "hospital")], name="Alone", created_ms=START_MS)
     with lone_node(Home.load(created.home, {})) as node:
         node.perform(node.engine.start())
@@ -118,6 +121,17 @@ async def test_a_suspended_auditor_gets_nothing(ward: Ward) -> None:
     """That is how an employer ends a lost device."""
     ward.sends(ward.house, IdentitySuspend(persona(ward.node.home, AUDITOR).did))
     await ward.refuses(AUDITOR, GetDuties(1))
+
+
+async def test_proofs_leave_the_thread_time_to_vote(ward: Ward, autojump_clock: MockClock) -> None:
+    """Each answer takes a second here. Strangers wait for strangers only."""
+    checkpoint = ward.server.affairs.checkpoint
+    ward.server.affairs.checkpoint = lambda: autojump_clock.jump(1) or checkpoint()
+    answered = []
+    for person in (STRANGER, PATIENT, STRANGER):
+        await ward.asks(person, GetValues(1, ()))
+        answered.append(trio.current_time())
+    assert answered == [1, 2, 2 + REST]
 
 
 async def test_a_reply_says_when_it_is_cut(ward: Ward, monkeypatch: pytest.MonkeyPatch) -> None:
