@@ -13,6 +13,7 @@ from p2pledger.primitives.errors import InvalidInput
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
 
+_FOLDER = click.Path(file_okay=False, path_type=Path)
 _DAY_MS = 24 * 3600 * 1000
 
 
@@ -25,11 +26,13 @@ def pages() -> None:
 @click.option("--listen", default="127.0.0.1:7428", show_default=True, help="Where the browser finds them.")
 @click.option("--names", "files", type=FILE, multiple=True, help="A file from 'pages sign-names'; repeat.")
 @click.option("--operator", is_flag=True, help="Also serve the operator's console, at a secret address.")
+@click.option("--proxied", is_flag=True, help="All come through one proxy, which adds X-Forwarded-For.")
 @with_connection
-def serve(connection: Connection, listen: str, files: tuple[Path, ...], operator: bool) -> None:
+def serve(connection: Connection, listen: str, files: tuple[Path, ...], operator: bool, proxied: bool) -> None:
     """Serve the pages: who looked at my records, who may, and how to stop that.
 
-    Keys stay in the browser, and it checks what it shows. Other machines need a server with HTTPS in front.
+    Keys stay in the browser, and it checks what it shows. Other machines need a server with HTTPS in front. A
+    server for the public needs no keys: give it --genesis and every --node instead of a home.
     """
     from p2pledger.pages.built import require_pages
 
@@ -38,13 +41,16 @@ def serve(connection: Connection, listen: str, files: tuple[Path, ...], operator
     import trio
 
     from p2pledger.cli.doctor import examine
+    from p2pledger.gateway.relay import forwarded_visitor_of
     from p2pledger.pages.app import pages_app, serve_pages
     from p2pledger.pages.console import OperatorConsole
     from p2pledger.pages.names import read_names
 
     names = [name for file in files for name in read_names(_read(file))]
     console = OperatorConsole(lambda: examine(connection)) if operator else None
-    app = pages_app(connection.founding(), connection.nodes(), names, console)
+    app = pages_app(
+        connection.founding(), connection.nodes(), names, console, forwarded_visitor_of if proxied else None
+    )
 
     async def main() -> None:
         async with trio.open_nursery() as nursery:
@@ -97,6 +103,25 @@ def copy(connection: Connection, pid: bytes, target: Path) -> None:
     from p2pledger.pages.copies import sealed_copy
 
     write_new(target, sealed_copy(vault_of(connection, connection.organisation()), pid), 0o600)
+    say(f"written to {target}")
+
+
+@pages.command("reason")
+@click.argument("access_id", metavar="ACCESS", type=Hex(16))
+@click.option("--tickets", "folder", type=_FOLDER, required=True, help="The reader's tickets: WALLET.accesses.")
+@click.option("--reason", "text", required=True, help="Exactly as it was given with the request.")
+@click.option("--to", "target", type=FILE, required=True, help="Write the file here.")
+def reason(access_id: bytes, folder: Path, text: str, target: Path) -> None:
+    """Write the reason of an emergency access into a file for its patient and its reviewer. It is not encrypted.
+
+    Their browsers show it only if the chain has the commitment to these very words. It needs the ticket, which
+    'record get' deletes unless it has --keep.
+    """
+    from p2pledger.client.records.tickets import Tickets
+    from p2pledger.node.home import write_new
+    from p2pledger.pages.reasons import reason_file
+
+    write_new(target, reason_file(Tickets(folder).load(access_id), text), 0o600)
     say(f"written to {target}")
 
 

@@ -15,6 +15,7 @@ from p2pledger.client.records.chart_index import ChartIndex
 from p2pledger.client.records.erasure import EraseLetter
 from p2pledger.client.records.manifest import Manifest, compartments_of
 from p2pledger.client.records.reading import OwnVault, ask_for, read_records
+from p2pledger.client.records.tickets import Tickets
 from p2pledger.client.wallet.consents import decision_of, grant_consent, issue_credential
 from p2pledger.client.wallet.keyring import Wallet
 from p2pledger.demo.cluster import Cluster, ProcessFailed
@@ -26,9 +27,11 @@ from p2pledger.health.credentials import Group
 from p2pledger.pages.built import require_pages
 from p2pledger.pages.copies import sealed_copy
 from p2pledger.pages.names import sign_names
+from p2pledger.pages.reasons import reason_file
 from p2pledger.primitives.errors import Code
 
 DOCTOR = "Dr Anna Keller"
+REASON = "unconscious after a fall"
 PARAMETERS = {"heartbeat_ms": 2_000, "recovery_delay_min_ms": 1_000}
 
 
@@ -47,7 +50,7 @@ async def show_pages(console: Console, folder: Path | None) -> None:
                 program, home = shlex.quote(sys.executable), shlex.quote(str(cluster.homes[A]))
                 lines = [
                     f"The patient of {A} has these 24 words:\n  {wallet.phrase}",
-                    f"The file for 'My records' is {root / 'records.copy'}",
+                    f"The pages will ask for records.copy and reason.json, which are in {root}",
                     f"An officer of {A} saves a file at the first visit. Approve it with:",
                     f"  {program} -m p2pledger pages admit FILE --auditor-days 1 --home {home}\n",
                     *(f"{whom}: {address}" for whom, address in addresses.items()),
@@ -96,7 +99,9 @@ async def _visits(stage: DemoStage, manifest: Manifest) -> None:
         request, _ = ask_for(doctor, chain, medicines, "TREAT", until_ms, card=card)
         decided = decision_of((await stage.submit(ledger, request)).executed)
         narrator.check("the medicines are refused", decided.decision == Code.E_SCOPE)
-        request, ticket = ask_for(doctor, chain, medicines, "BTG", until_ms, reason=b"unconscious after a fall")
+        request, ticket = ask_for(doctor, chain, medicines, "BTG", until_ms, reason=REASON.encode())
+        Tickets(stage.folder / "tickets").keep(ticket)
+        (stage.folder / "reason.json").write_bytes(reason_file(ticket, REASON))
         await stage.submit(ledger, request, cosigners=(stage.organisations[B].account,))
         narrator.check("in an emergency they open", bool((await read_records(ledger, vault, ticket)).records))
         await stage.submit(own, EraseLetter.of(patient.did, allergies.refs[:1]).request("patient"))

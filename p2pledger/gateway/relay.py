@@ -182,7 +182,16 @@ async def _received(stream: trio.abc.ReceiveStream, size: int) -> bytes | None:
 
 def visitor_of(socket: WebSocket) -> str:
     """Its address; of IPv6 the network, for one visitor has as many addresses there as it likes."""
-    host = "" if socket.client is None else socket.client.host
+    return _network_of("" if socket.client is None else socket.client.host)
+
+
+def forwarded_visitor_of(socket: WebSocket) -> str:
+    """Behind one proxy: the last address in X-Forwarded-For. Those before it are the visitor's own words."""
+    last = ",".join(socket.headers.getlist("x-forwarded-for")).rpartition(",")[2].strip()
+    return _network_of(last) if last else visitor_of(socket)
+
+
+def _network_of(host: str) -> str:
     try:
         address = ip_address(host)
     except ValueError:

@@ -1,6 +1,6 @@
 """Serves the pages, and carries their frames to nodes. The pages believe neither this nor the nodes, only proofs."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import trio
 from anycorn.config import Config as ServerConfig
@@ -10,6 +10,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Mount, Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
+from starlette.websockets import WebSocket
 
 from p2pledger.chain.genesis import Founding
 from p2pledger.client.links import Node
@@ -53,7 +54,11 @@ class Guarded:
 
 
 def pages_app(
-    founding: Founding, nodes: Sequence[Node], names: Sequence[StaffName] = (), console: OperatorConsole | None = None
+    founding: Founding,
+    nodes: Sequence[Node],
+    names: Sequence[StaffName] = (),
+    console: OperatorConsole | None = None,
+    visitor: Callable[[WebSocket], str] | None = None,
 ) -> Starlette:
     """Needs the built pages (`built.require_pages`)."""
     named = {f"{one.organisation.hex()}-{one.did.hex()}": one for one in names}
@@ -71,7 +76,7 @@ def pages_app(
         Route("/ledger.json", lambda _: JSONResponse(ledger)),
         Route("/names/{person}", name),
         *([] if console is None else [console.route()]),
-        BrowserRelay(nodes).route(),
+        BrowserRelay(nodes, visitor=visitor).route(),
         Mount("/", CompressedFiles(directory=ASSETS, html=True)),
     ]
     return Starlette(routes=routes, middleware=[Middleware(Guarded)])

@@ -2,6 +2,7 @@
 
 import type { Charter } from './core/founding'
 import type { Accepted, Card } from './core/guardians'
+import type { Escrow } from './core/papers'
 import type { DeviceKey } from './device'
 import type { Given, View } from './patient/view'
 import type { Recovering } from './patient/recovering'
@@ -20,6 +21,8 @@ export interface Kept {
   [house: `key/${string}`]: DeviceKey
   [account: `view/${string}`]: View
   [erasure: `letter/${string}`]: Uint8Array
+  /** The box keys of a lost wallet, until they are fetched. */
+  [account: `escrow/${string}`]: Escrow
   [account: `given/${string}`]: Record<string, Given>
   [account: `accepted/${string}`]: { name: string; place: Accepted }[]
   [account: `cards/${string}`]: { name: string; card: Card; terms: Uint8Array }[]

@@ -49,18 +49,26 @@ export class Ledger {
     const seat = this.founding.charters.at(-1)!.seats.find((one) => signer.organisation && equal(one[2], signer.organisation))
     const failures: unknown[] = []
     for (const node of new Set([...this.nodes.filter((one) => seat && one === hex(seat[1])), ...this.nodes])) {
-      let session: Session | undefined
       try {
-        session = await Session.open(new URL(`./ledger/${node}`, location.href).href.replace('http', 'ws'), unhex(node), this.chain, signer)
-        return await work(session)
+        return await this.askOne(node, signer, work)
       } catch (error) {
         if (!(error instanceof ProofError || error instanceof Unavailable)) throw error
         failures.push(error)
-      } finally {
-        session?.close()
       }
     }
     throw failures.find((one) => one instanceof ProofError) ?? new Unavailable('no node answers')
+  }
+
+  /** Of every node in turn; what went wrong. */
+  async askEach(signer: Signer, work: (session: Session) => Promise<void>): Promise<unknown[]> {
+    const failures: unknown[] = []
+    for (const node of this.nodes) await this.askOne(node, signer, work).catch((error) => failures.push(error))
+    return failures
+  }
+
+  private async askOne<T>(node: string, signer: Signer, work: (session: Session) => Promise<T>): Promise<T> {
+    const session = await Session.open(new URL(`./ledger/${node}`, location.href).href.replace('http', 'ws'), unhex(node), this.chain, signer)
+    return work(session).finally(() => session.close())
   }
 
   /** What the check returns. If it meets validators that are not known, the node is asked who they are first. */

@@ -49,7 +49,7 @@ def visit(browser: Browser, tmp_path: Path) -> Iterator[Visit]:
         page = context.new_page()
         page.on("pageerror", lambda error: wrong.append(str(error)))
         page.on("console", lambda said: "Content Security Policy" in said.text and wrong.append(said.text))
-        page.on("console", lambda said: print(said.text))
+        page.on("console", lambda said: said.type == "error" and print(said.text))
         page.goto(address)
         return Visitor(page, tmp_path)
 

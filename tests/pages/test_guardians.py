@@ -74,7 +74,10 @@ def test_guardians_move_a_patient_to_a_new_phone_unless_the_old_one_objects(worl
     new.press("Continue")
     new.sees("Complete up to")
     old.renews_until("This device is no longer recognised.")
+    new.can_use("Fetch my earlier keys")
+    new.unlocks("Fetch my earlier keys")
+    new.sees("Done.")
     new.go("This device")
     wallet, (place,) = Wallet.load(new.saves("Save the key file"), lambda _: PASSWORD), card.places
     opened = world.acts(world.persona(wallet), lambda ledger: open_place(ledger, place, wallet))
-    assert opened.boxes == lost.box_secrets(place.organisation)
+    assert opened.boxes == wallet.recovered[place.organisation] == lost.box_secrets(place.organisation)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from p2pledger.demo.pages import DOCTOR
+from p2pledger.demo.pages import DOCTOR, REASON
 from p2pledger.demo.stage import INSURER, A
 from tests.pages.conftest import Visit
 from tests.pages.visitor import Visitor
@@ -22,12 +22,20 @@ def test_an_officer_reviews_broken_glass_and_the_patient_sees_it(world: World, v
     officer.press("Check again")
     officer.sees(DOCTOR)
     officer.can_use("p2pledger erase decide")
+    (ticket,), reason = (world.stage.folder / "tickets").iterdir(), officer.folder / "reason"
+    world.types("pages", "reason", ticket.name, "--tickets", ticket.parent, "--reason", REASON, "--to", reason)
+    for reader in (officer, patient):
+        reader.page.get_by_text("Why?").click()
+        reader.opens(reason.read_text().replace("fall", "crash"))
+        reader.sees("This is not the right file.")
+        reader.opens(reason)
+        reader.sees(REASON)
     officer.choose("Not justified")
     officer.type("Findings", "The patient was awake.")
     assert "was awake" in officer.saves("Save the findings and sign").read_text()
     officer.sees("No emergency access waits")
     patient.renews_until("Reviewed: not justified.")
-    world.types("identity", "suspend", did)
+    world.types("identity", "suspend", "--subject", did)
     officer.press("Check again")
     officer.sees("This device is not approved")
 

@@ -11,7 +11,7 @@ export class WrongFile extends Error {}
 
 /** The codes of p2pledger/primitives/errors.py that the pages tell apart. */
 export const Code = {
-  nonce: 5, late: 6, unknownSender: 7, duplicate: 20, role: 21, notFound: 22, state: 23, notOwner: 24, unknownActor: 25,
+  nonce: 5, late: 6, duplicate: 20, role: 21, notOwner: 24, unknownActor: 25, suspended: 27,
   noConsent: 40, revoked: 41, expired: 42, scope: 46, label: 47, frozen: 63, timelock: 97,
 } as const
 

@@ -21,6 +21,9 @@ const recovering = (chain: Bytes, request: Request, { pid, recovery, key, box }:
   approving(chain, 'recover', pid, recovery, key, box, request.not_after_ms)
 const guardianSeeds = (wallet: Wallet, pid: Bytes, salt: Bytes) => [wallet.secret, ...wallet.former].map((secret) => seedOf(secret, concat(pid, salt), 'guardian'))
 
+export const recoveryLabel = (chain: Bytes, patient: Persona, keyEpoch: number): Value => ['recovery', chain, patient.organisation, patient.did, new Uint8Array(16), 0, keyEpoch]
+export const recoveryId = (pid: Bytes, key: Bytes): Bytes => tagged('p2pl/guardian/1', pack(['recovery', pid, key])).slice(0, 16)
+
 export const invite = ({ organisation, did }: Persona): Papers['guardian-invitation'] => ({ places: [{ organisation, pid: did, salt: random(32) }] })
 
 export const accept = (chain: Bytes, invitation: Papers['guardian-invitation'], wallet: Wallet): Papers['guardian-acceptance'] => ({
@@ -40,7 +43,7 @@ export function acceptedFor(chain: Bytes, patient: Persona, acceptance: Papers['
 /** The secrets of the box keys, so that old records open after a recovery, and only then. */
 export function keepBoxes(chain: Bytes, patient: Persona, wallet: Wallet, joint: JointKey): Escrow {
   const key = random(32)
-  const capsule = sealCapsule(key, ['recovery', chain, patient.organisation, patient.did, new Uint8Array(16), 0, joint.epoch], joint.point)
+  const capsule = sealCapsule(key, recoveryLabel(chain, patient, joint.epoch), joint.point)
   return { key_epoch: joint.epoch, capsule, sealed: concat(...encrypt(key, pack(boxSecrets(wallet, patient.organisation)), sha256(capsule))) }
 }
 
@@ -64,7 +67,7 @@ export const ask = (card: Card, wallet: Wallet, notAfterMs: number): Request => 
   not_after_ms: notAfterMs,
   places: card.places.map(({ organisation, pid }) => {
     const { account, box } = personaAt(wallet.secret, organisation)
-    return { organisation, pid, recovery: tagged('p2pl/guardian/1', pack(['recovery', pid, account])).slice(0, 16), key: account, box }
+    return { organisation, pid, recovery: recoveryId(pid, account), key: account, box }
   }),
 })
 

@@ -18,6 +18,8 @@ export interface Line {
   basis: string
   consent: Bytes | null
   records: number
+  /** The commitment to the written reason. */
+  reason: Bytes | null
   /** Whether any validator reports that it released keys for it. */
   isReleased: boolean
 }
@@ -61,6 +63,7 @@ export function checkLog(pid: Bytes, head: Row | null, log: LogParts): Line[] {
   return chained(pid, log.lines, 'p2pl/log-line/1', head ?? EMPTY).map((line) => ({
     number: number(line[1]), timeMs: number(line[4]), access: bytes(line[6]), person: maybe(bytes, line[8]),
     organisation: bytes(line[9]), purpose: text(line[10]), decision: number(line[11]), basis: text(line[12]),
-    consent: maybe(bytes, line[13]), records: number(line[16]), isReleased: released.has(hex(bytes(line[6]))),
+    consent: maybe(bytes, line[13]), records: number(line[16]), reason: maybe(bytes, line[18]),
+    isReleased: released.has(hex(bytes(line[6]))),
   }))
 }

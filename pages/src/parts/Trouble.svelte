@@ -4,7 +4,7 @@
 
   const { error, again }: { error: unknown; again?: () => void } = $props()
   const told = words.errors
-  const refusals: Record<number, string> = { [Code.late]: told.clock, [Code.notOwner]: told.key, [Code.unknownSender]: told.key, [Code.frozen]: told.frozen }
+  const refusals: Record<number, string> = { [Code.late]: told.clock, [Code.notOwner]: told.key, [Code.suspended]: told.key, [Code.frozen]: told.frozen }
 
   function sentence(): string {
     if (error instanceof ProofError) return told.unproven

@@ -6,6 +6,7 @@
   import { shown, words } from '../words'
   import Allow from './Allow.svelte'
   import Device from './Device.svelte'
+  import Earlier from './Earlier.svelte'
   import Emergency from './Emergency.svelte'
   import Help from './Help.svelte'
   import Looked from './Looked.svelte'
@@ -41,6 +42,7 @@
       <p class="note">{words.errors.clock}</p>
     {/if}
     {#if guardianship?.frozenMs}<p class="note alarm">{words.errors.frozen} {words.may.until(shown.day(guardianship.frozenMs))}</p>{/if}
+    <Earlier {patient} />
     {#if recovery}
       <div class="note alarm" role="alert">
         <p>{words.trust.moving(shown.moment(recovery.dueMs))}</p>

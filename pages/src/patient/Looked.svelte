@@ -1,4 +1,5 @@
 <script lang="ts">
+  import Reason from '../parts/Reason.svelte'
   import Title from '../parts/Title.svelte'
   import { shown, words } from '../words'
   import { type Patient } from './patient.svelte'
@@ -28,6 +29,7 @@
           <p class="what">{what(line)}</p>
           <p>{reviewOf(view, line)}</p>
           <p class="soft">{shown.moment(line.timeMs)} · {purposeOf(line.purpose)}</p>
+          {#if line.reason}<Reason commitment={line.reason} />{/if}
         </li>
       {/each}
     </ol>

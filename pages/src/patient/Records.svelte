@@ -52,12 +52,12 @@
           {@const checked = marked.includes(one)}
           <details class="record">
             <summary>{one.title} · {shown.month(+new Date(one.month / 100, (one.month % 100) - 1))}</summary>
+            <pre>{one.text}</pre>
             <button onclick={() => saveAs(`record-${one.index}.${ENDINGS[one.mediaType]}`, one.data)}>{words.start.save}</button>
             <label>
               <input type="checkbox" {checked} disabled={!checked && marked.length === ERASED_MAX} onchange={() => (marked = checked ? marked.filter((other) => other !== one) : [...marked, one])} />
               {told.mark}
             </label>
-            <pre>{one.text}</pre>
           </details>
         {/each}
       </details>

@@ -1,6 +1,6 @@
 <!-- A wallet comes onto this device: new, from its words or its file, or new in place of a lost one. -->
 <script lang="ts">
-  import { compare, random } from '../core/bytes'
+  import { compare, hex, random } from '../core/bytes'
   import { type Card, ask } from '../core/guardians'
   import { type Wallet, walletOf } from '../core/keyring'
   import { readPaper } from '../core/papers'
@@ -49,7 +49,10 @@
   async function settle(wallet: Wallet, sealed: string) {
     if (await kept('wallet')) return next() // another tab was faster, and its keys may be in use
     if (card) {
-      for (const { organisation } of card.places) await keepKey(wallet.secret, organisation)
+      for (const { organisation, escrow } of card.places) {
+        const { account } = await keepKey(wallet.secret, organisation)
+        if (escrow) await keep(`escrow/${hex(account)}`, escrow)
+      }
       await keep('recovering', { request: ask(card, wallet, ledger.nowMs() + 7 * DAY_MS), needed: card.threshold, approvals: [] })
     } else await forget('recovering')
     await keep('wallet', sealed)

@@ -6,16 +6,17 @@
   import Form from '../parts/Form.svelte'
   import { words } from '../words'
 
-  const { action, use, file }: { action: string; use: (wallet: Wallet) => unknown; file?: string } = $props()
+  const { action, use, file }: { action: string; use: (wallet: Wallet, password: string) => unknown; file?: string } = $props()
   let password = $state('')
   let isWrong = $state(false)
 
   async function work() {
+    const typed = password
     isWrong = false
-    const wallet = await openWallet(file ?? (await kept('wallet'))!, password)
+    const wallet = await openWallet(file ?? (await kept('wallet'))!, typed)
     isWrong = wallet === null
     password = ''
-    if (wallet) await use(wallet)
+    if (wallet) await use(wallet, typed)
   }
 </script>
 

@@ -1,9 +1,11 @@
 /** The way back after a lost phone takes days, so the browser keeps how far it is. */
 
 import { readRecovery } from '../core/affairs'
+import { random } from '../core/bytes'
 import { unpack } from '../core/codec'
 import { Code, unless } from '../core/errors'
 import { type Approval, type Request, startRecovery } from '../core/guardians'
+import { signerOf } from '../core/keyring'
 import { finishRecovery } from '../core/operations'
 import { bytes, row } from '../core/rows'
 import { keptPersona } from '../device'
@@ -27,14 +29,15 @@ async function advanceAt(ledger: Ledger, { request, approvals }: Recovering, at:
   const isNew = found === null
   if (isNew) {
     // The ledger takes a key once: after a veto it is refused.
-    await ledger.submit(persona, startRecovery(request, at, approvals)).catch(unless(Code.duplicate, Code.unknownSender, Code.expired))
+    await ledger.submit(persona, startRecovery(request, at, approvals)).catch(unless(Code.duplicate, Code.suspended, Code.expired))
     found = await look()
   }
   if (found === null) return 'stopped'
   const fields = row(unpack(bytes(found[1])))
   if (fields[6] === 'final') return 'done'
   const { dueMs } = readRecovery(recovery, fields)
-  const height = isNew || ledger.nowMs() < dueMs ? null : await ledger.submit(persona, finishRecovery(pid, recovery)).catch(unless(Code.timelock))
+  const anybody = { ...persona, ...signerOf(random(32)) } // the new key may send nothing until it is in place
+  const height = isNew || ledger.nowMs() < dueMs ? null : await ledger.submit(anybody, finishRecovery(pid, recovery)).catch(unless(Code.timelock))
   if (height === null) return { dueMs }
   await ledger.ask(persona, (session) => ledger.provenWhen((values) => values.height >= height, () => ledger.proven(session, 'values', [])))
   return 'done'

@@ -10,6 +10,7 @@
   import { memberOf } from '../names'
   import Choice from '../parts/Choice.svelte'
   import Form from '../parts/Form.svelte'
+  import Reason from '../parts/Reason.svelte'
   import Slip from '../parts/Slip.svelte'
   import Title from '../parts/Title.svelte'
   import Trouble from '../parts/Trouble.svelte'
@@ -57,8 +58,9 @@
       {#each reviews as one (hex(one.access))}
         <li>
           <h3>{one.reader}</h3>
-          <p>Emergency access to {words.count(one.records)} of patient <code>{hex(one.pid)}</code>. The reader keeps the written reason.</p>
+          <p>Emergency access to {words.count(one.records)} of patient <code>{hex(one.pid)}</code>.</p>
           {@render due(one.dueMs, provenMs)}
+          <Reason commitment={one.reason} />
           <Review access={one.access} {sign} />
         </li>
       {:else}

@@ -8,7 +8,7 @@ import { bytes, capped, number, row } from '../core/rows'
 import { type Ledger } from '../ledger'
 import { memberOf, namesOf, staffId } from '../names'
 
-export interface Review { access: Bytes; pid: Bytes; reader: string; records: number; dueMs: number }
+export interface Review { access: Bytes; pid: Bytes; reader: string; records: number; reason: Bytes; dueMs: number }
 export interface Duties { reviews: Review[]; deletions: Deletion[]; provenMs: number; isCut: boolean }
 
 const byDue = (a: { dueMs: number }, b: { dueMs: number }) => a.dueMs - b.dueMs
@@ -21,7 +21,8 @@ export const fetchDuties = (ledger: Ledger, officer: Persona, wanted: number): P
     const open = values.all('brokenGlass').filter((used) => used[5] === null).map(([access, pid, organisation, , dueMs]) => {
       const [request, author] = row(values.get('access', bytes(access)))
       const person = bytes(row(values.get('keyOwner', bytes(author)))[1])
-      return { access: bytes(access), pid: bytes(pid), organisation: bytes(organisation), person, records: number(row(request)[8]), dueMs: capped(dueMs) }
+      const asked = { records: number(row(request)[8]), reason: bytes(row(request)[15]) }
+      return { access: bytes(access), pid: bytes(pid), organisation: bytes(organisation), person, ...asked, dueMs: capped(dueMs) }
     })
     const names = await namesOf(ledger.chain, members, open)
     const reviews = open.map((one) => ({ ...one, reader: `${names[staffId(one)] ?? hex(one.person)}, ${memberOf(members, one.organisation)?.name ?? hex(one.organisation)}` }))

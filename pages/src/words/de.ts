@@ -14,7 +14,7 @@ export const de: Words = {
     may: 'Wer darf lesen',
     records: 'Meine Akte',
     emergency: 'Notfall',
-    trust: 'Vertrauenspersonen',
+    trust: 'Wem ich vertraue',
     device: 'Dieses Gerät',
   },
   errors: {
@@ -78,6 +78,8 @@ export const de: Words = {
       unjustified: 'Geprüft: nicht berechtigt.',
       unclear: 'Geprüft: unklar.',
     },
+    askReason: 'Fragen Sie das Spital dieser Person nach der Datei mit dem Grund.',
+    reason: 'Damals geschrieben:',
     limits: 'Nicht in dieser Liste: was das eigene Personal eines Spitals in den eigenen Systemen öffnet.',
   },
   may: {
@@ -207,6 +209,8 @@ export const de: Words = {
     send: 'Senden Sie Ihren Vertrauenspersonen diese Datei. Lesen Sie ihnen am Telefon diesen Code vor:',
     wait: (when) => `Kommen Sie nach dem ${when} zurück. Bis dahin kann Ihr altes Gerät widersprechen.`,
     stopped: 'Diese Anfrage wurde beendet oder ist zu alt. Entfernen Sie alles von diesem Gerät und versuchen Sie es noch einmal, oder fragen Sie am Empfang.',
+    fetch: 'Frühere Schlüssel holen',
+    fetched: 'Fertig. Speichern Sie die Schlüsseldatei unter «Dieses Gerät»: Ihre 24 Wörter enthalten die früheren Schlüssel nicht.',
   },
   device: {
     lead: 'Wer diesen Browser nutzt, kann für Sie handeln. Browser können Schlüssel auch vergessen: Speichern Sie die Schlüsseldatei.',

@@ -74,6 +74,8 @@ export const en = {
       unjustified: 'Reviewed: not justified.',
       unclear: 'Reviewed: unclear.',
     },
+    askReason: 'Ask the reader’s hospital for the file with the reason.',
+    reason: 'Written at the time:',
     limits: 'Not in this list: what a hospital’s own staff open in its own systems.',
   },
   may: {
@@ -203,6 +205,8 @@ export const en = {
     send: 'Send this file to the people you trust. When they call, read them this code:',
     wait: (when: string) => `Come back after ${when}. Until then your old device can object.`,
     stopped: 'This request was stopped, or is too old. Remove everything from this device to try again, or ask at the desk.',
+    fetch: 'Fetch my earlier keys',
+    fetched: 'Done. Save the key file under “This device”: your 24 words do not hold the earlier keys.',
   },
   device: {
     lead: 'Whoever uses this browser can act for you. Browsers can also forget your keys, so save the key file.',

@@ -78,6 +78,8 @@ export const es: Words = {
       unjustified: 'Revisado: no justificado.',
       unclear: 'Revisado: dudoso.',
     },
+    askReason: 'Pida al hospital de esta persona el archivo con el motivo.',
+    reason: 'Escrito entonces:',
     limits: 'No está en esta lista: lo que el personal de un hospital abre en sus propios sistemas.',
   },
   may: {
@@ -207,6 +209,8 @@ export const es: Words = {
     send: 'Envíe este archivo a sus personas de confianza. Léales este código por teléfono:',
     wait: (when) => `Vuelva después del ${when}. Hasta entonces su dispositivo anterior puede oponerse.`,
     stopped: 'Esta solicitud se detuvo o ha caducado. Quite todo de este dispositivo y vuelva a intentarlo, o pregunte en el mostrador.',
+    fetch: 'Recuperar mis llaves anteriores',
+    fetched: 'Hecho. Guarde el archivo de llaves en «Este dispositivo»: sus 24 palabras no contienen las llaves anteriores.',
   },
   device: {
     lead: 'Quien use este navegador puede actuar por usted. Un navegador también puede olvidar sus llaves: guarde el archivo de llaves.',

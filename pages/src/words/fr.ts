@@ -78,6 +78,8 @@ export const fr: Words = {
       unjustified: 'Contrôlé : non justifié.',
       unclear: 'Contrôlé : incertain.',
     },
+    askReason: 'Demandez à l’hôpital de cette personne le fichier avec le motif.',
+    reason: 'Écrit sur le moment :',
     limits: 'Pas dans cette liste : ce que le personnel d’un hôpital ouvre dans ses propres systèmes.',
   },
   may: {
@@ -207,6 +209,8 @@ export const fr: Words = {
     send: 'Envoyez ce fichier à vos personnes de confiance. Lisez-leur ce code au téléphone :',
     wait: (when) => `Revenez après le ${when}. D’ici là, votre ancien appareil peut s’opposer.`,
     stopped: 'Cette demande a été arrêtée ou est trop ancienne. Retirez tout de cet appareil pour réessayer, ou demandez à l’accueil.',
+    fetch: 'Récupérer mes anciennes clés',
+    fetched: 'C’est fait. Enregistrez le fichier de clés sous « Cet appareil » : vos 24 mots ne contiennent pas les anciennes clés.',
   },
   device: {
     lead: 'Qui utilise ce navigateur peut agir pour vous. Un navigateur peut aussi oublier vos clés : enregistrez le fichier de clés.',

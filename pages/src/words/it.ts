@@ -78,6 +78,8 @@ export const it: Words = {
       unjustified: 'Controllato: non giustificato.',
       unclear: 'Controllato: incerto.',
     },
+    askReason: 'Chiedi all’ospedale di questa persona il file con il motivo.',
+    reason: 'Scritto allora:',
     limits: 'Non in questo elenco: ciò che il personale di un ospedale apre nei propri sistemi.',
   },
   may: {
@@ -207,6 +209,8 @@ export const it: Words = {
     send: 'Invia questo file alle tue persone di fiducia. Leggi loro questo codice al telefono:',
     wait: (when) => `Torna dopo il ${when}. Fino ad allora il vecchio dispositivo può opporsi.`,
     stopped: 'Questa richiesta è stata fermata o è troppo vecchia. Rimuovi tutto da questo dispositivo e riprova, o chiedi allo sportello.',
+    fetch: 'Recupera le chiavi precedenti',
+    fetched: 'Fatto. Salva il file delle chiavi in «Questo dispositivo»: le tue 24 parole non contengono le chiavi precedenti.',
   },
   device: {
     lead: 'Chi usa questo browser può agire per te. Un browser può anche dimenticare le chiavi: salva il file delle chiavi.',

@@ -5,7 +5,9 @@ from pathlib import Path
 import httpx2
 import pytest
 from starlette.applications import Starlette
+from starlette.websockets import WebSocket
 
+from p2pledger.gateway.relay import forwarded_visitor_of
 from p2pledger.pages.built import require_pages
 from p2pledger.pages.console import OperatorConsole
 from p2pledger.primitives.errors import ConfigError
@@ -14,6 +16,16 @@ from p2pledger.primitives.errors import ConfigError
 def test_without_the_pages_it_says_how_to_get_them(tmp_path: Path) -> None:
     with pytest.raises(ConfigError, match="make pages"):
         require_pages(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("forwarded", "visitor"),
+    [([], "127.0.0.1"), ([b"192.0.2.9, 192.0.2.1"], "192.0.2.1"), ([b"192.0.2.9", b"2001:db8::7"], "2001:db8::/64")],
+)
+def test_behind_a_proxy_a_visitor_is_who_the_proxy_says(forwarded: list[bytes], visitor: str) -> None:
+    headers = [(b"x-forwarded-for", one) for one in forwarded]
+    scope = {"type": "websocket", "client": ("127.0.0.1", 1), "headers": headers}
+    assert forwarded_visitor_of(WebSocket(scope, None, None)) == visitor
 
 
 async def test_the_console_answers_to_its_secret_alone() -> None:
