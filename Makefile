@@ -53,7 +53,7 @@ $(VENV)/.pages: $(VENV)/.runtime requirements/pages.txt
 pages: $(VENV)/.pages  ## the patient's web pages, from pages/ into the package: needs no Node.js
 	$(PY) pages/build.py
 
-test-pages: $(VENV)/.pages $(VENV)/.dev  ## their types and tests, then real browsers (Chromium, Firefox) with real nodes
+test-pages: $(VENV)/.pages $(VENV)/.dev  ## their types and tests, then a real browser (Chromium) with real nodes
 	$(PY) pages/build.py --with-tests
 	$(PY) pages/check.py
 	$(PY) -m pytest -q tests/pages -m pages

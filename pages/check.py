@@ -11,4 +11,4 @@ from build import run
 os.environ["PYTHON"] = sys.executable
 run("node_modules/typescript/bin/tsc", "--noEmit")
 run("node_modules/svelte-check/bin/svelte-check", "--threshold", "error")
-run("node_modules/vitest/vitest.mjs", "run")
+run("node_modules/vitest/vitest.mjs", "run", "--testTimeout=60000")

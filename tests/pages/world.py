@@ -51,7 +51,7 @@ class World:
 
     def types(self, *arguments: object, at: str = A, typed: str = "", expect: int = 0) -> Any:
         """A command in a member's home; the JSON that it prints."""
-        words = ["-m", "p2pledger", *arguments, "--home", self.stage.cluster.homes[at], "--output", "json"]
+        words = ["-m", "p2pledger", "--home", self.stage.cluster.homes[at], "--output", "json", *arguments]
         done = subprocess.run(
             [sys.executable, *map(str, words)], input=typed, capture_output=True, text=True, check=False
         )
