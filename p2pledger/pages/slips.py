@@ -10,7 +10,7 @@ from p2pledger.primitives.ids import ChainId, Signature
 SLIP_CHARACTERS_MAX = 2_048
 
 
-class Slip(Record, frozen=True):
+class DeskSlip(Record, frozen=True):
     """A transaction with its sender's signature. In hexadecimal digits it fits a QR code, and scanners can type it."""
 
     signature: Signature
@@ -21,7 +21,7 @@ class Slip(Record, frozen=True):
 def read_slip(text: str, chain: ChainId, organisation: bytes, kind: IdentityKind) -> tuple[Draft, IdentityRegister]:
     """The draft, if all it does is register somebody of this kind here; raises InvalidInput, Rejected(E_SIG)."""
     try:
-        slip = decode(Slip, bytes.fromhex(text), SLIP_CHARACTERS_MAX // 2)
+        slip = decode(DeskSlip, bytes.fromhex(text), SLIP_CHARACTERS_MAX // 2)
     except (ValueError, InvalidInput) as error:
         raise InvalidInput("this is not the whole code of a registration; scan it again") from error
     sender = Draft(slip.body, slip.operations, {}).body.sender

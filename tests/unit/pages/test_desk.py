@@ -6,7 +6,7 @@ from p2pledger.client.signing import Draft
 from p2pledger.client.wallet.keyring import Wallet
 from p2pledger.health.directory import IdentitySuspend
 from p2pledger.pages.names import people_in, read_names, sign_names
-from p2pledger.pages.slips import Slip, read_slip
+from p2pledger.pages.slips import DeskSlip, read_slip
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput, Rejected
@@ -18,7 +18,9 @@ ENTRY = PERSON.registration("patient", bytes(32))
 
 def slip(*operations: Record, chain: bytes = CHAIN, signer: SigningKey = PERSON.signing) -> str:
     draft = Draft.new(chain, PERSON.account, 1, 2**40, operations, [DESK.public])
-    return encode(Slip(signer.sign(draft.body_bytes), draft.body_bytes, draft.operations_bytes)).hex().upper() + "\r\n"
+    return (
+        encode(DeskSlip(signer.sign(draft.body_bytes), draft.body_bytes, draft.operations_bytes)).hex().upper() + "\r\n"
+    )
 
 
 def test_a_scanned_registration_lacks_only_the_desks_signature() -> None:
