@@ -29,7 +29,7 @@ def pages() -> None:
 @click.option("--proxied", is_flag=True, help="All come through one proxy, which adds X-Forwarded-For.")
 @with_connection
 def serve(connection: Connection, listen: str, files: tuple[Path, ...], operator: bool, proxied: bool) -> None:
-    """Serve the pages: who looked at my records, who may, and how to stop that.
+    """Serve the pages until Ctrl-C.
 
     Keys stay in the browser, and it checks what it shows. Other machines need a server with HTTPS in front. A
     server for the public needs no keys: give it --genesis and every --node instead of a home.
@@ -98,7 +98,7 @@ def admit(connection: Connection, slip: TextIO, auditor_days: int | None) -> Non
 @click.option("--to", "target", type=FILE, required=True, help="Write the sealed copy here.")
 @with_connection
 def copy(connection: Connection, pid: bytes, target: Path) -> None:
-    """Copy a patient's sealed records into one file, which the patient opens under "My records"."""
+    """Copy a patient's sealed records into one file. The patient opens it under "My records"."""
     from p2pledger.node.home import write_new
     from p2pledger.pages.copies import sealed_copy
 
@@ -112,7 +112,7 @@ def copy(connection: Connection, pid: bytes, target: Path) -> None:
 @click.option("--reason", "text", required=True, help="Exactly as it was given with the request.")
 @click.option("--to", "target", type=FILE, required=True, help="Write the file here.")
 def reason(access_id: bytes, folder: Path, text: str, target: Path) -> None:
-    """Write the reason of an emergency access into a file for its patient and its reviewer. It is not encrypted.
+    """Write the reason of an emergency access into a file. It is for the patient and the reviewer, unencrypted.
 
     Their browsers show it only if the chain has the commitment to these very words. It needs the ticket, which
     'record get' deletes unless it has --keep.
@@ -130,7 +130,7 @@ def reason(access_id: bytes, folder: Path, text: str, target: Path) -> None:
 @click.option("--to", "target", type=FILE, required=True, help="Write the signed names here.")
 @with_connection
 def sign(connection: Connection, table: Path, target: Path) -> None:
-    """Sign the names of this organisation's staff, so that patients see who looked. TABLE has CSV rows: id,name.
+    """Sign the names of this organisation's staff. Patients then see who looked. TABLE has CSV rows: id,name.
 
     Give the file to every member that serves pages. Whoever knows an id can ask there for its name.
     """
