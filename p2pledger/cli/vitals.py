@@ -119,25 +119,10 @@ def take(connection: Connection, files: tuple[Path, ...]) -> None:
 
 def _read(path: Path) -> "Iterator[list[Sample]]":
     """Batches of samples in the order of the file; raises InvalidInput naming the line."""
-    from p2pledger.client.vitals.samples import read_csv, read_line
+    from p2pledger.client.vitals.samples import read_file
 
     with path.open("rb") as file:
-        is_csv = file.read(1) not in b"{"
-        file.seek(0)
-        if is_csv:
-            try:
-                yield from ([one] for one in read_csv(line.decode("utf-8-sig") for line in file))
-            except UnicodeDecodeError as error:
-                raise InvalidInput(f"{path.name} is not text in UTF-8: save it as that") from error
-            return
-        for number, line in enumerate(file, start=1):
-            if line.strip():
-                try:
-                    samples = read_line(line)
-                except InvalidInput as error:
-                    raise InvalidInput(f"{path.name}, line {number}: {error}") from error
-                if samples:  # an Observation may have none
-                    yield samples
+        yield from read_file(file, path.name)
 
 
 @vitals.command("file")

@@ -1,6 +1,5 @@
 """Names of staff, signed by their employer. They never enter the chain; browsers check them against its key there."""
 
-import csv
 import re
 from collections.abc import Iterable, Iterator
 from typing import Annotated
@@ -11,6 +10,7 @@ from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import Domain, SigningKey, signed_bytes
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Bytes16, ChainId, Signature
+from p2pledger.primitives.table import read_rows
 
 NAME_CHARACTERS_MAX = 100
 FILE_BYTES_MAX = 32 * 1024 * 1024
@@ -41,16 +41,11 @@ def read_names(data: bytes) -> tuple[StaffName, ...]:
 
 
 def people_in(table: str) -> Iterator[tuple[bytes, str]]:
-    """The rows `id,name` of a CSV text; raises InvalidInput naming the row, never the person."""
-    try:
-        rows = [[cell.strip() for cell in row] for row in csv.reader(table.splitlines())]
-    except csv.Error as error:
-        raise InvalidInput(f"not a CSV table: {error}") from error
-    for number, row in enumerate(rows, start=1):
-        if not row:
-            continue
-        if len(row) != 2 or not re.fullmatch("[0-9a-fA-F]{32}", row[0]):
-            raise InvalidInput(f"row {number} is not an id of 32 hexadecimal digits, a comma and a name")
-        if not 0 < len(row[1]) <= NAME_CHARACTERS_MAX or not row[1].isprintable():
-            raise InvalidInput(f"row {number}: a name has 1 to {NAME_CHARACTERS_MAX} printable characters")
-        yield bytes.fromhex(row[0]), row[1]
+    """The rows `id,name` of a CSV text; raises InvalidInput naming the line, never the person."""
+    for line, (person, name) in read_rows(table, "table of names", ("id", "name")):
+        where = f"table of names, line {line}"
+        if not re.fullmatch("[0-9a-fA-F]{32}", person):
+            raise InvalidInput(f"{where}: an id has 32 hexadecimal digits")
+        if len(name) > NAME_CHARACTERS_MAX or not name.isprintable():
+            raise InvalidInput(f"{where}: a name has 1 to {NAME_CHARACTERS_MAX} printable characters")
+        yield bytes.fromhex(person), name

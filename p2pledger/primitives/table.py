@@ -3,13 +3,15 @@
 import csv
 from collections.abc import Iterator, Sequence
 from io import StringIO
-from itertools import islice
+from itertools import chain, islice
 
 from p2pledger.primitives.errors import InvalidInput
 
 _SEPARATORS = ",;\t"
 _HEAD_LINES = 50
 """So far down a heading tells the separator."""
+_COMMENT_LINES = 1_000
+"""So many more may stand above it."""
 
 
 def read_rows(text: str, source: str, columns: Sequence[str]) -> list[tuple[int, list[str]]]:
@@ -19,7 +21,11 @@ def read_rows(text: str, source: str, columns: Sequence[str]) -> list[tuple[int,
     A column may have other names, too: `card|pid`.
     Empty rows and those that begin with # are no rows. Raises InvalidInput naming `source`, the line and the rule.
     """
-    rows = [(line, cells) for line, cells in _cells(text, source, columns) if not cells[0].startswith("#")]
+    rows = [
+        (line, cells)
+        for line, cells in _cells(StringIO(text, newline=""), source, columns)
+        if not cells[0].startswith("#")
+    ]
     headings = ((number, named) for number, (_, cells) in enumerate(rows) if (named := _places(cells, columns)))
     heading, places = next(headings, (None, list(range(len(columns)))))
     if heading is not None:
@@ -44,12 +50,28 @@ def read_headed(text: str, source: str, columns: Sequence[str], optional: str) -
 
     Other columns are refused: one of them may be the `optional` one, misspelt. Raises InvalidInput as `read_rows` does.
     """
-    rows = _cells(text, source, columns)
+    rows = _cells(StringIO(text, newline=""), source, columns)
     names = next(([*map(_name, cells)] for _, cells in rows if sum(map(bool, cells)) >= len(columns)), [])
     if sorted(filter(None, names)) not in (sorted(columns), sorted([*columns, optional])):
         raise InvalidInput(f"{source}: its first line must be {','.join(columns)}, and may also have {optional}")
     for line, cells in rows:
         yield line, dict.fromkeys([*columns, optional], "") | dict(zip(names, cells, strict=False))
+
+
+def stream_rows(lines: Iterator[str], source: str, columns: Sequence[str]) -> Iterator[tuple[int, dict[str, str]]]:
+    """(line, values that are not empty by column) of a table of any length, whose heading has `columns` and others.
+
+    Raises InvalidInput as `read_rows` does.
+    """
+    rows = _cells(lines, source, columns)
+    heading = next((cells for _, cells in rows if sum(map(bool, cells)) >= len(columns)), [])
+    if not _places(heading, columns):
+        raise InvalidInput(f"{source}: its first line must name the columns {', '.join(columns)}")
+    names = [*map(_name, heading)]
+    for line, cells in rows:
+        if any(cells[len(names) :]):
+            raise InvalidInput(f"{source}, line {line}: {len(cells)} values for {len(names)} columns")
+        yield line, {name: cell for name, cell in zip(names, cells, strict=False) if cell}
 
 
 def _name(cell: str) -> str:
@@ -70,13 +92,13 @@ def _separator(lines: Sequence[str], columns: Sequence[str]) -> str:
     return next(of_heading, max(_SEPARATORS, key=first.count))
 
 
-def _cells(text: str, source: str, columns: Sequence[str]) -> Iterator[tuple[int, list[str]]]:
+def _cells(text: Iterator[str], source: str, columns: Sequence[str]) -> Iterator[tuple[int, list[str]]]:
     """The rows that are not empty."""
-    lines = StringIO(text, newline="").readlines()
+    lines = [*islice(text, _COMMENT_LINES + _HEAD_LINES)]
     separator = _separator([*islice((line for line in lines if line[0] != "#"), _HEAD_LINES)], columns)
     if lines and lines[0].lower().startswith("sep="):  # what Excel writes for itself
         separator, lines[0] = lines[0][4:5].strip('\r\n"') or separator, "\n"
-    reader = csv.reader(lines, delimiter=separator, strict=True)
+    reader = csv.reader(chain(lines, text), delimiter=separator, strict=True)
     try:
         for row in reader:
             if any(cells := [cell.strip() for cell in row]):

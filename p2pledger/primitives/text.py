@@ -56,6 +56,21 @@ def pieces_of(file: IO[bytes], source: str) -> Iterator[str]:
         raise InvalidInput(f"{source} is packed with gzip and damaged or cut off: copy it again") from error
 
 
+def lines_of(file: IO[bytes], source: str, characters_max: int) -> Iterator[str]:
+    """With \\n at their ends, however they were saved; raises InvalidInput for one that is too long to be a row."""
+    rest = ""
+    for piece in pieces_of(file, source):
+        text = rest + piece
+        end = len(text) - text.endswith("\r")  # its \\n may come with the next piece
+        *whole, rest = text[:end].replace("\r\n", "\n").replace("\r", "\n").split("\n")
+        rest += text[end:]
+        yield from (line + "\n" for line in whole)
+        if len(rest) > characters_max:
+            raise InvalidInput(f"{source}: a line has more than {characters_max} characters")
+    if rest.strip("\r"):
+        yield rest
+
+
 class _Readable(Protocol):
     def read(self, size: int, /) -> bytes: ...
 

@@ -18,7 +18,7 @@ from xml.parsers import expat
 from p2pledger.client.trials.design import canonical
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import members_once, no_constant
-from p2pledger.primitives.text import pieces_of
+from p2pledger.primitives.text import lines_of, pieces_of
 
 WHOLE_CHARACTERS_MAX = 256 * 1024 * 1024
 ROW_CHARACTERS_MAX = 1024 * 1024
@@ -52,7 +52,7 @@ def read_rows_of(path: Path, participant: str | None = None) -> Iterator[Row]:
 
 
 def _rows(file: IO[bytes], source: str, participant: str | None) -> Iterator[Row]:
-    lines = _lines(pieces_of(file, source), source)
+    lines = lines_of(file, source, WHOLE_CHARACTERS_MAX)
     first = next(lines, "")
     start = first.lstrip("\ufeff").lstrip()
     if start.startswith("<"):
@@ -68,21 +68,6 @@ def _rows(file: IO[bytes], source: str, participant: str | None) -> Iterator[Row
 def _joined(first: str, others: Iterator[str]) -> Iterator[str]:
     yield first
     yield from others
-
-
-def _lines(pieces: Iterator[str], source: str) -> Iterator[str]:
-    """With \\n at their ends, however they were saved; raises InvalidInput for one that is too long to be a row."""
-    rest = ""
-    for piece in pieces:
-        text = rest + piece
-        end = len(text) - text.endswith("\r")  # its \\n may come with the next piece
-        *whole, rest = text[:end].replace("\r\n", "\n").replace("\r", "\n").split("\n")
-        rest += text[end:]
-        yield from (line + "\n" for line in whole)
-        if len(rest) > WHOLE_CHARACTERS_MAX:
-            raise InvalidInput(f"{source}: a line has more than {WHOLE_CHARACTERS_MAX} characters")
-    if rest.strip("\r"):
-        yield rest
 
 
 def _place(columns: Sequence[str], participant: str | None, source: str) -> int:
@@ -139,10 +124,9 @@ def _dataset(file: IO[bytes], first: str, source: str, participant: str | None) 
         is_whole = "rows" in head
     except ValueError:
         is_whole = True
-    pieces = pieces_of(file, source)
     if is_whole:
         text, size = [], 0
-        for piece in pieces:
+        for piece in pieces_of(file, source):
             size += len(piece)
             if size > WHOLE_CHARACTERS_MAX:
                 raise InvalidInput(f"{source} is larger than {WHOLE_CHARACTERS_MAX} characters: export it as NDJSON")
@@ -153,7 +137,7 @@ def _dataset(file: IO[bytes], first: str, source: str, participant: str | None) 
             raise InvalidInput(f"{source} is no Dataset-JSON: {error}") from error
         rows = iter(head.get("rows") or ())
     else:
-        lines = _lines(pieces, source)
+        lines = lines_of(file, source, WHOLE_CHARACTERS_MAX)
         next(lines)
         rows = _parsed_lines(lines, source)
     yield from _dataset_rows(head, rows, source, participant)
@@ -175,7 +159,7 @@ def _parsed_lines(lines: Iterator[str], source: str) -> Iterator[Any]:
     for number, line in enumerate(lines, start=2):
         if line.strip():
             try:
-                yield json.loads(line, parse_constant=no_constant)
+                yield json.loads(line, object_pairs_hook=members_once, parse_constant=no_constant)
             except (ValueError, RecursionError) as error:
                 raise InvalidInput(f"{source}, line {number}: {error}") from error
 

@@ -5,15 +5,17 @@
 `code` is LOINC's, `sequence` the device's own count where it has one. CSV has the same names in its first line.
 """
 
-import csv
 import math
+import re
 from collections.abc import Iterator, Mapping
 from datetime import datetime
-from typing import Any
+from typing import IO, Any
 
 import msgspec
 
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.table import stream_rows
+from p2pledger.primitives.text import lines_of
 
 LINE_BYTES_MAX = 256 * 1024
 """A minute of an ECG in an Observation has 60 KB."""
@@ -46,6 +48,8 @@ class _Line(msgspec.Struct, frozen=True):
 
 
 _line = msgspec.json.Decoder(_Line)
+_DECIMAL_COMMA = re.compile(r"-?(0,\d+|\d+,(\d{1,2}|\d{4,}))")
+"""Not 1,200, which may be either."""
 
 
 def read_line(data: bytes) -> list[Sample]:
@@ -87,18 +91,32 @@ def _sample_at(
     return Sample(device, code, unit, round(time_ms), value, sequence)
 
 
-def read_csv(lines: Iterator[str]) -> Iterator[Sample]:
+def read_file(file: IO[bytes], source: str) -> Iterator[list[Sample]]:
+    """Batches of samples of an export, NDJSON or CSV, in its order; raises InvalidInput naming the line."""
+    first = next(filter(None, map(str.strip, lines_of(file, source, LINE_BYTES_MAX))), "")
+    file.seek(0)
+    lines = lines_of(file, source, LINE_BYTES_MAX)
+    if first and not first.startswith("{"):
+        yield from ([one] for one in read_csv(lines, source))
+        return
+    for number, line in enumerate(lines, start=1):
+        try:
+            samples = read_line(line.encode()) if line.strip() else []
+        except InvalidInput as error:
+            raise InvalidInput(f"{source}, line {number}: {error}") from error
+        if samples:  # an Observation may have none
+            yield samples
+
+
+def read_csv(lines: Iterator[str], source: str = "table") -> Iterator[Sample]:
     """Raises InvalidInput naming the line."""
-    reader = csv.DictReader(lines, strict=True)
-    try:
-        for row in reader:
-            try:
-                named = {name: value for name, value in row.items() if name and value not in (None, "")}
-                yield _checked(msgspec.convert(named, _Line, strict=False))
-            except (msgspec.MsgspecError, InvalidInput) as error:
-                raise InvalidInput(f"line {reader.line_num}: {error}") from error
-    except csv.Error as error:
-        raise InvalidInput(f"line {reader.line_num}: {error}") from error
+    for line, row in stream_rows(lines, source, ("device", "code", "time", "value")):
+        if _DECIMAL_COMMA.fullmatch(row.get("value", "")):
+            row["value"] = row["value"].replace(",", ".")
+        try:
+            yield _checked(msgspec.convert(row, _Line, strict=False))
+        except (msgspec.MsgspecError, InvalidInput) as error:
+            raise InvalidInput(f"{source}, line {line}: {error}") from error
 
 
 # FHIR

@@ -50,10 +50,11 @@ def test_the_desk_signs_nothing_else(said: str, text: str) -> None:
 def test_names_come_from_a_table() -> None:
     (found,) = read_names(sign_names(DESK, HOUSE, CHAIN, people_in(f'\n{"ab" * 16},"Keller, Zoë"\n')))
     assert (found.did, found.name) == (b"\xab" * 16, "Keller, Zoë")
+    assert list(people_in(f"Name;ID\r\nKeller, Zoë;{found.did.hex()}\r\n")) == [(found.did, found.name)]
 
 
 @pytest.mark.parametrize("row", ["Keller", "ab,Keller", f"{'ab' * 16},", f"{'ab' * 16},\u202eKeller"])
 def test_a_bad_row_is_named_by_its_number_alone(row: str) -> None:
-    with pytest.raises(InvalidInput, match="row 1") as error:
+    with pytest.raises(InvalidInput, match="line 1") as error:
         list(people_in(row))
     assert "Keller" not in str(error.value)
