@@ -7,9 +7,10 @@ tells how much is in them, and nothing else. Every process of the home may use t
 import os
 import sqlite3
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from hashlib import blake2b
 from pathlib import Path
+from threading import Lock
 
 from p2pledger.client.sealing import decrypt, encrypt
 from p2pledger.client.wallet.keyring import Custodian
@@ -20,6 +21,7 @@ _WAIT_S = 30.0
 """For another process that writes."""
 _NONCE_BYTES = 24
 ROW_BYTES_MAX = 128 * 1024 * 1024
+_creating = Lock()
 
 
 class Tables:
@@ -85,7 +87,7 @@ class Tables:
     def _opened(self) -> Iterator[sqlite3.Connection]:
         """One transaction, kept unless it raises."""
         try:
-            os.close(os.open(self._path, os.O_CREAT | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600))
+            _create(self._path)
             with closing(sqlite3.connect(self._path, timeout=_WAIT_S)) as store, store:
                 store.execute(
                     "CREATE TABLE IF NOT EXISTS entries (name BLOB PRIMARY KEY, kind TEXT, value BLOB) WITHOUT ROWID"
@@ -95,3 +97,14 @@ class Tables:
                 yield store
         except (sqlite3.Error, OSError) as error:
             raise StoreError(f"{self._path}: {error}") from error
+
+
+def _create(path: Path) -> None:
+    """Make the file, for its owner alone, unless it is there. Raises OSError, StoreError.
+
+    Only SQLite may open it after that: closing any descriptor of a file ends all locks that the process has on it.
+    """
+    with _creating, suppress(FileExistsError):
+        os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600))
+    if path.is_symlink():
+        raise StoreError(f"{path} is a symbolic link: put the file itself there")
