@@ -83,7 +83,7 @@ def opened(home: Home) -> LmdbLedgerStore:
 
 def young(folder: Path) -> Home:
     """A node that lived for a while."""
-    home = home_of_one(folder)
+    home = home_of_one(folder, rules=1)
     with lone_node(home) as node:
         node.perform(node.engine.start())
         node.register(1)
@@ -145,7 +145,7 @@ def put(node: Lone, nonce: int, operation: Record | None = None) -> None:
 @pytest.fixture(scope="module")
 def changed(tmp_path_factory: pytest.TempPathFactory) -> Home:
     """A node whose member has adopted other parameters, twice."""
-    home = home_of_one(tmp_path_factory.mktemp("changed") / "consortium")
+    home = home_of_one(tmp_path_factory.mktemp("changed") / "consortium", rules=1)
     with lone_node(home, rules=RULES) as node:
         node.perform(node.engine.start())
         for nonce in range(1, 25):
