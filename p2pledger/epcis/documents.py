@@ -11,6 +11,7 @@ import msgspec
 
 from p2pledger.epcis.events import FORMS, Event, when
 from p2pledger.epcis.vocabulary import DISPOSITIONS, ERRORS, PARTIES, STEPS, TRANSACTIONS, Vocabulary
+from p2pledger.primitives.codec import prepared
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import read_json
 
@@ -93,7 +94,7 @@ def event_of(fields: Mapping[str, Any], number: int = 1) -> Event:
         if isinstance(spelled.get(name), dict):
             spelled[name] = _own_apart(spelled[name])
     try:
-        event: Event = msgspec.convert(_own_apart(spelled), Event)
+        event: Event = msgspec.convert(_own_apart(spelled), prepared(Event))
         when(event)
     except msgspec.ValidationError as error:
         raise InvalidInput(f"event {number}{_told(str(error), spelled)}") from error

@@ -21,6 +21,7 @@ from p2pledger.epcis.query import EventQuery, QueryParameters, count_in, read_qu
 from p2pledger.epcis_server.problems import EpcisProblem, body_of, not_found
 from p2pledger.office.medicine_events import CapturedEvents
 from p2pledger.office.tables import Tables
+from p2pledger.primitives.codec import prepared
 from p2pledger.primitives.errors import InvalidInput
 
 RESOURCES = {
@@ -85,7 +86,7 @@ class QueryDesk:
     async def define(self, request: Request) -> Response:
         data = await body_of(request, QUERY_BYTES_MAX, "QueryTooComplexException")
         try:
-            named = msgspec.json.decode(data, type=_NamedQuery)
+            named = msgspec.json.decode(data, type=prepared(_NamedQuery))
             read_query(named.parameters)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, InvalidInput) as error:
             raise EpcisProblem(400, "QueryValidationException", str(error)) from error
@@ -114,7 +115,7 @@ class QueryDesk:
         data = self._tables.get(NAMED, request.path_params["name"].encode())
         if not data:
             raise not_found("query")
-        return msgspec.json.decode(data, type=_NamedQuery)
+        return msgspec.json.decode(data, type=prepared(_NamedQuery))
 
     # Pages
 

@@ -17,6 +17,7 @@ from nacl.secret import SecretBox
 
 from p2pledger.gateway.outcomes import NOT_FOUND, Ended, Fault
 from p2pledger.node.home import read_bounded, write_new
+from p2pledger.primitives.codec import prepared
 from p2pledger.primitives.errors import InvalidInput
 
 KEPT_S = 24 * 3600
@@ -101,7 +102,7 @@ class ExportFolder:
 
     def manifest(self, owner: str, job: str) -> tuple[ExportManifest, int]:
         """With the second at which the export ends. Raises NOT_FOUND while it is not finished."""
-        found = msgspec.json.decode(self.read(owner, job, _MANIFEST), type=ExportManifest)
+        found = msgspec.json.decode(self.read(owner, job, _MANIFEST), type=prepared(ExportManifest))
         return found, _end(self._place(owner, job))
 
     def delete(self, owner: str, job: str) -> None:

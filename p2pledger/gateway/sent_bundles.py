@@ -7,6 +7,7 @@ from typing import Any, Literal
 import msgspec
 
 from p2pledger.gateway.outcomes import Ended, Fault
+from p2pledger.primitives.codec import prepared
 
 ENTRIES_MAX = 1_000
 MALFORMED_BUNDLE = Fault(400, "invalid", f"This is no Bundle of 1 to {ENTRIES_MAX} requests that can be carried out.")
@@ -40,7 +41,7 @@ class SentBundle(msgspec.Struct, tag_field="resourceType", tag="Bundle"):
     def parse(data: bytes) -> "SentBundle":
         """Raises Ended. Conditions on what is there are refused: their answers would tell of hidden records."""
         try:
-            found = msgspec.json.decode(data, type=SentBundle)
+            found = msgspec.json.decode(data, type=prepared(SentBundle))
         except (msgspec.DecodeError, RecursionError) as error:
             raise Ended(MALFORMED_BUNDLE) from error
         if not 0 < len(found.entry) <= ENTRIES_MAX or any(one.request.if_none_exist for one in found.entry):
@@ -51,7 +52,7 @@ class SentBundle(msgspec.Struct, tag_field="resourceType", tag="Bundle"):
 def kind_of(data: bytes) -> str:
     """The type of a Bundle. Raises Ended."""
     try:
-        return msgspec.json.decode(data, type=_Kind).type
+        return msgspec.json.decode(data, type=prepared(_Kind)).type
     except (msgspec.DecodeError, RecursionError) as error:
         raise Ended(MALFORMED_BUNDLE) from error
 

@@ -7,6 +7,7 @@ hash or a signature over bytes is a hash or a signature over the value.
 
 from collections.abc import Callable
 from functools import lru_cache
+from threading import RLock
 from typing import Any, Generic, TypeVar
 
 import msgspec
@@ -35,6 +36,8 @@ encode: Callable[[Any], bytes] = _encoder.encode
 
 
 _decoders: dict[Any, msgspec.msgpack.Decoder[Any]] = {}
+_preparing = RLock()
+"""msgspec shows a type to other threads before it has worked out its fields; decoding by it then kills the process."""
 
 
 class Shape(Generic[T]):
@@ -54,8 +57,16 @@ class Shape(Generic[T]):
 
 
 def _decoder(kind: Any) -> msgspec.msgpack.Decoder[Any]:
-    decoder = _decoders[kind] = msgspec.msgpack.Decoder(kind.kind if isinstance(kind, Shape) else kind)
+    with _preparing:
+        decoder = _decoders[kind] = msgspec.msgpack.Decoder(kind.kind if isinstance(kind, Shape) else kind)
     return decoder
+
+
+def prepared(kind: T) -> T:
+    """The same type, for calls of msgspec itself that several threads may make."""
+    if kind not in _decoders:
+        _decoder(kind)
+    return kind
 
 
 def decode(kind: type[T] | Shape[T], data: bytes, bytes_max: int) -> T:

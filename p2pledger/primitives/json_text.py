@@ -10,6 +10,7 @@ from typing import Any, NoReturn, TypeVar
 
 import msgspec
 
+from p2pledger.primitives.codec import prepared
 from p2pledger.primitives.errors import InvalidInput
 
 HALF_CHARACTER = re.compile(r"\\u[dD][89a-fA-F]")
@@ -37,7 +38,7 @@ def read_members(kind: type[T], data: bytes | msgspec.Raw, what: str) -> T:
     What the type leaves raw stays as it was written, and is not even looked at.
     """
     try:
-        return msgspec.json.decode(data, type=kind)
+        return msgspec.json.decode(data, type=prepared(kind))
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise InvalidInput(f"not {what}: {error}") from error
 
