@@ -8,7 +8,7 @@ from starlette.applications import Starlette
 from starlette.middleware import Middleware
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
-from starlette.routing import Mount, Route
+from starlette.routing import BaseRoute, Mount, Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from starlette.websockets import WebSocket
 
@@ -59,8 +59,10 @@ def pages_app(
     names: Sequence[StaffName] = (),
     console: OperatorConsole | None = None,
     visitor: Callable[[WebSocket], str] | None = None,
+    *,
+    further: Sequence[BaseRoute] = (),
 ) -> Starlette:
-    """Needs the built pages (`built.require_pages`)."""
+    """Needs the built pages (`built.require_pages`). `further` routes come before the files, under the same policy."""
     named = {f"{one.organisation.hex()}-{one.did.hex()}": one for one in names}
 
     async def name(request: Request) -> Response:
@@ -76,6 +78,7 @@ def pages_app(
         Route("/ledger.json", lambda _: JSONResponse(ledger)),
         Route("/names/{person}", name),
         *([] if console is None else [console.route()]),
+        *further,
         BrowserRelay(nodes, visitor=visitor).route(),
         Mount("/", CompressedFiles(directory=ASSETS, html=True)),
     ]
