@@ -4,8 +4,9 @@
   import Form from '../parts/Form.svelte'
   import Title from '../parts/Title.svelte'
   import { words } from '../words'
+  import { type Patient } from './patient.svelte'
 
-  const { next }: { next: () => void } = $props()
+  const { patient, next }: { patient?: Patient; next: () => void } = $props()
   const told = words.device
 </script>
 
