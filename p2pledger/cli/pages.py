@@ -5,13 +5,14 @@ from typing import TYPE_CHECKING, TextIO
 
 import click
 
-from p2pledger.cli.connect import FILE, Connection, vault_of, with_connection
+from p2pledger.cli.connect import FILE, Connection, node_at, vault_of, with_connection
 from p2pledger.cli.output import say
 from p2pledger.cli.values import Hex
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
+    from p2pledger.pages.servers import PagesReach
 
 _FOLDER = click.Path(file_okay=False, path_type=Path)
 _DAY_MS = 24 * 3600 * 1000
@@ -27,8 +28,18 @@ def pages() -> None:
 @click.option("--names", "files", type=FILE, multiple=True, help="A file from 'pages sign-names'; repeat.")
 @click.option("--operator", is_flag=True, help="Also serve the operator's console, at a secret address.")
 @click.option("--proxied", is_flag=True, help="All come through one proxy, which adds X-Forwarded-For.")
+@click.option("--vault", "vaults", multiple=True, metavar="HOST:PORT=NAME", help="Where patients fetch their records.")
+@click.option("--server", "servers", multiple=True, metavar="NAME=URL", help="A member's server of pages; repeat.")
 @with_connection
-def serve(connection: Connection, listen: str, files: tuple[Path, ...], operator: bool, proxied: bool) -> None:
+def serve(
+    connection: Connection,
+    listen: str,
+    files: tuple[Path, ...],
+    operator: bool,
+    proxied: bool,
+    vaults: tuple[str, ...],
+    servers: tuple[str, ...],
+) -> None:
     """Serve the pages until Ctrl-C.
 
     Keys stay in the browser, and it checks what it shows. Other machines need a server with HTTPS in front. A
@@ -48,9 +59,8 @@ def serve(connection: Connection, listen: str, files: tuple[Path, ...], operator
 
     names = [name for file in files for name in read_names(_read(file))]
     console = OperatorConsole(lambda: examine(connection)) if operator else None
-    app = pages_app(
-        connection.founding(), connection.nodes(), names, console, forwarded_visitor_of if proxied else None
-    )
+    visitor, reach = forwarded_visitor_of if proxied else None, _reach(connection, vaults, servers)
+    app = pages_app(connection.founding(), connection.nodes(), names, console, visitor, reach=reach)
 
     async def main() -> None:
         async with trio.open_nursery() as nursery:
@@ -61,6 +71,18 @@ def serve(connection: Connection, listen: str, files: tuple[Path, ...], operator
                 say(f"operator: {address}/?operator#{console.secret}")
 
     trio.run(main)
+
+
+def _reach(connection: Connection, vaults: tuple[str, ...], servers: tuple[str, ...]) -> "PagesReach":
+    from p2pledger.pages.servers import PagesReach, origin_of
+
+    origins = {}
+    for text in servers:
+        name, _, address = text.rpartition("=")
+        if not name:
+            raise InvalidInput(f"--server {text[:100]!r} is not NAME=URL")
+        origins[connection.organisation_id(name)] = origin_of(address)
+    return PagesReach([node_at(text, connection.epochs().charters, "vault") for text in vaults], origins)
 
 
 @pages.command("admit")

@@ -9,6 +9,7 @@ import trio
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.records.ingest import Handles
 from p2pledger.client.records.vault import Vault
+from p2pledger.client.wallet.consents import ConsentCard
 from p2pledger.client.wallet.keyring import OrganisationWallet
 from p2pledger.health import keys
 from p2pledger.health.directory import Identity
@@ -226,6 +227,8 @@ def _patient_in(question: OfficeQuestion) -> Bytes16 | None:
             return question.pid
         case ListProposed() | ProposeConsent() | ProposeEnd():
             return question.pid
+        case KeepCard():
+            return Bytes16(ConsentCard.load(question.card).pid)
         case AskNode():
             return _asked_of_node(question).pid
     return None

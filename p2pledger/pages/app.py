@@ -1,6 +1,6 @@
 """Serves the pages, and carries their frames to nodes. The pages believe neither this nor the nodes, only proofs."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 import trio
 from anycorn.config import Config as ServerConfig
@@ -20,6 +20,7 @@ from p2pledger.pages.built import ASSETS
 from p2pledger.pages.compressed import CompressedFiles
 from p2pledger.pages.console import OperatorConsole
 from p2pledger.pages.names import StaffName
+from p2pledger.pages.servers import PagesReach
 from p2pledger.primitives.codec import encode
 
 POLICY = (
@@ -34,20 +35,25 @@ HEADERS = {
     b"cross-origin-opener-policy": b"same-origin",
     b"cache-control": b"no-cache",
 }
+FOR_ANY_PAGE = {"access-control-allow-origin": "*"}
+"""Of answers that the pages of other members may read. No cookie says who asks."""
+_CONNECT = "connect-src 'self'"
 
 
 class Guarded:
-    """Nothing from elsewhere runs in a page, and a page sends nothing elsewhere."""
+    """Nothing from elsewhere runs in a page, and a page sends only to its server and to `sources`."""
 
-    def __init__(self, app: ASGIApp) -> None:
+    def __init__(self, app: ASGIApp, sources: Iterable[str] = ()) -> None:
         self._app = app
+        policy = POLICY.replace(_CONNECT, " ".join([_CONNECT, *sources]))
+        self._headers = HEADERS | {b"content-security-policy": policy.encode()}
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """As ASGI has it."""
 
         async def guarded(message: Message) -> None:
             if message["type"] == "http.response.start":
-                message["headers"] = [*message["headers"], *HEADERS.items()]
+                message["headers"] = [*message["headers"], *self._headers.items()]
             await send(message)
 
         await self._app(scope, receive, guarded)
@@ -61,18 +67,22 @@ def pages_app(
     visitor: Callable[[WebSocket], str] | None = None,
     *,
     further: Sequence[BaseRoute] = (),
+    reach: PagesReach | None = None,
 ) -> Starlette:
     """Needs the built pages (`built.require_pages`). `further` routes come before the files, under the same policy."""
+    reach = reach or PagesReach()
     named = {f"{one.organisation.hex()}-{one.did.hex()}": one for one in names}
 
     async def name(request: Request) -> Response:
         found = named.get(request.path_params["person"])
-        return JSONResponse(None if found is None else {"name": found.name, "signature": found.signature.hex()})
+        told = None if found is None else {"name": found.name, "signature": found.signature.hex()}
+        return JSONResponse(told, headers=FOR_ANY_PAGE)
 
     ledger = {
         "chain": founding.chain.hex(),
         "genesis": encode(founding.signed).hex(),
         "nodes": [node.key.hex() for node in nodes],
+        **reach.described(),
     }
     routes = [
         Route("/ledger.json", lambda _: JSONResponse(ledger)),
@@ -80,9 +90,10 @@ def pages_app(
         *([] if console is None else [console.route()]),
         *further,
         BrowserRelay(nodes, visitor=visitor).route(),
+        reach.vault_route(visitor),
         Mount("/", CompressedFiles(directory=ASSETS, html=True)),
     ]
-    return Starlette(routes=routes, middleware=[Middleware(Guarded)])
+    return Starlette(routes=routes, middleware=[Middleware(Guarded, tuple(reach.sources()))])
 
 
 async def serve_pages(

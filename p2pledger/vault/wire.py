@@ -14,6 +14,7 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32
 from p2pledger.vault.office_wire import ListAllowed, ListVersions, OfficeAnswer, OfficeQuestion
+from p2pledger.vault.own_wire import FetchOwn, OwnReply
 
 READER_FRAME_BYTES_MAX = limits.CLIENT_FRAME_BYTES_MAX
 """A scope of 10,000 records takes 210 KB."""
@@ -103,7 +104,7 @@ class AskStandIn(Record, frozen=True, tag=73):
 Briefing: TypeAlias = StandInTerms | BriefCards | BriefKeys
 CopyQuestion: TypeAlias = PutObject | GetObject | ListNames | Prove | DeleteObject
 """Of custodians."""
-Question: TypeAlias = FetchRecords | CopyQuestion | Briefing | AskStandIn | OfficeQuestion
+Question: TypeAlias = FetchRecords | CopyQuestion | Briefing | AskStandIn | FetchOwn | OfficeQuestion
 
 
 class Failed(Record, frozen=True, tag=21):
@@ -144,7 +145,9 @@ class TermsReply(Record, frozen=True, tag=70):
     earlier_until_ms: U64
 
 
-Answer: TypeAlias = Failed | RecordsReply | Done | ObjectReply | NamesReply | ProofsReply | TermsReply | OfficeAnswer
+Answer: TypeAlias = (
+    Failed | RecordsReply | Done | ObjectReply | NamesReply | ProofsReply | TermsReply | OwnReply | OfficeAnswer
+)
 
 REQUEST: Shape[Question | InNameOf] = Shape(Question | InNameOf)
 QUESTION: Shape[Question] = Shape(Question)

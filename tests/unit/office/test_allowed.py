@@ -130,6 +130,21 @@ async def test_a_consent_that_means_the_reader_needs_its_card(house: House) -> N
     assert b"consent-card" not in (house.folder / "office.db").read_bytes()
 
 
+async def test_a_patient_hands_in_its_own_cards_and_nobody_else_does(house: House) -> None:
+    """Not even the reader whom the card is for."""
+    chain = house.ward.chain
+    patient, until_ms = Represented(PID, id16("Berg")), chain.now_ms + DAY_MS
+    grant, card = grant_consent(patient, PHYSICIAN.did, [], ["TREAT"], chain.now_ms, until_ms)
+    assert chain.submit(PATIENT, grant) == Code.OK
+    chain.tick()
+    async with house.open(PHYSICIAN.signing) as office:
+        with pytest.raises(Rejected, match="for gateways of this house"):
+            await office.keep_card(card)
+    async with house.open(PATIENT) as office:
+        await office.keep_card(card)
+        assert await office.cards(PID) == [card]
+
+
 async def test_records_that_the_chain_does_not_have_yet_are_not_there(house: House) -> None:
     """They lie in the vault before they are committed to, and perhaps never are."""
     ward = house.ward
