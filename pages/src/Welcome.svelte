@@ -1,10 +1,9 @@
-<!-- The first view. It needs no cryptography, which loads meanwhile. -->
+<!-- The first view. It needs no cryptography and few sentences; the rest loads meanwhile. -->
 <script lang="ts">
   import { kept } from './keep'
-  import { Unavailable } from './core/errors'
+  import { firstWords as told } from './language'
   import Title from './parts/Title.svelte'
-  import Trouble from './parts/Trouble.svelte'
-  import { type Way, words } from './words'
+  import type { Way } from './words'
 
   const { screens }: { screens: Promise<typeof import('./screens')> } = $props()
   const asked = new URLSearchParams(location.search)
@@ -12,24 +11,33 @@
   let way = $state<Way>()
 </script>
 
+{#snippet trouble(sentence: string)}
+  <main>
+    <div class="note" role="alert">
+      <p>{sentence}</p>
+      <p class="actions"><button onclick={() => location.reload()}>{told.again}</button></p>
+    </div>
+  </main>
+{/snippet}
+
 {#await kept('wallet') then wallet}
   {#if screen === 'Patient' && !wallet && !way}
     <main>
-      <Title text={words.start.title} lead={words.start.lead} />
+      <Title text={told.title} lead={told.lead} />
       <p class="actions">
-        {#each Object.entries(words.start.ways) as [one, name] (one)}<button class:solid={one === 'fresh'} onclick={() => (way = one as Way)}>{name}</button>{/each}
+        {#each Object.entries(told.ways) as [one, name] (one)}<button class:solid={one === 'fresh'} onclick={() => (way = one as Way)}>{name}</button>{/each}
       </p>
     </main>
   {:else}
     {#await screens}
-      <main><p role="status">{words.working}</p></main>
+      <main><p role="status">{told.working}</p></main>
     {:then { Operator, Officer, App }}
       {#if screen === 'Operator'}<Operator />{:else if screen === 'Officer'}<Officer />{:else}<App {way} />{/if}
     {:catch}
-      <main><Trouble error={new Unavailable()} again={() => location.reload()} /></main>
+      {@render trouble(told.away)}
     {/await}
   {/if}
-{:catch error}
-  <main><Trouble {error} /></main>
+{:catch}
+  {@render trouble(told.browser)}
 {/await}
-{#if words.translated}<footer>{words.translated}</footer>{/if}
+{#if told.translated}<footer>{told.translated}</footer>{/if}

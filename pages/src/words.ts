@@ -1,22 +1,14 @@
-/** Every sentence of the pages, in the languages that we have; a missing one does not compile. */
+/** Every sentence of the pages, from p2pledger/catalogue. Modules that import this wait for the visitor's language. */
 
-import { de } from './words/de'
-import { en, type Words } from './words/en'
-import { es } from './words/es'
-import { fr } from './words/fr'
-import { it } from './words/it'
+import { loadWords, locale } from './language'
+import type english from './words/en'
 
-const all: Record<string, Words> = { en, de, fr, it, es }
-
-/** The consoles are in English, as the commands are that they name. */
-const isStaff = ['officer', 'operator'].some((one) => new URLSearchParams(location.search).has(one))
-
+export { language } from './language'
+export type Words = typeof english
 export type Way = keyof Words['start']['ways']
 export const DAY_MS = 86_400_000
 
-const locale = (isStaff ? undefined : navigator.languages.find((one) => one.split('-')[0]! in all)) ?? 'en-GB'
-export const language = locale.slice(0, 2)
-export const words: Words = all[language]!
+export const words: Words = (await loadWords()).default
 
 const format = (options: Intl.DateTimeFormatOptions) => new Intl.DateTimeFormat(locale, options)
 const day = format({ day: 'numeric', month: 'long', year: 'numeric' })
