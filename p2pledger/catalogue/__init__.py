@@ -2,6 +2,8 @@
 
 A folder is an area, with one JSON file per language. `{name}` is a placeholder. A group with exactly the keys `one` and
 `other` is a plural of `{count}`. `pages/catalogue.ts` compiles the same files for browsers.
+
+The English of `terms`, `accounting` and `common.count` also stands in JSON, CSV and FHIR that programs read: keep it.
 """
 
 import json

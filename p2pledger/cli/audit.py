@@ -6,7 +6,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from p2pledger.catalogue import Language
 from p2pledger.cli.connect import FILE, Connection, with_connection
+from p2pledger.cli.languages import language_option
 from p2pledger.cli.output import CommandGroup, say
 from p2pledger.cli.values import Hex, Instant
 from p2pledger.client.moments import moment
@@ -81,6 +83,7 @@ def log(connection: Connection, pid: bytes | None) -> None:
     "--suspension", "suspensions", type=FILE, multiple=True, help="Accounting: an agency's statement; repeat."
 )
 @click.option("--font", type=FILE, help="PDF: a TrueType font, for names beyond Latin letters.")
+@language_option("Accounting: its language, English by default.")
 @click.option("--study", type=Hex(16), help="Instead of a log: every design, data cut and analysis of this study.")
 @click.option("--package", metavar="CODE", help="Instead of a log: the state, lot and holder of this package.")
 @click.option("--vitals", is_flag=True, help="Instead of a log: this home's anchors of vital signs, all or --since.")
@@ -96,6 +99,7 @@ def export(
     addresses: Path | None,
     suspensions: tuple[Path, ...],
     font: Path | None,
+    language: str | None,
     study: bytes | None,
     package: str | None,
     vitals: bool,
@@ -117,7 +121,7 @@ def export(
         write_extract(connection, file, kind, proofs_of(connection, study, package, since_ms))
         return
     asking, patient = connection.about(pid)
-    papers = PatientPapers(connection, patient, cards, slips)
+    papers = PatientPapers(connection, patient, cards, slips, Language(language or "en"))
     chain = connection.founding().chain
     if kind == "json":
         data, found = connection.ask(asking, papers.proofs)

@@ -4,6 +4,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from p2pledger.catalogue import ENGLISH, Language
 from p2pledger.cli.connect import Connection, vault_of
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.json_text import read_json
@@ -26,6 +27,8 @@ class PatientPapers:
     pid: bytes
     cards: tuple[Path, ...]
     slips: tuple[Path, ...]
+    language: Language = ENGLISH
+    """Of the accounting."""
 
     async def proofs(self, ledger: "LedgerClient") -> "tuple[bytes, VerifiedLog]":
         """(the file that verifies without anybody, what it proves); raises ProofError."""
@@ -111,9 +114,9 @@ class PatientPapers:
     ) -> bytes:
         from p2pledger.cli.clock import now_ms
         from p2pledger.client.audit.accounting import Proven, account
-        from p2pledger.client.audit.report import to_html, to_pdf
+        from p2pledger.client.audit.report import html_in, pdf_in
 
-        custodian = rows[0].custodian if rows else "the custodian"
+        custodian = rows[0].custodian if rows else self.language.say("accounting.custodian")
         proven = Proven(log.pid, custodian, self.connection.founding().chain, log.height, log.proven_ms, rows)
         found = account(
             proven,
@@ -122,7 +125,7 @@ class PatientPapers:
             addresses=None if addresses is None else _addresses(addresses),
             suspensions=[_suspension(path) for path in suspensions],
         )
-        return to_html(found) if form == "html" else to_pdf(found, font)
+        return html_in(self.language, found) if form == "html" else pdf_in(self.language, found, font)
 
 
 def _addresses(path: Path) -> dict[str, str]:

@@ -11,11 +11,13 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from p2pledger.cli.connect import FILE, Connection, with_connection
+from p2pledger.cli.languages import explainer_for, language_option, show_told
 from p2pledger.cli.output import say
 from p2pledger.client.moments import moment
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 
 if TYPE_CHECKING:
+    from p2pledger.client.audit.sentences import Explainer
     from p2pledger.client.guarding import Guarding
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.client.wallet.consents import ConsentCard
@@ -40,14 +42,18 @@ def who(connection: Connection) -> None:
 
 @click.command("consents")
 @click.argument("cards", nargs=-1, type=FILE)
+@language_option()
 @with_connection
-def consents(connection: Connection, cards: tuple[Path, ...]) -> None:
+def consents(connection: Connection, cards: tuple[Path, ...], language: str | None) -> None:
     """Show who may see what until when, at all custodians. Consent CARDS add the readers' names."""
     from p2pledger.cli.clock import now_ms
     from p2pledger.cli.consent import read_card
     from p2pledger.client.audit import words
 
     opened = {card.consent_id: card for card in (read_card(path) for path in cards)}
+    if explainer := explainer_for(connection, language):
+        _tell_permissions(connection, explainer, opened)
+        return
     members = connection.members()
     rows = []
     for number, (one, consent) in enumerate(_numbered(connection), start=1):
@@ -59,10 +65,25 @@ def consents(connection: Connection, cards: tuple[Path, ...]) -> None:
         say("to take one back: p2pledger wallet revoke NUMBER, with the same options")
 
 
+def _tell_permissions(connection: Connection, explainer: "Explainer", opened: "Mapping[bytes, ConsentCard]") -> None:
+    from p2pledger.client.audit.sentences import is_partial
+
+    found, rows = _numbered(connection), []
+    for number, (one, consent) in enumerate(found, start=1):
+        card = _checked(opened.get(consent.terms.consent_id), consent)
+        rows.append({"number": number, "at": _name(connection, one), **explainer.permission(consent, card)})
+    show_told(connection, explainer.language, rows, ["number", "at", "who", "what", "why", "now"])
+    if any(is_partial(consent.terms) for _, consent in found):
+        say(explainer.language.say("wallet.details"))
+    if rows:
+        say(explainer.language.say("wallet.revoke"))
+
+
 @click.command("log")
 @click.argument("cards", nargs=-1, type=FILE)
+@language_option()
 @with_connection
-def log(connection: Connection, cards: tuple[Path, ...]) -> None:
+def log(connection: Connection, cards: tuple[Path, ...], language: str | None) -> None:
     """Show who looked, when, why and on which basis, at all custodians. Proven to be complete up to a checkpoint.
 
     The chain knows readers' roles; the CARDS of FHIR Consents add their names.
@@ -73,6 +94,11 @@ def log(connection: Connection, cards: tuple[Path, ...]) -> None:
     without proof; `watch --kinds integrity` prints them with proof.
     """
     names = _known_readers(connection, cards)
+    if explainer := explainer_for(connection, language):
+        told = [*_told_visits(connection, explainer, names), *_told_deletions(connection, explainer)]
+        told.sort(key=lambda row: row["time"])
+        show_told(connection, explainer.language, told, ["when", "at", "who", "what", "why"])
+        return
     rows = sorted([*_decisions(connection, names), *_asked_to_erase(connection)], key=lambda row: row["time"])
     connection.session.show_all(
         rows, ["when", "at", "who", "why", "answer", "because", "records", "released", "proven"]
@@ -88,17 +114,10 @@ def _known_readers(connection: Connection, cards: tuple[Path, ...]) -> Mapping[b
 def _decisions(connection: Connection, names: Mapping[bytes, str]) -> Iterator[dict[str, Any]]:
     """The lines of the log at each custodian; what else its owner must know is said."""
     from p2pledger.client.audit import words
-    from p2pledger.client.audit.readers import roles_of
-    from p2pledger.client.records.integrity import alerts_about
     from p2pledger.client.releases import NOT_YET
 
-    async def lines(ledger: "LedgerClient", one: "Known") -> Any:
-        about = await _guarding(ledger, one), await alerts_about(ledger, one.persona.did)
-        log = await ledger.log(one.persona.did)
-        return log, await roles_of(ledger, (*log.lines, *log.newer)), *about
-
     members = connection.members()
-    for one, (found, roles, guarding, alerts) in _everywhere(connection, lines, "patient"):
+    for one, (found, roles, guarding, alerts) in _everywhere(connection, _log_and_warnings, "patient"):
         at = _name(connection, one)
         shown = [(line, found.released.told(line), True) for line in found.lines]
         for line, released, proven in shown + [(line, NOT_YET, False) for line in found.newer]:
@@ -111,6 +130,48 @@ def _decisions(connection: Connection, names: Mapping[bytes, str]) -> Iterator[d
             say(f"{at}: {warning}")
         for alert in alerts:
             say(f"{at}: {words.alert(alert, members)}")
+
+
+def _told_visits(
+    connection: Connection, explainer: "Explainer", names: Mapping[bytes, str]
+) -> Iterator[dict[str, Any]]:
+    """As `_decisions`, in plain sentences."""
+    language = explainer.language
+    for one, (found, roles, guarding, alerts) in _everywhere(connection, _log_and_warnings, "patient"):
+        at = _name(connection, one)
+        readers = {**{reader: explainer.roles(listed) for reader, listed in roles.items()}, **names}
+        for place, line in enumerate((*found.lines, *found.newer)):
+            says = explainer.visit(line, found.released.of_line(line), readers.get(line.actor))
+            if place >= len(found.lines):
+                says["what"] += f" {language.say('wallet.unproven')}"
+            yield {"time": line.time_ms, "when": moment(line.time_ms), "at": at, **says}
+        notes = [
+            language.say("looked.complete", when=moment(found.proven_ms)),
+            *(explainer.earlier_keys(*pair) for pair in found.released.recoveries((*found.lines, *found.newer))),
+            *(() if guarding is None else explainer.warnings(guarding)),
+            *map(explainer.alert, alerts),
+        ]
+        for note in notes:
+            say(f"{at}: {note}")
+
+
+async def _log_and_warnings(ledger: "LedgerClient", one: "Known") -> Any:
+    """(log, roles of its readers, guardians, integrity alerts)."""
+    from p2pledger.client.audit.readers import roles_of
+    from p2pledger.client.records.integrity import alerts_about
+
+    about = await _guarding(ledger, one), await alerts_about(ledger, one.persona.did)
+    log = await ledger.log(one.persona.did)
+    return log, await roles_of(ledger, (*log.lines, *log.newer)), *about
+
+
+def _told_deletions(connection: Connection, explainer: "Explainer") -> Iterator[dict[str, Any]]:
+    """As `_asked_to_erase`, in plain sentences. The list of them has no proof."""
+    for one, erasures in _everywhere(connection, _erasures, "patient"):
+        for erasure in erasures:
+            says, time_ms = explainer.deletion(erasure), erasure.requested_ms
+            when = {"time": time_ms, "when": moment(time_ms), "at": _name(connection, one)}
+            yield {**when, "who": says["who"], "what": f"{says['what']} {says['now']}"}
 
 
 def _asked_to_erase(connection: Connection) -> Iterator[dict[str, Any]]:
@@ -134,8 +195,9 @@ async def _erasures(ledger: "LedgerClient", one: "Known") -> "list[Erasure]":
 @click.command("revoke")
 @click.argument("number", type=click.IntRange(min=1))
 @click.option("--yes", is_flag=True, help="Do not ask.")
+@language_option("The question in this language.")
 @with_connection
-def revoke(connection: Connection, number: int, yes: bool) -> None:
+def revoke(connection: Connection, number: int, yes: bool, language: str | None) -> None:
     """Revoke the consent that 'wallet consents' shows under NUMBER. From its block on nobody can use it."""
     from p2pledger.cli.clock import now_ms
     from p2pledger.cli.tx import show_receipt
@@ -150,8 +212,13 @@ def revoke(connection: Connection, number: int, yes: bool) -> None:
     identifier = consent.terms.consent_id
     if consent.revoked is not None:
         raise InvalidInput(f"consent {identifier.hex()} cannot be taken back: it is {says['now']}")
-    say(f"consent {identifier.hex()} at {_name(connection, one)}: {says['who']}, {says['what']}, {says['until']}")
-    if not yes and not click.confirm("Take it back?", err=True):
+    at, explainer = _name(connection, one), explainer_for(connection, language)
+    if explainer is None:
+        say(f"consent {identifier.hex()} at {at}: {says['who']}, {says['what']}, {says['until']}")
+    else:
+        say(f"{at}: {'; '.join(explainer.permission(consent, None).values())}")
+    question = "Take it back?" if explainer is None else explainer.language.say("wallet.sure")
+    if not yes and not click.confirm(question, err=True):
         raise InvalidInput("nothing was taken back")
 
     async def work(ledger: "LedgerClient") -> Any:

@@ -80,7 +80,10 @@ class Entry:
     def dates(self) -> str:
         """The date; of several the first and the last, and how many there were."""
         first, last = day(self.rows[0].line.time_ms), day(self.rows[-1].line.time_ms)
-        return first if len(self.rows) == 1 else f"{first} to {last}, {len(self.rows)} times"
+        if len(self.rows) == 1:
+            return first
+        say = self.first.language.say
+        return say("accounting.repeated", period=say("accounting.period", first=first, last=last), count=len(self.rows))
 
     @property
     def descriptions(self) -> tuple[str, ...]:
@@ -97,7 +100,7 @@ class Entry:
         if len(self.rows) == 1:
             return self.first.released
         found = sum(row.release is not None and row.release.is_open for row in self.rows)
-        return f"for {found} of {len(self.rows)} accesses"
+        return self.first.language.say("accounting.released.some", count=found, all=len(self.rows))
 
     @property
     def reasons(self) -> tuple[str, ...]:

@@ -7,10 +7,11 @@ a slip that does not open what the chain holds.
 
 import json
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
-from p2pledger.client.audit import words
+from p2pledger.catalogue import ENGLISH, Language
+from p2pledger.client.audit import formal
 from p2pledger.client.audit.readers import readers_in
 from p2pledger.client.records.manifest import Manifest
 from p2pledger.client.releases import NOTHING_RELEASED, Release, Releases
@@ -160,6 +161,22 @@ class Named:
     """The same in numbers; None for a denial."""
     reader: str | None = None
     """The person's name or role, where it is known."""
+    parts: tuple[str, ...] = field(default=(), kw_only=True)
+    """The parts of the chart that `description` names."""
+    language: Language = field(default=ENGLISH, kw_only=True)
+    """Of all that is said in words."""
+
+    def translated(self, language: Language) -> "Named":
+        """The same in another language. Names, and what people wrote, stay as they are."""
+        if language == self.language:
+            return self
+        return replace(
+            self,
+            language=language,
+            recipient=language.say("accounting.patient") if self.line.basis == "owner" else self.recipient,
+            description=formal.disclosed(language, self.line, self.parts),
+            released=formal.released(language, self.line, self.release),
+        )
 
     @property
     def is_allowed(self) -> bool:
@@ -179,15 +196,16 @@ class Named:
     @property
     def basis(self) -> str:
         """What it rests on, in words."""
-        return words.basis(self.line.basis, self.line.consent_id)
+        return formal.basis(self.language, self.line.basis, self.line.consent_id)
 
     @property
     def consent_reference(self) -> str | None:
         """By which the consent copy is found and checked."""
         if self.line.consent_id is None:
             return None
-        document = "" if self.consent_commit is None else f", document {self.consent_commit.hex()}"
-        return f"consent {self.line.consent_id.hex()}{document}"
+        if self.consent_commit is None:
+            return self.basis
+        return f"{self.basis}, {self.language.say('accounting.document', hash=self.consent_commit.hex())}"
 
     @property
     def exemption(self) -> Exemption | None:
@@ -238,14 +256,17 @@ def _named(
     basis = None if line.consent_id is None else terms.get(line.consent_id)
     card = None if line.consent_id is None else openings.cards.get(line.consent_id)
     is_owner = line.basis == "owner"
+    house = organisations.get(line.organisation, line.organisation.hex())
+    parts = tuple(openings.names[handle] for handle in line.compartments if handle in openings.names)
     return Named(
         line=line,
-        recipient="the patient" if is_owner else organisations.get(line.organisation, line.organisation.hex()),
+        recipient=ENGLISH.say("accounting.patient") if is_owner else house,
         reader=None if line.actor is None else openings.people.get(line.actor),
         custodian=custodian[1],
         custodian_id=custodian[0],
         is_outside=not is_owner and line.organisation != custodian[0],
-        description=_description(line, openings),
+        description=formal.disclosed(ENGLISH, line, parts),
+        parts=parts,
         records=records,
         reason=None if slip is None else slip.reason,
         labels=_labels(line, openings),
@@ -259,14 +280,6 @@ def _named(
 def _record(ref: RecordRef, openings: Openings) -> str:
     known = openings.records.get((ref.batch_id, ref.index))
     return f"{known} ({ref})" if known else str(ref)
-
-
-def _description(line: LogLine, openings: Openings) -> str:
-    known = [openings.names[handle] for handle in line.compartments if handle in openings.names]
-    unknown = len(line.compartments) - len(known)
-    if unknown:
-        known.append(f"{unknown} part{'s' if unknown > 1 else ''} of the chart that cannot be named here")
-    return f"{line.n_records} record{'s' if line.n_records != 1 else ''}: {', '.join(known)}"
 
 
 def _labels(line: LogLine, openings: Openings) -> tuple[str, ...]:

@@ -1,23 +1,31 @@
 """An accounting of disclosures as a document to hand over, in HTML and PDF (F-14). Both say the same."""
 
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from html import escape
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from p2pledger.client.audit import words
+from p2pledger.catalogue import ENGLISH, Language
+from p2pledger.client.audit import formal
 from p2pledger.client.audit.accounting import Accounting, Entry
-from p2pledger.client.audit.disclosures import PART2_NOTICE, PART2_NOTICE_REFERENCE
+from p2pledger.client.audit.disclosures import PART2_NOTICE, PART2_NOTICE_REFERENCE, Exemption
 from p2pledger.client.times import day, instant
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
     from fpdf import FPDF
 
-TITLE = "Accounting of disclosures"
-_COLUMNS = ("Date", "Recipient", "What was disclosed", "Purpose")
+TITLE = ENGLISH.say("accounting.title")
+_EXEMPTIONS: Mapping[Exemption, str] = {
+    "individual": "individual",
+    "treatment, payment or operations": "care",
+    "authorised": "authorised",
+    "use by the custodian itself": "custodian",
+}
+_BEYOND_LATIN_1 = {ord(sign): byte for byte in range(0x80, 0xA0) for sign in bytes([byte]).decode("cp1252", "ignore")}
+"""The built-in font has Windows-1252, with the apostrophe of French and Italian; fpdf hands it Latin-1."""
 _WIDTHS = (22, 28, 32, 28)
 _STYLE = (
     "body{font:11pt/1.45 sans-serif;max-width:62em;margin:2em auto;padding:0 1em}"
@@ -36,21 +44,32 @@ class _Section:
 
 
 def to_html(accounting: Accounting) -> bytes:
+    """One page that needs nothing beside it, in English."""
+    return html_in(ENGLISH, accounting)
+
+
+def to_pdf(accounting: Accounting, font: Path | None = None) -> bytes:
+    """Pages to print, in English. Raises InvalidInput as `pdf_in` does."""
+    return pdf_in(ENGLISH, accounting, font)
+
+
+def html_in(language: Language, accounting: Accounting) -> bytes:
     """One page that needs nothing beside it."""
-    facts = "".join(f"<dt>{escape(name)}</dt><dd>{escape(value)}</dd>" for name, value in _facts(accounting))
-    body = "".join(_html_section(section) for section in _sections(accounting))
-    notes = "".join(f"<p><small>{escape(note)}</small></p>" for note in _notes(accounting))
+    title = escape(language.say("accounting.title"))
+    facts = "".join(f"<dt>{escape(name)}</dt><dd>{escape(value)}</dd>" for name, value in _facts(language, accounting))
+    body = "".join(_html_section(section, _columns(language)) for section in _sections(language, accounting))
+    notes = "".join(f"<p><small>{escape(note)}</small></p>" for note in _notes(language, accounting))
     return (
-        f'<!DOCTYPE html>\n<html lang="en"><head><meta charset="utf-8"><title>{TITLE}</title>'
-        f"<style>{_STYLE}</style></head><body><h1>{TITLE}</h1><p>45 CFR 164.528</p><dl>{facts}</dl>"
+        f'<!DOCTYPE html>\n<html lang="{language.code}"><head><meta charset="utf-8"><title>{title}</title>'
+        f"<style>{_STYLE}</style></head><body><h1>{title}</h1><p>45 CFR 164.528</p><dl>{facts}</dl>"
         f"{body}{notes}</body></html>\n"
     ).encode()
 
 
-def _html_section(section: _Section) -> str:
+def _html_section(section: _Section, columns: Sequence[str]) -> str:
     parts = [f"<h2>{escape(section.heading)}</h2><p>{escape(section.says)}</p>"]
     if section.rows:
-        head = "".join(f"<th>{escape(column)}</th>" for column in _COLUMNS)
+        head = "".join(f"<th>{escape(column)}</th>" for column in columns)
         rows = "".join(
             "<tr>" + "".join(f"<td>{escape(cell).replace(chr(10), '<br>')}</td>" for cell in row) + "</tr>"
             for row in section.rows
@@ -59,52 +78,55 @@ def _html_section(section: _Section) -> str:
     return "".join(parts)
 
 
-def to_pdf(accounting: Accounting, font: Path | None = None) -> bytes:
-    """Pages to print. The built-in font writes Latin letters; others need a TrueType font.
+def pdf_in(language: Language, accounting: Accounting, font: Path | None = None) -> bytes:
+    """Pages to print. The built-in font writes the letters of Western Europe; others need a TrueType font.
 
     Raises InvalidInput that names the first text which the font cannot write, or the font file that is none.
     """
-    pdf = _document(accounting, font)
-    pdf.set_font(size=18)
-    pdf.write(text=f"{TITLE}\n")
-    pdf.set_font(size=10)
-    pdf.write(text="45 CFR 164.528\n\n")
-    for name, value in _facts(accounting):
-        pdf.write(text=_printable(f"{name}: {value}\n", font))
-    for section in _sections(accounting):
+    pdf = _document(language, accounting, font)
+
+    def write(size: int, text: str) -> None:
+        pdf.set_font(size=size)
+        pdf.write(text=_printable(f"{text}\n", font))
+
+    write(18, language.say("accounting.title"))
+    write(10, "45 CFR 164.528\n")
+    for name, value in _facts(language, accounting):
+        write(10, f"{name}: {value}")
+    for section in _sections(language, accounting):
         pdf.ln()
-        pdf.set_font(size=13)
-        pdf.write(text=f"{section.heading}\n")
-        pdf.set_font(size=10)
-        pdf.write(text=f"{section.says}\n")
+        write(13, section.heading)
+        write(10, section.says)
         if section.rows:
             pdf.set_font(size=8)
             with pdf.table(col_widths=_WIDTHS, text_align="LEFT", first_row_as_headings=True) as table:
-                for cells in (_COLUMNS, *section.rows):
+                for cells in (_columns(language), *section.rows):
                     row = table.row()
                     for cell in cells:
                         row.cell(_printable(cell, font))
     pdf.ln()
-    pdf.set_font(size=8)
-    for note in _notes(accounting):
-        pdf.write(text=f"{note}\n")
+    for note in _notes(language, accounting):
+        write(8, note)
     return bytes(pdf.output())
 
 
-def _document(accounting: Accounting, font: Path | None) -> "FPDF":
+def _document(language: Language, accounting: Accounting, font: Path | None) -> "FPDF":
     from fontTools.ttLib import TTLibError
     from fpdf import FPDF
     from fpdf.errors import FPDFException
+
+    title = language.say("accounting.title")
 
     class Document(FPDF):
         def footer(self) -> None:
             self.set_y(-12)
             self.set_font(size=8)
-            self.cell(w=0, text=f"{TITLE}, pid {accounting.pid.hex()}, page {self.page_no()}", align="C")
+            text = language.say("accounting.footer", title=title, pid=accounting.pid.hex(), page=self.page_no())
+            self.cell(w=0, text=_printable(text, font), align="C")
 
     pdf = Document()
-    pdf.set_title(TITLE)
-    pdf.set_lang("en")
+    pdf.set_title(title)
+    pdf.set_lang(language.code)
     pdf.set_creation_date(datetime.fromtimestamp(accounting.made_ms // 1000, UTC))
     family = "helvetica"
     if font is not None:
@@ -121,60 +143,61 @@ def _document(accounting: Accounting, font: Path | None) -> "FPDF":
 
 
 def _printable(text: str, font: Path | None) -> str:
-    if font is None:
-        try:
-            text.encode("latin-1")
-        except UnicodeEncodeError as error:
-            raise InvalidInput(
-                f"{text.strip()!r} has letters that the built-in font cannot write; say --font FILE.ttf, or use html"
-            ) from error
-    return text
+    if font is not None:
+        return text
+    built_in = text.translate(_BEYOND_LATIN_1)
+    try:
+        built_in.encode("latin-1")
+    except UnicodeEncodeError as error:
+        raise InvalidInput(
+            f"{text.strip()!r} has letters that the built-in font cannot write; say --font FILE.ttf, or use html"
+        ) from error
+    return built_in
 
 
 # What it says
 
 
-def _facts(accounting: Accounting) -> Iterator[tuple[str, str]]:
-    yield "Patient", f"pid {accounting.pid.hex()} at {accounting.custodian}"
-    yield "Custodian of the records", accounting.custodian
-    yield "Period", f"{day(accounting.from_ms)} to {day(accounting.made_ms)}"
-    yield "Made", instant(accounting.made_ms)
-    yield (
-        "Source",
-        f"access log of chain {accounting.chain.hex()}, complete up to height {accounting.height}, "
-        f"proven by a block of {instant(accounting.proven_ms)}",
-    )
+def _columns(language: Language) -> list[str]:
+    return [language.say(f"accounting.columns.{name}") for name in ("date", "recipient", "what", "purpose")]
 
 
-def _sections(accounting: Accounting) -> Iterator[_Section]:
-    entries, exempt = accounting.entries, accounting.exempt
-    says = "Of repeated disclosures to one recipient for one purpose: the first, the last and how many there were."
-    none = "There were none in this period."
-    yield _Section("Disclosures to be accounted for", says if entries else none, [_row(entry) for entry in entries])
-    says = "These need not be accounted for, 45 CFR 164.528(a)(1); the reason stands with the purpose."
-    yield _Section("Other disclosures and uses", says if exempt else none, [_row(entry) for entry in exempt])
+def _facts(language: Language, accounting: Accounting) -> Iterator[tuple[str, str]]:
+    say, names = language.say, language.group("accounting.facts")
+    yield names["patient"], say("accounting.pid", pid=accounting.pid.hex(), house=accounting.custodian)
+    yield names["custodian"], accounting.custodian
+    yield names["period"], say("accounting.period", first=day(accounting.from_ms), last=day(accounting.made_ms))
+    yield names["made"], instant(accounting.made_ms)
+    proven = instant(accounting.proven_ms)
+    yield names["source"], say("accounting.source", chain=accounting.chain.hex(), height=accounting.height, when=proven)
 
 
-def _row(entry: Entry) -> tuple[str, ...]:
+def _sections(language: Language, accounting: Accounting) -> Iterator[_Section]:
+    for name, entries in (("listed", accounting.entries), ("others", accounting.exempt)):
+        says = language.say(f"accounting.{name}.lead" if entries else "accounting.none")
+        yield _Section(language.say(f"accounting.{name}.heading"), says, [_row(language, entry) for entry in entries])
+
+
+def _row(language: Language, entry: Entry) -> tuple[str, ...]:
+    say = language.say
+    entry = replace(entry, rows=tuple(row.translated(language) for row in entry.rows))
     recipient = entry.first.recipient if entry.address is None else f"{entry.first.recipient}\n{entry.address}"
-    keys = f"keys released: {entry.released}"
+    keys = say("accounting.keys", answer=entry.released)
     what = [*entry.descriptions, *(f"- {record}" for record in entry.records), keys]
-    why = [words.purpose(entry.first.line.purpose), f"basis: {', '.join(entry.bases)}", *entry.reasons]
+    bases = say("accounting.basis", bases=", ".join(entry.bases))
+    why = [formal.purpose(language, entry.first.line.purpose), bases, *entry.reasons]
     if entry.exemption is not None:
-        why.append(f"EXEMPT: {entry.exemption}")
+        why.append(say("accounting.exempt", reason=say(f"accounting.exemptions.{_EXEMPTIONS[entry.exemption]}")))
     if entry.consents:
         why += [f"42 CFR Part 2, {one}" for one in entry.consents]
-        why.append(f"notice: {PART2_NOTICE_REFERENCE}")
+        why.append(say("accounting.notice", reference=PART2_NOTICE_REFERENCE))
     return entry.dates, recipient, "\n".join(what), "\n".join(why)
 
 
-def _notes(accounting: Accounting) -> Iterator[str]:
-    yield (
-        "A disclosure is listed where the ledger permitted a reader of another organisation to read, whether or not "
-        "keys were released. 'Keys released' is what the validators have reported of it, proven like the log; reports "
-        "follow a release, so the newest may be missing. Whether a released record was looked at, nobody knows. "
-        "Requests that were denied disclosed nothing and are not listed."
-    )
+def _notes(language: Language, accounting: Accounting) -> Iterator[str]:
+    yield language.say("accounting.scope")
     if accounting.has_part2:
-        yield f"{PART2_NOTICE} ({PART2_NOTICE_REFERENCE})"
-    yield "Each line can be verified without its maker: p2pledger audit export FILE, then p2pledger verify FILE."
+        yield f"{PART2_NOTICE} ({PART2_NOTICE_REFERENCE})"  # the rule prescribes these words
+    yield language.say("accounting.verify")
+    if translated := language.say("common.translated"):
+        yield translated

@@ -2,10 +2,13 @@
 
 import re
 from collections.abc import Mapping, Sequence
+from typing import cast
 
 from msgspec.structs import replace
 
+from p2pledger.catalogue import ENGLISH
 from p2pledger.chain.member_names import NamedMember
+from p2pledger.client.audit import formal
 from p2pledger.client.audit.exceptions import exceptions, opens_sensitive, period
 from p2pledger.client.audit.readers import readers_in
 from p2pledger.client.export import code_name
@@ -30,63 +33,9 @@ from p2pledger.health.vocabulary import BasisKind, ErasureBasis
 from p2pledger.primitives.errors import Code
 
 NO_NAMES: Mapping[bytes, str] = {}
-PURPOSES: Mapping[Purpose, str] = {
-    "TREAT": "treatment",
-    "ETREAT": "emergency treatment",
-    "BTG": "emergency, glass broken",
-    "COC": "coordination of care",
-    "CLINTRL": "clinical trial",
-    "HPAYMT": "payment",
-    "COVERAGE": "insurance coverage",
-    "CLMATTCH": "insurance claim",
-    "HRESCH": "research",
-    "CLINTRCH": "clinical research",
-    "PUBHLTH": "public health",
-    "HOPERAT": "hospital operations",
-    "HQUALIMP": "quality improvement",
-    "RECORDMGT": "management of records",
-    "HLEGAL": "legal proceedings",
-    "PATRQT": "the patient's own request",
-    "FAMRQT": "a family member's request",
-}
-
-DENIALS: Mapping[Code, str] = {
-    Code.E_UNKNOWN_ACTOR: "nobody whom that organisation has registered",
-    Code.E_CREDENTIAL: "no valid credential",
-    Code.E_SUSPENDED: "suspended",
-    Code.E_NO_CONSENT: "no consent",
-    Code.E_REVOKED: "the consent was revoked",
-    Code.E_EXPIRED: "the consent has expired",
-    Code.E_NOT_YET: "the consent does not hold yet",
-    Code.E_ACTOR: "the consent means somebody else",
-    Code.E_PURPOSE: "not for this purpose",
-    Code.E_SCOPE: "more than the consent covers",
-    Code.E_LABEL: "sensitive records that the consent leaves out",
-    Code.E_USES: "the consent is used up",
-    Code.E_BTG_FORBIDDEN: "may not break the glass",
-    Code.E_COSIGNERS: "no colleague has signed the emergency access",
-    Code.E_DECEASED: "the patient has died",
-    Code.E_FROZEN: "guardians have said that the patient's key is stolen",
-}
-
-_BASES: Mapping[BasisKind, str] = {
-    "none": "nothing",
-    "consent": "consent",
-    "policy": "the consortium's default policy",
-    "btg": "broken glass",
-    "owner": "the patient's own records",
-    "proxy": "acting for the patient",
-}
-
-
-BASES_OF_REFUSAL: Mapping[ErasureBasis, str] = {
-    "legal-hold": "a court or an authority has ordered that it be kept",
-    "art17-3-b": "the law or a public task demands it (GDPR Art. 17(3)(b))",
-    "art17-3-c": "public health demands it (GDPR Art. 17(3)(c))",
-    "art17-3-d": "archives, research or statistics need it (GDPR Art. 17(3)(d))",
-    "art17-3-e": "legal claims depend on it (GDPR Art. 17(3)(e))",
-    "retention-law": "the law on keeping medical records demands it",
-}
+PURPOSES = cast("Mapping[Purpose, str]", ENGLISH.group("terms.purposes"))
+DENIALS: Mapping[Code, str] = {Code[name]: text for name, text in ENGLISH.group("terms.denials").items()}
+BASES_OF_REFUSAL = cast("Mapping[ErasureBasis, str]", ENGLISH.group("terms.kept"))
 _ASKERS: Mapping[Asker, str] = {
     "patient": "the patient",
     "proxy": "somebody who acts for the patient",
@@ -96,7 +45,7 @@ _ASKERS: Mapping[Asker, str] = {
 
 def purpose(code: Purpose) -> str:
     """`treatment (TREAT)`."""
-    return f"{PURPOSES[code]} ({code})" if code in PURPOSES else code
+    return formal.purpose(ENGLISH, code)
 
 
 def decision(code: int) -> str:
@@ -109,7 +58,7 @@ def decision(code: int) -> str:
 
 def basis(kind: BasisKind, consent_id: bytes | None) -> str:
     """What an access rests on."""
-    return f"consent {consent_id.hex()}" if consent_id is not None else _BASES[kind]
+    return formal.basis(ENGLISH, kind, consent_id)
 
 
 def event(told: AnyEvent) -> str:
