@@ -1,5 +1,7 @@
 """`p2pledger doctor`."""
 
+from collections.abc import Sequence
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -16,22 +18,39 @@ if TYPE_CHECKING:
 
 _COLUMNS = ["member", "answers", "version", "height", "votes", "clock_offset_s"]
 _DECISIONS_S_MAX = 3.0
+CERTIFICATES = click.option(
+    "--certificate",
+    "certificates",
+    multiple=True,
+    metavar="FILE|URL",
+    help="Also say when this certificate ends: a PEM file, or https://HOST; repeat.",
+)
+
+
+@dataclass(frozen=True, slots=True)
+class _Certificates:
+    """How those are that were named."""
+
+    rows: list[dict[str, Any]] = field(default_factory=list)
+    findings: "list[Ailment]" = field(default_factory=list)
+    remarks: "list[Ailment]" = field(default_factory=list)
 
 
 @click.command()
+@CERTIFICATES
 @with_connection
-def doctor(connection: Connection) -> None:
+def doctor(connection: Connection, certificates: tuple[str, ...]) -> None:
     """Say why the chain does not move, or what will stop it soon, and what to do.
 
     Asks this home's node and those in --node, and through them all others. Status 0: all is well. 1: something is
     wrong. 3: no node answers.
     """
-    status = [0]
+    status, checked = [0], _checked(connection, certificates)
 
     async def show(found: "Diagnosis", ledger: "LedgerClient | None") -> None:
         decisions = [] if ledger is None or not found.answers else await _decisions(connection, ledger)
-        _show(connection, found, decisions)
-        if found.findings:
+        _show(connection, found, decisions, checked)
+        if found.findings or checked.findings:
             status[0] = FAILURE if found.answers else UNREACHABLE
 
     diagnose(connection, show)
@@ -55,39 +74,65 @@ async def _decisions(connection: Connection, ledger: "LedgerClient") -> list[dic
     return []
 
 
-def examine(connection: Connection) -> dict[str, Any]:
+def _checked(connection: Connection, places: Sequence[str]) -> _Certificates:
+    checked = _Certificates()
+    if not places:
+        return checked
+
+    from p2pledger.cli.clock import now_ms
+    from p2pledger.client.expiry import expiry_of, troubles_of
+    from p2pledger.client.times import day
+
+    found, now = [expiry_of(place) for place in places], now_ms()
+    for one in found:
+        ends = None if one.until_ms is None else day(one.until_ms)
+        checked.rows.append({"certificate": one.place, "ends": ends, "days_left": one.days_left(now)})
+    member = connection.home().card.name if connection.genesis_file is None else None
+    for is_fault, trouble in troubles_of(found, member, now):
+        (checked.findings if is_fault else checked.remarks).append(trouble)
+    return checked
+
+
+def examine(connection: Connection, certificates: Sequence[str] = ()) -> dict[str, Any]:
     """What the command prints as JSON, for the operator's console."""
     report: dict[str, Any] = {}
+    checked = _checked(connection, certificates)
 
     async def keep(found: "Diagnosis", ledger: "LedgerClient | None") -> None:
         decisions = [] if ledger is None or not found.answers else await _decisions(connection, ledger)
-        report.update(_report(found, decisions))
+        report.update(_report(found, decisions, checked))
 
     diagnose(connection, keep)
     return report
 
 
-def _report(found: "Diagnosis", decisions: list[dict[str, Any]]) -> dict[str, Any]:
+def _report(found: "Diagnosis", decisions: list[dict[str, Any]], checked: _Certificates) -> dict[str, Any]:
     from dataclasses import asdict
 
-    findings, remarks = ([asdict(one) for one in some] for some in (found.findings, found.remarks))
+    findings = [asdict(one) for one in (*found.findings, *checked.findings)]
+    remarks = [asdict(one) for one in (*found.remarks, *checked.remarks)]
     told = {"findings": findings, "remarks": remarks, "proposals": decisions}
+    if checked.rows:
+        told["certificates"] = checked.rows
     return {"chain": chain_in_short(found), "spare": found.spare, "members": list(member_rows(found)), **told}
 
 
-def _show(connection: Connection, found: "Diagnosis", decisions: list[dict[str, Any]]) -> None:
+def _show(connection: Connection, found: "Diagnosis", decisions: list[dict[str, Any]], checked: _Certificates) -> None:
     session, members = connection.session, list(member_rows(found))
     chain = chain_in_short(found)
     if session.form != "table":
-        session.show(_report(found, decisions))
+        session.show(_report(found, decisions, checked))
     else:
         is_last = found.moves and not found.spare and found.sees_members
         session.show({"chain": chain + ("; if one more member stops, it stops" if is_last else "")})
         click.echo()
         session.show_all(members, _COLUMNS)
-        for one in found.findings:
+        if checked.rows:
+            click.echo()
+            session.show_all(checked.rows, list(checked.rows[0]))
+        for one in (*found.findings, *checked.findings):
             _show_one(connection, "wrong", one)
-        for one in found.remarks:
+        for one in (*found.remarks, *checked.remarks):
             _show_one(connection, "note", one)
         for row in decisions:
             click.echo()

@@ -80,6 +80,7 @@ NOUNS = {
     "trial": Noun("p2pledger.cli.trial:trial", "Register studies, commit to their data, verify their reports."),
     "vitals": Noun("p2pledger.cli.vitals:vitals", "Take in vital signs, fix them on the chain, prove samples."),
     "pages": Noun("p2pledger.cli.pages:pages", "Web pages for patients, privacy officers and operators."),
+    "staff": Noun("p2pledger.cli.staff:staff", "Serve the consoles of practitioners, officers and operators."),
     "usage": Noun("p2pledger.cli.usage:usage", "Count what each organisation has used in a month."),
     "gateway": Noun("p2pledger.cli.gateway:gateway", "Serve FHIR R4 in front of a hospital's own server."),
     "consent": Noun("p2pledger.cli.consent:consent", "Grant, revoke and list consents."),

@@ -1,16 +1,16 @@
 """`p2pledger demo --pages`: a patient with a story, and the pages that show it, until Ctrl-C."""
 
-import shlex
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import AsyncExitStack, contextmanager
 from pathlib import Path
 
 import trio
 from rich.console import Console
 
+from p2pledger.client.audit.disclosures import Slip
 from p2pledger.client.records.chart_index import ChartIndex
 from p2pledger.client.records.erasure import EraseLetter
 from p2pledger.client.records.manifest import Manifest, compartments_of
@@ -22,8 +22,11 @@ from p2pledger.demo.cluster import Cluster, ProcessFailed
 from p2pledger.demo.keys import make_joint_key
 from p2pledger.demo.narrator import Narrator
 from p2pledger.demo.records import ingest
+from p2pledger.demo.service import vault_service
+from p2pledger.demo.staff import PATIENT_NUMBER, allow_allergies, key_setting, open_consoles, tables_of
 from p2pledger.demo.stage import DAY_MS, MEMBERS, A, B, DemoStage, all_clients, client_of, enter, now_ms
 from p2pledger.health.credentials import Group
+from p2pledger.office.slips import Slips
 from p2pledger.pages.built import require_pages
 from p2pledger.pages.copies import sealed_copy
 from p2pledger.pages.names import sign_names
@@ -45,18 +48,27 @@ async def show_pages(console: Console, folder: Path | None) -> None:
             stage.narrator.step(1, "Four organisations found a consortium")
             await cluster.start()
             wallet = await live_story(stage)
-            with served_pages(stage) as addresses:
-                stage.narrator.step(6, "Open the pages; Ctrl-C ends everything")
-                program, home = shlex.quote(sys.executable), shlex.quote(str(cluster.homes[A]))
-                lines = [
-                    f"The patient of {A} has these 24 words:\n  {wallet.phrase}",
-                    f"The pages will ask for records.copy and reason.json, which are in {root}",
-                    f"An officer of {A} saves a file at the first visit. Approve it with:",
-                    f"  {program} -m p2pledger pages admit FILE --auditor-days 1 --home {home}\n",
-                    *(f"{whom}: {address}" for whom, address in addresses.items()),
-                ]
-                console.print("\n".join(lines), markup=False, highlight=False, soft_wrap=True)
-                await trio.sleep_forever()
+            await allow_allergies(stage, A)
+            with vault_service(cluster, A, key_setting(stage, A)) as service:
+                vault = await service.address()
+                at_vault = f"--vault={vault.host}:{vault.port}={A}"
+                with served_pages(stage, at_vault) as addresses:
+                    async with open_consoles(stage, at_vault) as consoles:
+                        stage.narrator.step(6, "Open the pages; Ctrl-C ends everything")
+                        text = _directions(wallet, {"patients": addresses["patients"], **consoles})
+                        console.print(text, markup=False, highlight=False, soft_wrap=True)
+                        await trio.sleep_forever()
+
+
+def _directions(wallet: Wallet, addresses: Mapping[str, str]) -> str:
+    lines = [
+        f"The patient of {A} has the number {PATIENT_NUMBER}, and these 24 words:\n  {wallet.phrase}\n",
+        "Staff sign in at a demonstration provider without passwords: each address below signs its person in,",
+        "and the last one out. Practitioner and officer first ask for approval of the browser; the operator",
+        'gives it under "Devices". Then open their addresses again.\n',
+        *(f"{whom}: {address}" for whom, address in addresses.items()),
+    ]
+    return "\n".join(lines)
 
 
 async def live_story(stage: DemoStage) -> Wallet:
@@ -102,16 +114,18 @@ async def _visits(stage: DemoStage, manifest: Manifest) -> None:
         request, ticket = ask_for(doctor, chain, medicines, "BTG", until_ms, reason=REASON.encode())
         Tickets(stage.folder / "tickets").keep(ticket)
         (stage.folder / "reason.json").write_bytes(reason_file(ticket, REASON))
+        slip = Slip(ticket.access_id, ticket.salt, ticket.scope, REASON)
+        await Slips(tables_of(stage, A)).keep(slip.dump(), request)
         await stage.submit(ledger, request, cosigners=(stage.organisations[B].account,))
         narrator.check("in an emergency they open", bool((await read_records(ledger, vault, ticket)).records))
         await stage.submit(own, EraseLetter.of(patient.did, allergies.refs[:1]).request("patient"))
 
 
 @contextmanager
-def served_pages(stage: DemoStage) -> Iterator[dict[str, str]]:
+def served_pages(stage: DemoStage, *more: str) -> Iterator[dict[str, str]]:
     """The addresses by whom they are for, from the command that an operator types; raises ProcessFailed."""
     nodes = [f"--node={one.host}:{one.port}={one.key.hex()}" for one in stage.cluster.addresses()]
-    options = ["--listen=127.0.0.1:0", "--operator", f"--names={stage.folder / 'names'}", *nodes]
+    options = ["--listen=127.0.0.1:0", "--operator", f"--names={stage.folder / 'names'}", *nodes, *more]
     command = [sys.executable, "-m", "p2pledger", "pages", "serve", f"--home={stage.cluster.homes[A]}", *options]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:  # noqa: S603 -- this interpreter
         assert process.stderr is not None

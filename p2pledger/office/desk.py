@@ -109,7 +109,7 @@ class Desk:
 
     async def answer(self, caller: Caller, question: OfficeQuestion) -> Answer:
         """Raises Rejected, Unavailable, StoreError."""
-        is_for_readers = isinstance(question, ListAllowed | ListVersions)
+        is_for_readers = isinstance(question, ListAllowed | ListVersions | KeepSlip)
         if caller.gateway not in self._own and not (caller.gateway is not None and is_for_readers):
             await self._require_own(caller.key, question)
         match question:

@@ -1,7 +1,7 @@
 """What gateways ask a house's vault beside records: who may read what, consents, people, staff, and to take records in.
 
 Only account keys in `vault.gateways` may ask all of it. Those in `vault.partners`, of other houses, may ask for what
-their readers are allowed (`ListAllowed`), and no more.
+their readers are allowed (`ListAllowed`), hand in their reasons for breaking the glass (`KeepSlip`), and no more.
 """
 
 from typing import Annotated, Literal, TypeAlias

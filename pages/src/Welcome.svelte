@@ -7,7 +7,7 @@
 
   const { screens }: { screens: Promise<typeof import('./screens')> } = $props()
   const asked = new URLSearchParams(location.search)
-  const screen = asked.has('operator') ? 'Operator' : asked.has('officer') ? 'Officer' : 'Patient'
+  const screen = asked.has('staff') ? 'Staff' : asked.has('operator') ? 'Operator' : asked.has('officer') ? 'Officer' : 'Patient'
   let way = $state<Way>()
 </script>
 
@@ -31,8 +31,8 @@
   {:else}
     {#await screens}
       <main><p role="status">{told.working}</p></main>
-    {:then { Operator, Officer, App }}
-      {#if screen === 'Operator'}<Operator />{:else if screen === 'Officer'}<Officer />{:else}<App {way} />{/if}
+    {:then { Staff, Operator, Officer, App }}
+      {#if screen === 'Staff'}<Staff />{:else if screen === 'Operator'}<Operator />{:else if screen === 'Officer'}<Officer />{:else}<App {way} />{/if}
     {:catch}
       {@render trouble(told.away)}
     {/await}

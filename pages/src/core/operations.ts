@@ -69,7 +69,7 @@ export const review = (access: Bytes, verdict: Verdict, salt: Bytes, note: strin
 
 interface Body { id: Bytes; body: Bytes; inner: Bytes }
 
-function bodyOf(chain: Bytes, sender: Signer, nonce: number, expiresMs: number, operations: readonly Value[], cosigners: readonly Bytes[]): Body {
+export function bodyOf(chain: Bytes, sender: Signer, nonce: number, expiresMs: number, operations: readonly Value[], cosigners: readonly Bytes[]): Body {
   const inner = pack(operations)
   const body = pack(['p2pl/tx/1', chain, sender.account, nonce, expiresMs, cosigners, sha256(inner)])
   return { id: sha256(body), body, inner }
@@ -82,7 +82,7 @@ export async function transaction(chain: Bytes, sender: Signer, nonce: number, e
 }
 
 /** A registration for the organisation to sign, as `p2pledger pages admit` reads it (p2pledger/pages/slips.py). */
-export async function slip(chain: Bytes, person: Persona, kind: 'patient' | 'auditor', expiresMs: number, cosigner: Bytes): Promise<string> {
+export async function slip(chain: Bytes, person: Persona, kind: 'patient' | 'auditor' | 'practitioner', expiresMs: number, cosigner: Bytes): Promise<string> {
   const operation = [2, person.did, kind, person.account, person.box, person.organisation, random(32)]
   const { body, inner } = bodyOf(chain, person, 1, expiresMs, [operation], [cosigner])
   return hex(pack([await person.sign(body), body, inner])).toUpperCase() // QR codes pack capitals tighter

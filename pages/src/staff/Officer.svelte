@@ -15,8 +15,9 @@
   import Title from '../parts/Title.svelte'
   import Trouble from '../parts/Trouble.svelte'
   import { shown, words } from '../words'
+  import Deletions from './Deletions.svelte'
   import { type Duties, fetchDuties } from './duties'
-  import Review from './Review.svelte'
+  import Reviews from './Reviews.svelte'
 
   let found = $state.raw<{ ledger: Ledger; persona?: Persona; duties?: Duties | null; houses: readonly Member[] }>()
   let trouble = $state.raw<unknown>(null)
@@ -44,45 +45,19 @@
   const enrol = async () => keep('officer', await deviceKey(random(32), unhex(chosen!))).then(find)
 </script>
 
-{#snippet due(ms: number, nowMs: number)}<p class:late={ms <= nowMs}>{ms <= nowMs ? 'Overdue since' : 'Due'} {shown.moment(ms)}</p>{/snippet}
-
 <main>
   <Title text="Privacy officer" />
   {#if trouble}<Trouble error={trouble} again={find} />{/if}
   {#if found?.duties}
-    {@const { reviews, deletions, provenMs, isCut } = found.duties}
+    {@const { provenMs, isCut } = found.duties}
     <p class="lead">As of {shown.moment(provenMs)}. {isCut ? 'More may be waiting after these.' : ''}</p>
     <Form action={words.looked.renew} work={find} />
     <h2>To review</h2>
-    <ul class="cards">
-      {#each reviews as one (hex(one.access))}
-        <li>
-          <h3>{one.reader}</h3>
-          <p>Emergency access to {words.count(one.records)} of patient <code>{hex(one.pid)}</code>.</p>
-          {@render due(one.dueMs, provenMs)}
-          <Reason commitment={one.reason} />
-          <Review access={one.access} {sign} />
-        </li>
-      {:else}
-        <li>No emergency access waits for a review.</li>
-      {/each}
-    </ul>
+    <Reviews duties={found.duties} {sign}>
+      {#snippet reason(review)}<Reason commitment={review.reason} />{/snippet}
+    </Reviews>
     <h2>Deletions</h2>
-    <ul class="cards">
-      {#each deletions as one (hex(one.id))}
-        <li>
-          <h3>{words.count(one.records)} of patient <code>{hex(one.pid)}</code></h3>
-          {#if one.status === 'requested'}
-            {@render due(one.dueMs, provenMs)}
-            <code>p2pledger erase decide {hex(one.id)} --letter FILE</code>
-          {:else}
-            <p>{words.records.statuses[one.status]}</p>
-          {/if}
-        </li>
-      {:else}
-        <li>No request for deletion is open.</li>
-      {/each}
-    </ul>
+    <Deletions duties={found.duties} />
   {:else if found?.persona}
     {@const house = memberOf(found.houses, found.persona.organisation)}
     <p class="lead">This device is not approved. Your operator approves a new key with:</p>

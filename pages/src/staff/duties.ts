@@ -13,8 +13,8 @@ export interface Duties { reviews: Review[]; deletions: Deletion[]; provenMs: nu
 
 const byDue = (a: { dueMs: number }, b: { dueMs: number }) => a.dueMs - b.dueMs
 
-/** From height `wanted` on; null for a key that is no auditor's. */
-export const fetchDuties = (ledger: Ledger, officer: Persona, wanted: number): Promise<Duties | null> =>
+/** From height `wanted` on; null for a key that is no auditor's. `own`: names of the house's people, by id. */
+export const fetchDuties = (ledger: Ledger, officer: Persona, wanted: number, own: Record<string, string> = {}): Promise<Duties | null> =>
   ledger.ask(officer, async (session) => {
     const values = await ledger.provenWhen((found) => found.height >= wanted, () => ledger.proven(session, 'duties'))
     const members = await ledger.members(session)
@@ -25,6 +25,7 @@ export const fetchDuties = (ledger: Ledger, officer: Persona, wanted: number): P
       return { access: bytes(access), pid: bytes(pid), organisation: bytes(organisation), person, ...asked, dueMs: capped(dueMs) }
     })
     const names = await namesOf(ledger.chain, members, open)
-    const reviews = open.map((one) => ({ ...one, reader: `${names[staffId(one)] ?? hex(one.person)}, ${memberOf(members, one.organisation)?.name ?? hex(one.organisation)}` }))
+    const nameOf = (one: (typeof open)[number]) => names[staffId(one)] ?? own[hex(one.person)] ?? hex(one.person)
+    const reviews = open.map((one) => ({ ...one, reader: `${nameOf(one)}, ${memberOf(members, one.organisation)?.name ?? hex(one.organisation)}` }))
     return { reviews: reviews.sort(byDue), deletions: values.all('erasure').map(readDeletion).sort(byDue), provenMs: values.provenMs, isCut: values.isCut }
   }).catch(unless(Code.role))

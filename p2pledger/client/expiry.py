@@ -1,0 +1,74 @@
+"""When the certificates of a member's web servers end. Those of nodes and vaults are pinned by key, and never do."""
+
+import socket
+import ssl
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from cryptography import x509
+
+from p2pledger.client.doctor import Ailment
+from p2pledger.client.times import day
+
+WRONG_DAYS, NOTE_DAYS = 7, 21
+"""Tools that renew do so a month before the end."""
+_DAY_MS = 86_400_000
+_CONNECT_S = 3.0
+_FILE_BYTES_MAX = 1024 * 1024
+_RENEW = "renew it, for example with 'certbot renew', and start its server again"
+
+
+@dataclass(frozen=True, slots=True)
+class Expiry:
+    """Of one PEM file, or one server."""
+
+    place: str
+    until_ms: int | None = None
+    """The first end in its chain; None with a `failure`."""
+    failure: str = ""
+
+    def days_left(self, now_ms: int) -> int | None:
+        """Whole ones; negative once it has ended."""
+        return None if self.until_ms is None else (self.until_ms - now_ms) // _DAY_MS
+
+
+def expiry_of(place: str) -> Expiry:
+    """Of a PEM file, or of `https://HOST[:PORT]` as this machine trusts it. It blocks."""
+    try:
+        chain = [_served(place)] if place.startswith("https://") else _in_file(Path(place))
+    except ssl.SSLCertVerificationError as error:
+        return Expiry(place, failure=f"is not trusted: {error.verify_message}")
+    except OSError as error:
+        return Expiry(place, failure=f"cannot be read: {error.strerror or error}")
+    except ValueError:
+        return Expiry(place, failure="is neither a PEM file with certificates nor https://HOST[:PORT]")
+    return Expiry(place, int(min(one.not_valid_after_utc for one in chain).timestamp()) * 1000)
+
+
+def troubles_of(found: Sequence[Expiry], member: str | None, now_ms: int) -> Iterator[tuple[bool, Ailment]]:
+    """Each with whether it is a fault, or only a note."""
+    for one in found:
+        days, about = one.days_left(now_ms), f"the certificate of {one.place}"
+        if one.until_ms is None or days is None:
+            yield True, Ailment(member, f"{about} {one.failure}", f"correct --certificate, or {_RENEW}")
+        elif days < NOTE_DAYS:
+            reason = f"{about} {'has ended' if days < 0 else 'ends'} on {day(one.until_ms)}"
+            yield days < WRONG_DAYS, Ailment(member, reason, _RENEW)
+
+
+def _in_file(path: Path) -> list[x509.Certificate]:
+    with path.open("rb") as file:
+        return x509.load_pem_x509_certificates(file.read(_FILE_BYTES_MAX))
+
+
+def _served(url: str) -> x509.Certificate:
+    parts = urlsplit(url)
+    if not parts.hostname:
+        raise ValueError(url)
+    with (
+        socket.create_connection((parts.hostname, parts.port or 443), _CONNECT_S) as plain,
+        ssl.create_default_context().wrap_socket(plain, server_hostname=parts.hostname) as secured,
+    ):
+        return x509.load_der_x509_certificate(secured.getpeercert(binary_form=True) or b"")

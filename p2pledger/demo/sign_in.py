@@ -1,0 +1,61 @@
+"""An identity provider for demonstrations: it signs in whomever the address names, and asks for no password."""
+
+import secrets
+import time
+from collections.abc import Mapping
+from html import escape
+from urllib.parse import parse_qsl, urlencode
+
+from starlette.applications import Starlette
+from starlette.requests import Request
+from starlette.responses import HTMLResponse, JSONResponse, RedirectResponse, Response
+from starlette.routing import Route
+
+from p2pledger.demo.issuer import Issuer
+from p2pledger.pages.staff.sign_in import challenge_of
+
+
+class PasswordlessProvider:
+    """The authorization code flow, for one client."""
+
+    def __init__(self, url: str, client_id: str, return_to: str, people: Mapping[str, str]) -> None:
+        """`url`: where it is served; `people`: names by subject."""
+        self.issuer, self._return_to, self._people = Issuer(client_id), return_to, people
+        self.issuer.url = url
+        self.issuer.described = {"authorization_endpoint": f"{url}/authorize", "token_endpoint": f"{url}/token"}
+        self.claims: dict[str, object] = {}
+        """They go before those that it makes."""
+        self._codes: dict[str, Mapping[str, str]] = {}
+
+    def app(self) -> Starlette:
+        """With the issuer's description and keys."""
+        own = [Route("/authorize", self._authorize), Route("/token", self._token, methods=["POST"])]
+        return Starlette(routes=[*self.issuer.app().routes, *own])
+
+    async def _authorize(self, request: Request) -> Response:
+        asked = dict(request.query_params)
+        if asked.get("login_hint") not in self._people:
+            links = "".join(
+                f'<li><a href="?{escape(urlencode({**asked, "login_hint": subject}))}">{escape(name)}</a></li>'
+                for subject, name in self._people.items()
+            )
+            return HTMLResponse(
+                f'<html lang="en"><title>Sign in</title><h1>Demonstration: who are you?</h1><ul>{links}'
+            )
+        code = secrets.token_urlsafe(16)
+        self._codes[code] = asked
+        return RedirectResponse(f"{self._return_to}?{urlencode({'code': code, 'state': asked.get('state', '')})}", 303)
+
+    async def _token(self, request: Request) -> Response:
+        form = dict(parse_qsl((await request.body()).decode(errors="replace")))
+        asked = self._codes.pop(form.get("code", ""), None)
+        if asked is None or asked.get("code_challenge") != challenge_of(form.get("code_verifier", "")):
+            return JSONResponse({"error": "invalid_grant"}, 400)
+        subject = asked["login_hint"]
+        said = {
+            "nonce": asked.get("nonce"),
+            "name": self._people[subject],
+            "amr": ["mfa"],
+            "auth_time": int(time.time()),
+        }
+        return JSONResponse({"id_token": self.issuer.token(subject, "openid", for_s=60, **{**said, **self.claims})})

@@ -1,0 +1,93 @@
+"""The consoles of the demonstration's first hospital, from the command that an operator types."""
+
+import subprocess
+import sys
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
+from pathlib import Path
+from threading import Thread
+
+import trio
+
+from p2pledger.client.records.manifest import compartments_of
+from p2pledger.client.wallet.consents import ConsentCard, grant_consent
+from p2pledger.demo.cluster import ProcessFailed
+from p2pledger.demo.gateway import free_port, served
+from p2pledger.demo.sign_in import PasswordlessProvider
+from p2pledger.demo.stage import DAY_MS, A, DemoStage, client_of, now_ms
+from p2pledger.office.cards import Cards
+from p2pledger.office.people import PeopleTable, Person
+from p2pledger.office.tables import Tables
+from p2pledger.pages.staff.house import console_key
+from p2pledger.pages.staff.sign_in import RETURN_PATH
+from p2pledger.primitives.ids import Bytes16
+
+PRACTITIONER, OFFICER, OPERATOR = "dr-weber", "officer-rossi", "operator-meier"
+PEOPLE = {PRACTITIONER: "Dr Jonas Weber", OFFICER: "Carla Rossi", OPERATOR: "Sam Meier"}
+STAFF_LIST = f"subject,role,until,emergency\n{PRACTITIONER},physician,,emergency ward\n{OFFICER},auditor,,\n"
+CLIENT, PATIENT_NUMBER = "consoles", "1001"
+
+
+@asynccontextmanager
+async def open_consoles(stage: DemoStage, *options: str) -> AsyncIterator[dict[str, str]]:
+    """The addresses that sign in, by whom they are for. Raises ProcessFailed."""
+    listen, port = f"127.0.0.1:{await free_port()}", await free_port()
+    provider = PasswordlessProvider(f"http://127.0.0.1:{port}", CLIENT, f"http://{listen}{RETURN_PATH}", PEOPLE)
+    with served_consoles(stage, A, listen, [f"--issuer={provider.issuer.url}", *options]) as base:
+        async with trio.open_nursery() as nursery:
+            await served(nursery, provider.app(), port)
+            whom = {"practitioner": PRACTITIONER, "privacy officer": OFFICER, "operator": OPERATOR}
+            yield {name: f"{base}/staff/sign-in?as={subject}" for name, subject in whom.items()}
+            nursery.cancel_scope.cancel()
+
+
+async def allow_allergies(stage: DemoStage, house: str) -> ConsentCard:
+    """The story's patient lets a house's staff see the allergies."""
+    patient, (manifest, *_) = stage.patient[A], stage.vault(A).chart(stage.patient[A].did)
+    reader, parts = stage.organisations[house].organisation, compartments_of(manifest, "allergy")
+    grant, card = grant_consent(
+        patient, reader, parts, ("TREAT",), now_ms() - 60_000, now_ms() + DAY_MS, kind="organisation"
+    )
+    async with AsyncExitStack() as stack:
+        own = await client_of(stack, stage, patient.signing, A)
+        await own.submit(grant)
+        await Cards(tables_of(stage, A), lambda: own).keep(card.dump())
+    return card
+
+
+def tables_of(stage: DemoStage, house: str) -> Tables:
+    """Its office's."""
+    return Tables(stage.cluster.member(house).layout.office_tables, stage.organisations[house].custodian)
+
+
+def key_setting(stage: DemoStage, house: str) -> str:
+    """The line of `vault.gateways` or `vault.partners` that lets a house's consoles ask."""
+    return f"consoles={console_key(stage.organisations[house].custodian).public.hex()}"
+
+
+@contextmanager
+def served_consoles(stage: DemoStage, house: str, listen: str, options: Sequence[str]) -> Iterator[str]:
+    """Their origin. The house gets a staff list, and a number for the story's patient. Raises ProcessFailed."""
+    layout, patient = stage.cluster.member(house).layout, stage.patient[A]
+    (layout.root / "staff.csv").write_text(STAFF_LIST)
+    people = PeopleTable(tables_of(stage, house))
+    people.enter({("", PATIENT_NUMBER): Person(Bytes16(patient.organisation), Bytes16(patient.did))})
+    nodes = [f"--node={one.host}:{one.port}={one.key.hex()}" for one in stage.cluster.addresses()]
+    own = [f"--listen={listen}", f"--client-id={CLIENT}", f"--operator={OPERATOR}", f"--names={stage.folder / 'names'}"]
+    command = [sys.executable, "-m", "p2pledger", "staff", "serve", f"--home={layout.root}", *own, *nodes, *options]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:  # noqa: S603 -- this interpreter
+        assert process.stderr is not None
+        try:
+            line = process.stderr.readline().strip()
+            if not line.startswith("staff: http"):
+                raise ProcessFailed(f"the consoles are not served: {line}")
+            Thread(target=_keep_log, args=(process.stderr, layout.root / "staff.log"), daemon=True).start()
+            yield f"http://{listen}"
+        finally:
+            process.kill()
+
+
+def _keep_log(lines: Iterable[str], path: Path) -> None:
+    """A pipe that nobody reads would stop the server."""
+    with suppress(ValueError, OSError), path.open("w", buffering=1) as file:  # until the pipe is closed
+        file.writelines(lines)

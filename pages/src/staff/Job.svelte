@@ -1,0 +1,27 @@
+<!-- A form whose work asks the house's server, which says in its own words why it declines. -->
+<script lang="ts">
+  import { type Snippet } from 'svelte'
+  import Form from '../parts/Form.svelte'
+  import { Declined, SIGNED_OUT } from './server'
+
+  const { action, work, children }: { action: string; work: () => unknown; children?: Snippet } = $props()
+  let declined = $state.raw<Declined>()
+
+  async function tried() {
+    declined = undefined
+    try {
+      await work()
+    } catch (error) {
+      if (!(error instanceof Declined)) throw error
+      declined = error
+    }
+  }
+</script>
+
+<Form {action} work={tried} {children} />
+{#if declined}
+  <p class="note" role="alert">
+    {declined.message}
+    {#if declined.status === SIGNED_OUT}<a href="./staff/sign-in">Sign in</a>{/if}
+  </p>
+{/if}

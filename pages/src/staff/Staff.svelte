@@ -1,0 +1,114 @@
+<!-- The consoles behind the house's sign-in: each person gets the screens of their role. -->
+<script lang="ts">
+  import { hex } from '../core/bytes'
+  import { Ledger } from '../ledger'
+  import Title from '../parts/Title.svelte'
+  import Trouble from '../parts/Trouble.svelte'
+  import { words } from '../words'
+  import Ask from './Ask.svelte'
+  import Consortium from './Consortium.svelte'
+  import Devices from './Devices.svelte'
+  import Disclosures from './Disclosures.svelte'
+  import { type Enrolled, enrol, enrolled } from './enrol'
+  import Job from './Job.svelte'
+  import { Declined, type Me, SIGNED_OUT, ask, codeOf, post } from './server'
+  import Waiting from './Waiting.svelte'
+
+  const REFUSALS = new Map(Object.entries({
+    role: 'The staff list gives you no role here. Ask your operator.',
+    token: 'The sign-in was not confirmed. Try again.',
+    provider: 'The identity provider does not answer.',
+    list: 'The staff list cannot be read. Tell your operator.',
+  }))
+  const refusal = REFUSALS.get(new URLSearchParams(location.search).get('refused') ?? '')
+
+  let found = $state.raw<{ me: Me; ledger: Ledger; device: Enrolled | null } | null>()
+  let trouble = $state.raw<unknown>(null)
+  // A sign-in for an emergency comes back without the place in the address.
+  let place = $state(location.hash.slice(1) || sessionStorage.getItem('place'))
+
+  async function find() {
+    try {
+      const me = await ask<Me>('me')
+      const ledger = await Ledger.open()
+      found = { me, ledger, device: await enrolled(ledger, me) }
+      trouble = null
+    } catch (error) {
+      found = null
+      trouble = error instanceof Declined && error.status === SIGNED_OUT ? null : error
+    }
+  }
+  void find()
+
+  function screensOf({ role, mayBreakGlass, isOperator }: Me): Record<string, string> {
+    const officer = { review: 'To review', disclosures: 'Disclosures', deletions: 'Deletions' }
+    const practitioner = { ask: 'Ask', ...(mayBreakGlass && { emergency: 'In an emergency' }) }
+    return {
+      ...(role && (role === 'auditor' ? officer : practitioner)),
+      ...(isOperator && { consortium: 'Consortium', devices: 'Devices' }),
+    }
+  }
+
+  function onhashchange() {
+    place = location.hash.slice(1)
+    sessionStorage.setItem('place', place)
+    void find()
+  }
+</script>
+
+<svelte:window {onhashchange} />
+
+{#if found}
+  {@const { me, ledger, device } = found}
+  {@const screens = screensOf(me)}
+  {@const screen = Object.keys(screens).find((one) => one === place) ?? Object.keys(screens)[0]}
+  <header>
+    <strong>{me.name}</strong>
+    <button onclick={() => post('sign-out').finally(find)}>Sign out</button>
+    <nav>
+      {#each Object.entries(screens) as [key, name] (key)}
+        <a href="#{key}" aria-current={key === screen ? 'page' : undefined}>{name}</a>
+      {/each}
+    </nav>
+  </header>
+  <main class:wide={screen === 'consortium'}>
+    {#key `${me.subject} ${screen}`}
+      {#if !screen}
+        <Title text="No role" lead={REFUSALS.get('role')} />
+      {:else if screen === 'consortium'}
+        <Consortium examine={() => ask('doctor')} />
+      {:else if screen === 'devices'}
+        <Devices />
+      {:else if device?.state === 'waiting'}
+        <Title text="This device waits for approval" lead="Tell your operator this code." />
+        <p class="sentence">{codeOf(hex(device.persona.account))}</p>
+        <Job action={words.looked.renew} work={find} />
+      {:else if device?.state !== 'approved'}
+        <Title
+          text={device?.state === 'ended' ? 'This device was ended' : 'This device is new'}
+          lead="It can make a new key that never leaves it, and your operator approves that."
+        />
+        <Job action="Ask for approval" work={() => enrol(ledger, me).then(find)} />
+      {:else if screen === 'ask' || screen === 'emergency'}
+        <Ask {me} {ledger} persona={device.persona} isEmergency={screen === 'emergency'} />
+      {:else if screen === 'disclosures'}
+        <Disclosures account={hex(device.persona.account)} />
+      {:else}
+        <Waiting {ledger} persona={device.persona} screen={screens[screen]!} />
+      {/if}
+    {/key}
+  </main>
+{:else if found === null}
+  <main>
+    <Title text="Staff" lead="For practitioners, privacy officers and operators, with your organisation's account." />
+    {#if trouble instanceof Declined || refusal}
+      <p class="note" role="alert">{trouble instanceof Declined ? trouble.message : refusal}</p>
+    {:else if trouble}
+      <Trouble error={trouble} again={find} />
+    {/if}
+    <!-- With `again`, the next person at this machine does not get the last one's session at the provider. -->
+    <p class="actions"><button class="solid" onclick={() => location.assign('./staff/sign-in?again')}>Sign in</button></p>
+  </main>
+{:else}
+  <main><p role="status">{words.working}</p></main>
+{/if}
