@@ -10,6 +10,7 @@ SIM_LONG = $(PY) -m p2pledger sim run --jobs $(CORES)
 SCENARIO ?= standard
 HOURS ?= 1
 MINUTES ?= 2
+IN_FIREFOX ?= first_visit patient guardians lies
 
 .DEFAULT_GOAL := help
 .PHONY: help demo gateway test check lint types imports unit consent-reference process first-step renewals observers chaos simulate fuzz sim-long model model-short test-system gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages test-pages requirements clean
@@ -53,10 +54,13 @@ $(VENV)/.pages: $(VENV)/.runtime requirements/pages.txt
 pages: $(VENV)/.pages  ## the patient's web pages, from pages/ into the package: needs no Node.js
 	$(PY) pages/build.py
 
-test-pages: $(VENV)/.pages $(VENV)/.dev  ## their types and tests, then a real browser (Chromium) with real nodes
+test-pages: $(VENV)/.pages $(VENV)/.dev build/peers/.npm  ## their types and tests, then Chromium and Firefox with real nodes
+	@(command -v chromium || command -v google-chrome) >/dev/null && (command -v firefox-esr || command -v firefox) >/dev/null || \
+		{ echo "install both browsers: apt-get install chromium firefox-esr" >&2; exit 1; }
 	$(PY) pages/build.py --with-tests
 	$(PY) pages/check.py
 	$(PY) -m pytest -q tests/pages -m pages
+	PAGES_BROWSER=firefox $(PY) -m pytest -q --timeout 900 $(IN_FIREFOX:%=tests/pages/test_%.py)
 
 $(VENV)/.gateway: $(VENV)/.runtime requirements/gateway.txt
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/gateway.txt

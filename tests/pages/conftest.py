@@ -1,6 +1,5 @@
-"""One Chromium, and one consortium with the story of `p2pledger demo --pages`: `make test-pages`."""
+"""One browser, and one consortium with the story of `p2pledger demo --pages`: `make test-pages`."""
 
-import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -13,11 +12,11 @@ from p2pledger.client.wallet.keyring import Wallet
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.pages import PARAMETERS, live_story, served_pages
 from p2pledger.demo.stage import MEMBERS
+from tests.pages import browsers
+from tests.pages.browsers import PATIENCE_MS
 from tests.pages.visitor import Visitor
 from tests.pages.world import World, run, stage_of
 
-QUIET = ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-sync"]
-PATIENCE_MS = 90_000
 Visit = Callable[..., Visitor]
 
 
@@ -29,15 +28,18 @@ def playwright() -> Iterator[Playwright]:
 
 
 @pytest.fixture(scope="package")
-def browser(playwright: Playwright) -> Iterator[Browser]:
-    chromium = shutil.which("chromium") or shutil.which("google-chrome")
-    assert chromium, "install Chromium: apt-get install chromium"
-    with playwright.chromium.launch(executable_path=chromium, args=QUIET) as launched:
+def downloads(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return tmp_path_factory.mktemp("downloads")
+
+
+@pytest.fixture(scope="package")
+def browser(playwright: Playwright, downloads: Path) -> Iterator[Browser]:
+    with browsers.launch(playwright, downloads) as launched:
         yield launched
 
 
 @pytest.fixture
-def visit(browser: Browser, tmp_path: Path) -> Iterator[Visit]:
+def visit(browser: Browser, downloads: Path, tmp_path: Path) -> Iterator[Visit]:
     """A new phone of 320 px at an address. No script may fail, break the content policy or ask anybody else."""
     wrong: list[str] = []
 
@@ -51,13 +53,15 @@ def visit(browser: Browser, tmp_path: Path) -> Iterator[Visit]:
         page.on("console", lambda said: "Content Security Policy" in said.text and wrong.append(said.text))
         page.on("console", lambda said: said.type == "error" and print(said.text))
         page.goto(address)
+        if browsers.NAME == "firefox":
+            return browsers.FirefoxVisitor(page, tmp_path, downloads)
         return Visitor(page, tmp_path)
 
     yield opened
     for context in browser.contexts:
         print(*(page.inner_text("body")[:1000] for page in context.pages))  # shown where the test has failed
         context.close()
-    assert wrong == []
+    assert [one for one in wrong if not browsers.FIREFOX_UNCONNECTED.match(one)] == []
 
 
 @pytest.fixture(scope="package")
