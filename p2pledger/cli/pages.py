@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, TextIO
 import click
 
 from p2pledger.cli.connect import FILE, Connection, node_at, vault_of, with_connection
+from p2pledger.cli.notices import notices
 from p2pledger.cli.output import say
 from p2pledger.cli.values import Hex
 from p2pledger.primitives.errors import InvalidInput
@@ -23,6 +24,9 @@ def pages() -> None:
     """Web pages for patients, privacy officers and operators."""
 
 
+pages.add_command(notices)
+
+
 @pages.command("serve")
 @click.option("--listen", default="127.0.0.1:7428", show_default=True, help="Where the browser finds them.")
 @click.option("--names", "files", type=FILE, multiple=True, help="A file from 'pages sign-names'; repeat.")
@@ -30,6 +34,7 @@ def pages() -> None:
 @click.option("--proxied", is_flag=True, help="All come through one proxy, which adds X-Forwarded-For.")
 @click.option("--vault", "vaults", multiple=True, metavar="HOST:PORT=NAME", help="Where patients fetch their records.")
 @click.option("--server", "servers", multiple=True, metavar="NAME=URL", help="A member's server of pages; repeat.")
+@click.option("--notices", "sender", metavar="URL", help="Offer e-mail: where 'pages notices serve' listens.")
 @with_connection
 def serve(
     connection: Connection,
@@ -39,6 +44,7 @@ def serve(
     proxied: bool,
     vaults: tuple[str, ...],
     servers: tuple[str, ...],
+    sender: str | None,
 ) -> None:
     """Serve the pages until Ctrl-C.
 
@@ -52,15 +58,17 @@ def serve(
     import trio
 
     from p2pledger.cli.doctor import examine
-    from p2pledger.gateway.relay import forwarded_visitor_of
+    from p2pledger.gateway.relay import forwarded_visitor_of, visitor_of
     from p2pledger.pages.app import pages_app, serve_pages
     from p2pledger.pages.console import OperatorConsole
     from p2pledger.pages.names import read_names
+    from p2pledger.pages.notices.forwarding import forwarding_route
 
     names = [name for file in files for name in read_names(_read(file))]
     console = OperatorConsole(lambda: examine(connection)) if operator else None
     visitor, reach = forwarded_visitor_of if proxied else None, _reach(connection, vaults, servers)
-    app = pages_app(connection.founding(), connection.nodes(), names, console, visitor, reach=reach)
+    further = [] if sender is None else [forwarding_route(sender, visitor or visitor_of)]
+    app = pages_app(connection.founding(), connection.nodes(), names, console, visitor, reach=reach, further=further)
 
     async def main() -> None:
         async with trio.open_nursery() as nursery:

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from ipaddress import IPv6Address, IPv6Network, ip_address
 
 import trio
+from starlette.requests import HTTPConnection
 from starlette.routing import WebSocketRoute
 from starlette.websockets import WebSocket, WebSocketDisconnect
 
@@ -180,12 +181,12 @@ async def _received(stream: trio.abc.ReceiveStream, size: int) -> bytes | None:
     return bytes(data)
 
 
-def visitor_of(socket: WebSocket) -> str:
+def visitor_of(socket: HTTPConnection) -> str:
     """Its address; of IPv6 the network, for one visitor has as many addresses there as it likes."""
     return _network_of("" if socket.client is None else socket.client.host)
 
 
-def forwarded_visitor_of(socket: WebSocket) -> str:
+def forwarded_visitor_of(socket: HTTPConnection) -> str:
     """Behind one proxy: the last address in X-Forwarded-For. Those before it are the visitor's own words."""
     last = ",".join(socket.headers.getlist("x-forwarded-for")).rpartition(",")[2].strip()
     return _network_of(last) if last else visitor_of(socket)

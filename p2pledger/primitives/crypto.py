@@ -63,6 +63,7 @@ class Domain(Enum):
     GUARDIAN_APPROVAL = b"p2pl/guardian-approval/1"
     OFFLINE_OPENING = b"p2pl/offline-opening/1"
     STAFF_NAME = b"p2pl/staff-name/1"
+    NOTICE_WISH = b"p2pl/notice-wish/1"
     EMERGENCY_CAPSULE = b"p2pl/emergency-capsule/1"
     CLOSING = b"p2pl/closing/1"
     SPARE = b"p2pl/spare/1"

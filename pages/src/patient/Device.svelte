@@ -4,6 +4,7 @@
   import Form from '../parts/Form.svelte'
   import Title from '../parts/Title.svelte'
   import { words } from '../words'
+  import Notices from './Notices.svelte'
   import { type Patient } from './patient.svelte'
 
   const { patient, next }: { patient?: Patient; next: () => void } = $props()
@@ -19,6 +20,7 @@
     </p>
   {/if}
 {/await}
+{#if patient}<Notices {patient} />{/if}
 <h2>{told.remove}</h2>
 <Form action={told.remove} work={() => forgetAll().then(() => location.assign('./'))}>
   <label><input type="checkbox" required /> {told.sure}</label>
