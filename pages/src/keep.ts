@@ -4,15 +4,18 @@ import type { Charter } from './core/founding'
 import type { Accepted, Card } from './core/guardians'
 import type { Escrow } from './core/papers'
 import type { DeviceKey } from './device'
+import type { Passkey } from './passkey'
+import type { Shelves } from './patient/chart'
 import type { Given, View } from './patient/view'
 import type { Recovering } from './patient/recovering'
 
 export interface Kept {
   /** The ledger that this browser met first. */
-  ledger: { chain: string; genesis: string; nodes: string[] }
+  ledger: { chain: string; genesis: string; nodes: string[]; vaults?: string[]; servers?: Record<string, string> }
   charters: Charter[]
-  /** The wallet's file, sealed by the password. */
+  /** The wallet's file, sealed by the password or by what the passkey gives. */
   wallet: string
+  passkey: Passkey
   house: string
   recovering: Recovering
   /** Cards of people whom the owner helps. */
@@ -23,8 +26,9 @@ export interface Kept {
   [erasure: `letter/${string}`]: Uint8Array
   /** The box keys of a lost wallet, until they are fetched. */
   [account: `escrow/${string}`]: Escrow
+  [account: `shelves/${string}`]: Shelves
   [account: `given/${string}`]: Record<string, Given>
-  [account: `accepted/${string}`]: { name: string; place: Accepted }[]
+  [account: `accepted/${string}`]: { name: string; place: Accepted; elsewhere?: Accepted[] }[]
   [account: `cards/${string}`]: { name: string; card: Card; terms: Uint8Array }[]
 }
 

@@ -1,4 +1,9 @@
-/** Questions to the ledger, through whoever serves the page. Where one node fails or lies, the next is asked. */
+/**
+ * Questions to the ledger. Where one node fails or lies, the next is asked.
+ *
+ * They go through the server of the signer's own organisation, so that no other house links a patient's ids; through
+ * whoever serves the page where that server is not known; and through another member's once the person chooses one.
+ */
 
 import { type Bytes, demand, equal, hex, random, unhex } from './core/bytes'
 import { type Value } from './core/codec'
@@ -20,8 +25,14 @@ const CHECKPOINT_TRIES = 30
 export const served = <T>(path: string): Promise<T | null> =>
   fetch(path, { signal: AbortSignal.timeout(15_000) }).then((answer) => (answer.ok ? answer.json() : null)).catch(() => null)
 
+type Asker = Signer & { organisation?: Bytes }
+
+/** The member whose server the person has chosen. It holds until the page is closed. */
+let chosen: string | undefined
+let giveUp = new AbortController()
+
 export class Ledger {
-  private constructor(readonly founding: Founding, private readonly nodes: readonly string[]) {}
+  private constructor(readonly founding: Founding, private readonly places: Kept['ledger']) {}
 
   /** The ledger that this browser met first: whoever serves the page cannot put another in its place. */
   static async open(): Promise<Ledger> {
@@ -32,7 +43,7 @@ export class Ledger {
     const founding = new Founding(unhex(places.genesis), unhex(places.chain), charters)
     await keep('ledger', places)
     if (!charters) await keep('charters', founding.charters)
-    return new Ledger(founding, places.nodes)
+    return new Ledger(founding, places)
   }
 
   get chain(): Bytes {
@@ -44,11 +55,60 @@ export class Ledger {
     return Math.max(this.founding.timeMs, Date.now())
   }
 
-  /** With the node of the signer's own organisation first, so that no other sees the question without need. */
-  async ask<T>(signer: Signer & { organisation?: Bytes }, work: (session: Session) => Promise<T>): Promise<T> {
-    const seat = this.founding.charters.at(-1)!.seats.find((one) => signer.organisation && equal(one[2], signer.organisation))
+  get through(): string | undefined {
+    return chosen
+  }
+
+  /** What waits for an answer is given up. */
+  askThrough(organisation: string): void {
+    chosen = organisation
+    giveUp.abort()
+    giveUp = new AbortController()
+  }
+
+  hasServer(organisation: Bytes): boolean {
+    return this.places.servers?.[hex(organisation)] !== undefined
+  }
+
+  /** Of another server only trying tells. */
+  hasVault(organisation: Bytes): boolean {
+    const node = this.nodeOf(hex(organisation))
+    return node !== undefined && (this.serverOf(hex(organisation)) !== location.href || (this.places.vaults ?? []).includes(node))
+  }
+
+  /** Where questions of somebody at this organisation go. */
+  serverFor(organisation: Bytes | undefined): string {
+    return this.serverOf(chosen ?? (organisation && hex(organisation)))
+  }
+
+  private serverOf(member: string | undefined): string {
+    const origin = member && this.places.servers?.[member]
+    return origin && origin !== location.origin ? origin : location.href
+  }
+
+  private nodeOf(member: string | undefined): string | undefined {
+    const seat = this.founding.charters.at(-1)!.seats.find((one) => hex(one[2]) === member)
+    return seat && hex(seat[1])
+  }
+
+  /** The node of the server's organisation first, so that no other sees the question without need. */
+  private nodesFor({ organisation }: Asker): string[] {
+    const first = this.nodeOf(chosen ?? (organisation && hex(organisation)))
+    const seated = this.founding.charters.at(-1)!.seats.map((one) => hex(one[1]))
+    const nodes = this.serverFor(organisation) === location.href ? this.places.nodes : seated
+    return [...new Set([...nodes.filter((one) => one === first), ...nodes])]
+  }
+
+  /** At the vault of the persona's organisation, which only its own server reaches. */
+  async atVault<T>(persona: Persona, work: (session: Session) => Promise<T>): Promise<T> {
+    if (!this.hasVault(persona.organisation)) throw new Unavailable('no server reaches the vault')
+    const member = hex(persona.organisation)
+    return this.inSession(new URL(`./vault/${this.nodeOf(member)}`, this.serverOf(member)), persona, work)
+  }
+
+  async ask<T>(signer: Asker, work: (session: Session) => Promise<T>): Promise<T> {
     const failures: unknown[] = []
-    for (const node of new Set([...this.nodes.filter((one) => seat && one === hex(seat[1])), ...this.nodes])) {
+    for (const node of this.nodesFor(signer)) {
       try {
         return await this.askOne(node, signer, work)
       } catch (error) {
@@ -60,14 +120,20 @@ export class Ledger {
   }
 
   /** Of every node in turn; what went wrong. */
-  async askEach(signer: Signer, work: (session: Session) => Promise<void>): Promise<unknown[]> {
+  async askEach(signer: Asker, work: (session: Session) => Promise<void>): Promise<unknown[]> {
     const failures: unknown[] = []
-    for (const node of this.nodes) await this.askOne(node, signer, work).catch((error) => failures.push(error))
+    for (const node of this.nodesFor(signer)) await this.askOne(node, signer, work).catch((error) => failures.push(error))
     return failures
   }
 
-  private async askOne<T>(node: string, signer: Signer, work: (session: Session) => Promise<T>): Promise<T> {
-    const session = await Session.open(new URL(`./ledger/${node}`, location.href).href.replace('http', 'ws'), unhex(node), this.chain, signer)
+  private askOne<T>(node: string, signer: Asker, work: (session: Session) => Promise<T>): Promise<T> {
+    return this.inSession(new URL(`./ledger/${node}`, this.serverFor(signer.organisation)), signer, work)
+  }
+
+  /** The address ends with the key that must answer there. */
+  private async inSession<T>(address: URL, signer: Signer, work: (session: Session) => Promise<T>): Promise<T> {
+    const node = unhex(address.pathname.split('/').at(-1)!)
+    const session = await Session.open(address.href.replace('http', 'ws'), node, this.chain, signer, giveUp.signal)
     return work(session).finally(() => session.close())
   }
 
@@ -132,7 +198,7 @@ export class Ledger {
   }
 
   /** Sign an operation, once, and wait until it is final; its height. Throws Refused. */
-  async submit(persona: Persona, operation: Value): Promise<number> {
+  async submit(persona: Asker, operation: Value): Promise<number> {
     const nonce = await this.ask(persona, async (session) => number((await session.call('account'))[1]))
     const { id, data } = await transaction(this.chain, persona, nonce, this.nowMs() + TRANSACTION_MS, [operation])
     return this.ask(persona, async (session) => {

@@ -25,10 +25,10 @@ Lie = Callable[[list[Any]], None]
 class Postman:
     """Between a page and its server. `lie` changes replies in place: of all nodes, or of the one in `only`."""
 
-    def __init__(self, visitor: Visitor) -> None:
+    def __init__(self, visitor: Visitor, where: str = "**/ledger/*") -> None:
         self.lie: Lie = honest
         self.only = ""
-        visitor.page.route_web_socket("**/ledger/*", self._carry)
+        visitor.page.route_web_socket(where, self._carry)
         visitor.page.reload()
         visitor.sees("Complete up to")
         visitor.misses("Checking…")

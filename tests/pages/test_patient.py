@@ -89,6 +89,26 @@ def test_what_was_set_up_elsewhere_is_shown_as_what_it_is(world: World, visit: V
     patient.sees("You have forbidden emergency access.")
 
 
+def test_a_proxy_gets_the_powers_that_were_ticked(world: World, visit: Visit) -> None:
+    """F-30: named by the number on the emergency card."""
+    wallet, aunt = world.new_patient(), world.persona(world.new_patient())
+    patient = visit(world.address)
+    patient.restores(wallet.phrase)
+    patient.go("Who may look")
+    patient.go("Let somebody act for me")
+    patient.type("The number on their", "ab" * 16)
+    patient.choose("May allow others.")
+    patient.press("I allow this")
+    patient.can_use("Nobody has this number.")
+    patient.type("The number on their", aunt.did.hex(" ", 2))
+    patient.press("I allow this")
+    patient.sees("May look. May allow others.")
+    patient.misses("May ask for deletion.")
+    own = world.persona(wallet)
+    grant, _ = grant_consent(own, aunt.did, (), ("TREAT",), now_ms(), now_ms() + DAY_MS, capacity="proxy")
+    world.acts(aunt, lambda ledger: ledger.submit(grant))
+
+
 def test_records_open_unless_changed_and_one_is_erased(world: World, patient: Visitor, tmp_path: Path) -> None:
     """F-12, F-26: from the desk's file; the custodian's command takes the browser's letter."""
     copy, forged = tmp_path / "copy", tmp_path / "forged"
@@ -140,7 +160,7 @@ def test_offline_the_page_shows_what_was_last_proven(patient: Visitor) -> None:
     patient.page.reload()
     patient.can_use("Anything newer is missing")
     patient.sees("Opened up to 7 records.")
-    patient.page.context.set_offline(False)
+    patient.goes_online()
     patient.misses("Anything newer is missing")
 
 

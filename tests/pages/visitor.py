@@ -76,6 +76,9 @@ class Visitor:
         self.choose(house)
         self.press("Continue")
 
+    def goes_online(self) -> None:
+        self.page.context.set_offline(False)
+
     def renews(self) -> None:
         with self.page.expect_websocket():
             self.press("Check again")

@@ -12,6 +12,8 @@ export interface Permission {
   isDenial: boolean
   isForAnybody: boolean
   extent: 'all' | 'plain' | 'part'
+  /** Where nothing else makes it a part. */
+  compartments?: readonly Bytes[]
   purposes: readonly string[]
   fromMs: number
   toMs: number
@@ -57,8 +59,10 @@ export interface Affairs {
 
 function readPermission([granted, , uses, revoked]: Row): Permission {
   const [, consent, , , base, actors, purposes, compartments, months, fromMs, toMs, most, exceptions, btg, , , labels, classes, ...named] = row(granted)
-  const isPart = [compartments, months, classes].some((limit) => limit !== null) || [exceptions, labels ?? [], ...named.slice(0, 3)].some((list) => row(list).length > 0)
+  const isNarrower = [months, classes].some((limit) => limit !== null) || [exceptions, labels ?? [], ...named.slice(0, 3)].some((list) => row(list).length > 0)
+  const isPart = isNarrower || compartments !== null
   return {
+    compartments: isNarrower || compartments === null ? undefined : row(compartments).map(bytes),
     consent: bytes(consent), isDenial: base === 'deny', isForAnybody: row(actors).length === 0,
     extent: isPart ? 'part' : labels === null ? 'all' : 'plain', purposes: row(purposes).map(text),
     fromMs: capped(fromMs), toMs: capped(toMs), isRevoked: revoked !== null, isUsedUp: most !== 0 && number(uses) >= number(most),

@@ -7,6 +7,7 @@ import { type Value, pack } from './codec'
 import { isSigned, publicOf, said, sha256, sign, tagged } from './crypto'
 import { type Persona, type Wallet, boxSecrets, personaAt, seedOf } from './keyring'
 import { type Escrow, type Papers } from './papers'
+import { NEVER_MS } from './rows'
 import { encrypt, sealCapsule } from './sealing'
 
 export type Card = Papers['guardian-card']
@@ -24,7 +25,9 @@ const guardianSeeds = (wallet: Wallet, pid: Bytes, salt: Bytes) => [wallet.secre
 export const recoveryLabel = (chain: Bytes, patient: Persona, keyEpoch: number): Value => ['recovery', chain, patient.organisation, patient.did, new Uint8Array(16), 0, keyEpoch]
 export const recoveryId = (pid: Bytes, key: Bytes): Bytes => tagged('p2pl/guardian/1', pack(['recovery', pid, key])).slice(0, 16)
 
-export const invite = ({ organisation, did }: Persona): Papers['guardian-invitation'] => ({ places: [{ organisation, pid: did, salt: random(32) }] })
+export const invite = (personas: readonly Persona[]): Papers['guardian-invitation'] => ({
+  places: personas.map(({ organisation, did }) => ({ organisation, pid: did, salt: random(32) })),
+})
 
 export const accept = (chain: Bytes, invitation: Papers['guardian-invitation'], wallet: Wallet): Papers['guardian-acceptance'] => ({
   places: invitation.places.map(({ organisation, pid, salt }) => {
@@ -75,18 +78,26 @@ export const ask = (card: Card, wallet: Wallet, notAfterMs: number): Request => 
 export const wordOf = (request: Request): string =>
   hex(sha256(pack(request.places.map(({ pid, key, box }) => [pid, key, box]))).slice(0, 8)).match(/..../g)!.join(' ')
 
-export const isAbout = (card: Card, request: Request): boolean => request.places.every(({ pid }) => card.places.some((one) => equal(one.pid, pid)))
+export const isAbout = (card: Card, paper: Request | Approval): boolean => paper.places.every(({ pid }) => card.places.some((one) => equal(one.pid, pid)))
+
+/** Throws WrongFile where the card is not this guardian's. */
+export function guardianSeed(wallet: Wallet, pid: Bytes, salt: Bytes | null | undefined, guardian: Bytes | null | undefined): Bytes {
+  const seed = salt && guardian && guardianSeeds(wallet, pid, salt).find((one) => equal(publicOf(one), guardian))
+  if (!seed) throw new WrongFile('the card of another guardian')
+  return seed
+}
+
+function signedPlace(card: Card, wallet: Wallet, pid: Bytes, message: Bytes): Approval['places'][number] {
+  const { salt, guardian } = card.places.find((one) => equal(one.pid, pid)) ?? {}
+  const seed = guardianSeed(wallet, pid, salt, guardian)
+  return { pid, salt: salt!, guardian: guardian!, signature: sign(seed, message) }
+}
 
 /** Throws WrongFile where the card is not this guardian's, or about somebody else. */
 export const approve = (chain: Bytes, request: Request, card: Card, wallet: Wallet): Approval => ({
   kind: 'recover',
   until_ms: request.not_after_ms,
-  places: request.places.map((asked) => {
-    const { salt, guardian } = card.places.find((one) => equal(one.pid, asked.pid)) ?? {}
-    const seed = salt && guardian && guardianSeeds(wallet, asked.pid, salt).find((one) => equal(publicOf(one), guardian))
-    if (!seed) throw new WrongFile('the card of another guardian')
-    return { pid: asked.pid, salt, guardian, signature: sign(seed, recovering(chain, request, asked)) }
-  }),
+  places: request.places.map((asked) => signedPlace(card, wallet, asked.pid, recovering(chain, request, asked))),
 })
 
 /** The approvals with one more, each guardian once; throws WrongFile for one of something else. */
@@ -104,4 +115,33 @@ export function startRecovery(request: Request, at: number, approvals: readonly 
   const { pid, recovery, key, box } = request.places[at]!
   const signed = approvals.map((one) => one.places[at]!).map(({ salt, guardian, signature }) => [salt, guardian, signature])
   return [51, pid, recovery, key, box, request.not_after_ms, signed, false]
+}
+
+type Freeze = Pick<Approval, 'kind' | 'until_ms'>
+const FREEZES = new Map([['freeze', 54], ['unfreeze', 55]])
+
+export const approveFreeze = (chain: Bytes, card: Card, wallet: Wallet, { kind, until_ms }: Freeze): Approval => ({
+  kind,
+  until_ms,
+  places: card.places.map(({ pid }) => signedPlace(card, wallet, pid, approving(chain, kind, pid, until_ms))),
+})
+
+/** As `withApproval`, to freeze or to end that. One about another freeze takes the place of those known. */
+export function withFreeze(chain: Bytes, card: Card, known: readonly Approval[], approval: Approval): Approval[] {
+  const { kind, until_ms } = approval
+  const places = card.places.map(({ pid }) => {
+    const found = approval.places.find((one) => equal(one.pid, pid))
+    const isTrue = found && FREEZES.has(kind) && until_ms < NEVER_MS && isSigned(found.guardian, approving(chain, kind, pid, until_ms), found.signature)
+    if (!isTrue) throw new WrongFile('an approval of something else')
+    return found
+  })
+  const alike = known.filter((one) => one.kind === kind && one.until_ms === until_ms && equal(one.places[0]!.pid, places[0]!.pid))
+  return [...alike.filter((one) => !equal(one.places[0]!.guardian, places[0]!.guardian)), { ...approval, places }]
+}
+
+/** With approvals from `withFreeze`. */
+export function freezing(pid: Bytes, approvals: readonly Approval[]): Value {
+  const { kind, until_ms } = approvals[0]!
+  const places = approvals.flatMap((one) => one.places).filter((one) => equal(one.pid, pid))
+  return [FREEZES.get(kind)!, pid, until_ms, places.map(({ salt, guardian, signature }) => [salt, guardian, signature])]
 }

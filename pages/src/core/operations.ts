@@ -60,6 +60,8 @@ export function grant(patient: Persona, wanted: Consent, drawn: Chance): { opera
 }
 
 export const revoke = (consentId: Bytes, reason: RevokeReason = 'withdrawn'): Value => [21, consentId, reason]
+export const nameProxy = (pid: Bytes, proxy: Bytes, powers: readonly string[], fromMs: number, toMs: number): Value =>
+  [22, pid, proxy, 'attorney', powers, fromMs, toMs, commit(random(32), 'application/octet-stream', EVIDENCE)]
 export const endProxy = (pid: Bytes, proxy: Bytes): Value => [23, pid, proxy]
 export const veto = (pid: Bytes, recovery: Bytes): Value => [52, pid, recovery]
 export const finishRecovery = (pid: Bytes, recovery: Bytes): Value => [53, pid, recovery]

@@ -12,6 +12,7 @@ import { rootFromPath } from './verify'
 
 export interface CopiedBatch { id: Bytes; manifest: Bytes; records: Row[] }
 export interface OwnRecord { batch: Bytes; index: number; mediaType: string; data: Bytes; /** 202611 */ month: number }
+export interface ShelvedRecord extends OwnRecord { compartment: Bytes; isSensitive: boolean }
 
 /** Throws WrongFile unless it is a copy for this patient. */
 export function readCopy(file: Bytes, pid: Bytes): CopiedBatch[] {
@@ -28,24 +29,27 @@ export function readCopy(file: Bytes, pid: Bytes): CopiedBatch[] {
  * Null where it is sealed to none of these keys. Anybody can seal something to a patient, so each record must lead to
  * the root in the batch's proven `terms`, and the manifest is believed in nothing else. Throws ProofError.
  */
-export async function openBatch(batch: CopiedBatch, terms: Row, patient: Bytes, secrets: readonly Bytes[]): Promise<OwnRecord[] | null> {
+export async function openBatch(batch: CopiedBatch, terms: Row, patient: Bytes, secrets: readonly Bytes[]): Promise<ShelvedRecord[] | null> {
   const [, , pid, custodian, , size, root] = terms
   demand(equal(bytes(pid), patient), 'the records of somebody else')
   for (const open of secrets.map(boxOpener)) {
     const manifest = await openObject(batch.manifest, concat(utf8('p2pl/manifest/1'), batch.id), open)
     if (manifest === null) continue
     const entries = new Map(row(row(unpack(manifest))[4]).map(row).map((entry) => [entry[0], entry]))
-    const records = new Map<number, OwnRecord>()
+    const records = new Map<number, ShelvedRecord>()
     for (const [proof, sealed] of batch.records) {
       const [leaf, , path] = row(proof)
-      const [at, commitment, , , , month] = row(leaf)
+      const [at, commitment, , , , month, compartments, , labels] = row(leaf)
       const index = number(at)
       const reached = rootFromPath(sha256(concat(Uint8Array.of(0), pack(leaf!))), index, number(size), row(path).map(bytes))
-      const [, , salt, , mediaType] = row(entries.get(index))
+      const entry = row(entries.get(index))
+      const [, , salt, , mediaType] = entry
+      const compartment = bytes(entry[12])
+      demand(row(compartments).some((one) => equal(bytes(one), compartment)), 'a record in another compartment')
       const data = (await openObject(bytes(sealed), pack(['p2pl/record/1', [batch.id, index], patient, custodian!]), open)) ?? fail('a record that does not open')
       demand(bytes(salt).length === 32 && Object.hasOwn(ENDINGS, text(mediaType)), 'a commitment that is cut elsewhere')
       demand(equal(reached, bytes(root)) && equal(commit(bytes(salt), text(mediaType), data), bytes(commitment)), 'a record that the ledger does not have')
-      records.set(index, { batch: batch.id, index, mediaType: text(mediaType), data, month: number(month) })
+      records.set(index, { batch: batch.id, index, mediaType: text(mediaType), data, month: number(month), compartment, isSensitive: row(labels).length > 0 })
       if (records.size % 16 === 0) await new Promise((done) => setTimeout(done)) // the screen stays alive
     }
     return [...records.values()]

@@ -1,5 +1,5 @@
 /**
- * A session with one node (docs/formats.md, "Clients"), through whoever serves the page.
+ * A session with one node or vault (docs/formats.md, "Clients"), through whoever serves the page.
  *
  * One frame is one WebSocket message. The hello is signed for this node's key, so no other node can use it.
  */
@@ -12,22 +12,24 @@ import { type Signer } from './keyring'
 import { type Row, bytes, number, row } from './rows'
 
 const [MESSAGE, HELLO] = [1, 3]
-const [CHALLENGE, ANSWER, WELCOME, FAILURE] = [1, 2, 3, 30]
+const [CHALLENGE, ANSWER, WELCOME, FAILURE, VAULT_FAILURE] = [1, 2, 3, 30, 21]
 const QUESTIONS = { submit: 10, receipt: 11, log: 15, account: 16, organisations: 23, shares: 24, guardians: 27, passages: 40, affairs: 80, values: 81, duties: 82 }
 /** E_FORMAT of a node that is older than the question, E_BUSY, E_UNAVAILABLE, E_STALE: another node may answer. */
 const NOT_HERE = [1, 10, 67, 86]
-const [HELLO_MS, REPLY_MS] = [15_000, 40_000]
+const [HELLO_MS, REPLY_MS, VAULT_MS] = [15_000, 40_000, 90_000]
+
+const failure = (code: number) => (NOT_HERE.includes(code) ? new Unavailable('not now') : new Refused(code))
 
 /** One question at a time. */
 export class Session {
   private last = 0
 
-  private constructor(private readonly socket: WebSocket) {
+  private constructor(private readonly socket: WebSocket, private readonly givenUp?: AbortSignal) {
     socket.binaryType = 'arraybuffer'
   }
 
-  static async open(address: string, node: Bytes, chain: Bytes, signer: Signer): Promise<Session> {
-    const session = new Session(new WebSocket(address))
+  static async open(address: string, node: Bytes, chain: Bytes, signer: Signer, givenUp?: AbortSignal): Promise<Session> {
+    const session = new Session(new WebSocket(address), givenUp)
     try {
       const [kind, of, nonce] = await session.exchange(HELLO, null, HELLO_MS)
       demand(kind === CHALLENGE && equal(bytes(of), chain), 'the node is of another ledger')
@@ -45,8 +47,16 @@ export class Session {
   /** The reply without its kind and id; throws Refused, Unavailable, ProofError. */
   async call(question: keyof typeof QUESTIONS, ...fields: Value[]): Promise<Row> {
     const [kind, id, ...reply] = await this.exchange(MESSAGE, [QUESTIONS[question], ++this.last, ...fields], REPLY_MS)
-    if (kind === FAILURE) throw NOT_HERE.includes(number(reply[0])) ? new Unavailable('not now') : new Refused(number(reply[0]))
+    if (kind === FAILURE) throw failure(number(reply[0]))
     demand(id === this.last, 'the answer to another question')
+    return reply
+  }
+
+  /** As `call`, at a vault, whose questions have no ids. */
+  async askVault([asked, answered]: readonly [number, number], ...fields: Value[]): Promise<Row> {
+    const [kind, ...reply] = await this.exchange(MESSAGE, [asked, ...fields], VAULT_MS)
+    if (kind === VAULT_FAILURE) throw failure(number(reply[0]))
+    demand(kind === answered, 'the answer to another question')
     return reply
   }
 
@@ -55,11 +65,13 @@ export class Session {
   }
 
   private async exchange(type: number, sent: Row | null, withinMs: number): Promise<Row> {
-    const { socket } = this
+    const { socket, givenUp } = this
+    const over = new AbortController()
     let late: ReturnType<typeof setTimeout>
     const body = await new Promise<Bytes>((done, broken) => {
       const away = () => broken(new Unavailable('no answer'))
-      if (socket.readyState > WebSocket.OPEN) return away()
+      if (socket.readyState > WebSocket.OPEN || givenUp?.aborted) return away()
+      givenUp?.addEventListener('abort', away, { signal: over.signal })
       late = setTimeout(away, withinMs)
       socket.onclose = away
       socket.onmessage = ({ data }) => {
@@ -67,7 +79,10 @@ export class Session {
         if (frame[0] === type) done(frame.subarray(1))
       }
       if (sent) socket.send(concat(Uint8Array.of(type), pack(sent)))
-    }).finally(() => clearTimeout(late))
+    }).finally(() => {
+      clearTimeout(late)
+      over.abort()
+    })
     return row(unpack(body))
   }
 }

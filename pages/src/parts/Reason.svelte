@@ -1,27 +1,34 @@
-<!-- The reason of an emergency (p2pledger/pages/reasons.py), shown only if the reader committed to it at the time. -->
+<!-- The reason of an emergency, shown only if the reader committed to it at the time. -->
 <script lang="ts">
-  import { type Bytes, demand, equal, unhex, utf8 } from '../core/bytes'
+  import { type Bytes } from '../core/bytes'
   import { WrongFile } from '../core/errors'
-  import { commit } from '../core/operations'
-  import { text } from '../core/rows'
+  import { provenReason } from '../core/reasons'
   import { words } from '../words'
   import Pick from './Pick.svelte'
+  import Progress from './Progress.svelte'
+  import { Task } from './task.svelte'
 
-  const { commitment }: { commitment: Bytes } = $props()
-  let proven = $state<string>()
+  /** `ask` gets the proven reason from whoever keeps it; where nobody does, a file has it. */
+  const { commitment, ask }: { commitment: Bytes; ask?: () => Promise<string | null> } = $props()
+  const task = new Task()
+  let proven = $state<string | null>(null)
+
+  function ontoggle({ currentTarget }: { currentTarget: HTMLDetailsElement }) {
+    if (currentTarget.open && ask && proven === null) void task.run(async () => (proven = await ask()))
+  }
 
   async function take(file: File) {
-    try {
-      const { salt, reason } = JSON.parse(await file.text())
-      demand(salt.length === 64 && equal(commit(unhex(salt), 'text/plain', utf8(text(reason))), commitment), 'another reason')
-      proven = reason
-    } catch {
-      throw new WrongFile('not the reason of this access')
-    }
+    proven = provenReason(await file.text(), commitment)
+    if (proven === null) throw new WrongFile('not the reason of this access')
   }
 </script>
 
-<details>
+<details {ontoggle}>
   <summary>{words.allow.why}</summary>
-  {#if proven === undefined}<Pick label={words.looked.askReason} {take} />{:else}<p role="status">{words.looked.reason} <q>{proven}</q></p>{/if}
+  {#if proven === null}
+    <Progress {task} />
+    {#if !task.isBusy}<Pick label={words.looked.askReason} {take} />{/if}
+  {:else}
+    <p role="status">{words.looked.reason} <q>{proven}</q></p>
+  {/if}
 </details>

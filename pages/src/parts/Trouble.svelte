@@ -1,5 +1,5 @@
 <script lang="ts">
-  import { Code, ProofError, Refused, Unavailable, WrongFile } from '../core/errors'
+  import { Code, NoPasskey, ProofError, Refused, TooMuch, Unavailable, WrongFile } from '../core/errors'
   import { words } from '../words'
 
   const { error, again }: { error: unknown; again?: () => void } = $props()
@@ -10,6 +10,8 @@
     if (error instanceof ProofError) return told.unproven
     if (error instanceof Refused) return refusals[error.code] ?? told.refused(error.code)
     if (error instanceof WrongFile) return told.file
+    if (error instanceof TooMuch) return told.tooMuch
+    if (error instanceof NoPasskey) return told.passkey
     if (error instanceof Unavailable) return told.away
     console.error(error)
     return told.browser

@@ -17,6 +17,7 @@
   import Houses from './Houses.svelte'
   import Lost from './Lost.svelte'
   import { Patient } from './patient.svelte'
+  import Servers from './Servers.svelte'
   import Start from './Start.svelte'
   import { fetchView } from './view'
 
@@ -92,6 +93,9 @@
     {:else}
       <Title text={words.start.title} />
       <Trouble {error} again={() => next()} />
+      {#await Ledger.open().catch(() => null) then ledger}
+        {#if ledger}<Servers {ledger} members={ledger.founding.founders} again={() => next()} />{/if}
+      {/await}
       <nav class="limits"><a href="#device">{words.nav.device}</a></nav>
     {/if}
   </main>

@@ -1,9 +1,9 @@
 <script lang="ts">
-  import { saveAs } from '../files'
   import { forget, forgetAll, kept } from '../keep'
   import Form from '../parts/Form.svelte'
   import Title from '../parts/Title.svelte'
   import { words } from '../words'
+  import KeyFile from './KeyFile.svelte'
   import Notices from './Notices.svelte'
   import { type Patient } from './patient.svelte'
 
@@ -14,8 +14,8 @@
 <Title text={words.nav.device} lead={told.lead} />
 {#await kept('wallet') then wallet}
   {#if wallet}
+    <KeyFile />
     <p class="actions">
-      <button onclick={() => saveAs('wallet.key', wallet)}>{told.save}</button>
       <button onclick={() => forget('house').then(next)}>{told.other}</button>
     </p>
   {/if}

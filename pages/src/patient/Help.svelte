@@ -1,7 +1,7 @@
 <!-- The guardian's side. Whatever file the patient sends says what is to be done. -->
 <script lang="ts">
   import { WrongFile } from '../core/errors'
-  import { type Card, type Request, accept, approve, isAbout, wordOf } from '../core/guardians'
+  import { type Approval, type Card, type Request, accept, approve, isAbout, withFreeze, wordOf } from '../core/guardians'
   import { type Papers, isPaper, readPaper, writePaper } from '../core/papers'
   import { saveAs } from '../files'
   import { type Kept, keep, kept } from '../keep'
@@ -10,6 +10,7 @@
   import Pick from '../parts/Pick.svelte'
   import Title from '../parts/Title.svelte'
   import { words } from '../words'
+  import Freeze from './Freeze.svelte'
   import Unlock from './Unlock.svelte'
 
   const { ledger }: { ledger: Ledger } = $props()
@@ -18,6 +19,7 @@
 
   let guarded = $state.raw<Kept['guarded']>([])
   let sent = $state.raw<{ invitation?: Papers['guardian-invitation']; card?: Card; request?: Request; answer?: string }>({})
+  let stopping = $state.raw<Kept['guarded'][number] & { others: Approval[] }>()
   let name = $state('')
   const { invitation, card, request, answer } = $derived(sent)
   const asker = $derived(request && guarded.find((one) => isAbout(one.card, request)))
@@ -27,6 +29,8 @@
   async function take(file: File) {
     const text = await file.text()
     sent = {}
+    if (isPaper('guardian-approval', text)) return takeFreeze(readPaper('guardian-approval', chain, text))
+    stopping = undefined
     if (isPaper('guardian-invitation', text)) sent = { invitation: readPaper('guardian-invitation', chain, text) }
     else if (isPaper('recovery-request', text)) sent = { request: readPaper('recovery-request', chain, text) }
     else {
@@ -34,6 +38,17 @@
       if (read.places.some((place) => !place.guardian)) throw new WrongFile('a copy that is no guardian’s')
       sent = { card: read }
     }
+  }
+
+  function takeFreeze(approval: Approval) {
+    const person = guarded.find((one) => isAbout(one.card, approval))
+    if (!person) throw new WrongFile('about somebody whose card is not here')
+    stopping = { ...person, others: withFreeze(chain, person.card, stopping?.others ?? [], approval) }
+  }
+
+  function beginFreeze(person: Kept['guarded'][number]) {
+    sent = {}
+    stopping = { ...person, others: [] }
   }
 
   async function keepCard() {
@@ -45,7 +60,9 @@
 
 <Title text={told.title} lead={told.lead} />
 <Pick label={words.pick} {take} />
-{#if answer}
+{#if stopping}
+  {#key stopping}<Freeze {ledger} {...stopping} />{/key}
+{:else if answer}
   <p class="sentence" role="status">{told.send}</p>
   <p class="actions"><button class="solid" onclick={() => saveAs('answer.json', answer)}>{words.start.save}</button></p>
 {:else if invitation}
@@ -59,6 +76,11 @@
 {:else if request}
   <p class="note" role="alert">{told.cardFirst}</p>
 {/if}
-<p class="actions">
-  {#each guarded as one (one)}<button onclick={() => saveAs(`${one.name}.card`, writePaper('guardian-card', chain, one.card))}>{words.trust.card(one.name)}</button>{/each}
-</p>
+<ul class="cards">
+  {#each guarded as one (one)}
+    <li class="actions">
+      <button onclick={() => saveAs(`${one.name}.card`, writePaper('guardian-card', chain, one.card))}>{words.trust.card(one.name)}</button>
+      <button onclick={() => beginFreeze(one)}>{words.freeze.title(one.name)}</button>
+    </li>
+  {/each}
+</ul>

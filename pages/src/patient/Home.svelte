@@ -12,15 +12,18 @@
   import Looked from './Looked.svelte'
   import May from './May.svelte'
   import { type Patient } from './patient.svelte'
+  import Proxy from './Proxy.svelte'
   import Records from './Records.svelte'
+  import Servers from './Servers.svelte'
   import Trust from './Trust.svelte'
 
   const { patient, place, next }: { patient: Patient; place: string; next: () => void } = $props()
   const [OLD_MS, AHEAD_MS] = [600_000, 300_000]
-  const screens = new Map(Object.entries({ may: May, allow: Allow, records: Records, emergency: Emergency, trust: Trust }))
+  const screens = new Map(Object.entries({ may: May, allow: Allow, proxy: Proxy, records: Records, emergency: Emergency, trust: Trust }))
   const Screen = $derived(screens.get(place) ?? Looked)
   const { pid, provenMs, recovery, guardianship } = $derived(patient.view)
   const ageMs = $derived(patient.checkedMs - provenMs)
+  const isDoubtful = $derived(patient.isLate || ageMs > OLD_MS || patient.trouble !== null)
 </script>
 
 <svelte:window ononline={patient.renew} />
@@ -41,6 +44,7 @@
     {:else if ageMs < -AHEAD_MS}
       <p class="note">{words.errors.clock}</p>
     {/if}
+    {#if isDoubtful}<Servers ledger={patient.ledger} members={patient.view.members} own={patient.persona.organisation} again={patient.renew} />{/if}
     {#if guardianship?.frozenMs}<p class="note alarm">{words.errors.frozen} {words.may.until(shown.day(guardianship.frozenMs))}</p>{/if}
     <Earlier {patient} />
     {#if recovery}
@@ -50,5 +54,5 @@
       </div>
     {/if}
   </div>
-  {#if place === 'help'}<Help ledger={patient.ledger} />{:else if place === 'device'}<Device {next} />{:else}<Screen {patient} />{/if}
+  {#if place === 'help'}<Help ledger={patient.ledger} />{:else if place === 'device'}<Device {patient} {next} />{:else}<Screen {patient} />{/if}
 </main>

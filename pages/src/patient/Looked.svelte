@@ -1,4 +1,7 @@
 <script lang="ts">
+  import { type Line } from '../core/log'
+  import { reasonAmong } from '../core/reasons'
+  import { fetchSlips } from '../core/vault'
   import Reason from '../parts/Reason.svelte'
   import Title from '../parts/Title.svelte'
   import { shown, words } from '../words'
@@ -9,6 +12,12 @@
   const told = words.looked
   const { view } = $derived(patient)
   const months = $derived(Map.groupBy(view.lines.toReversed(), (line) => shown.month(line.timeMs)))
+
+  async function reasonOf({ access, reason }: Line): Promise<string | null> {
+    const { ledger, persona } = patient
+    if (!ledger.hasVault(persona.organisation)) return null
+    return reasonAmong(await ledger.atVault(persona, (vault) => fetchSlips(vault, view.pid)), access, reason!)
+  }
 </script>
 
 <Title text={told.title} lead={view.lines.length ? '' : told.nobody} />
@@ -29,7 +38,7 @@
           <p class="what">{what(line)}</p>
           <p>{reviewOf(view, line)}</p>
           <p class="soft">{shown.moment(line.timeMs)} · {purposeOf(line.purpose)}</p>
-          {#if line.reason}<Reason commitment={line.reason} />{/if}
+          {#if line.reason}<Reason commitment={line.reason} ask={() => reasonOf(line)} />{/if}
         </li>
       {/each}
     </ol>

@@ -8,6 +8,7 @@
   import Form from '../parts/Form.svelte'
   import Title from '../parts/Title.svelte'
   import { shown, words } from '../words'
+  import { extentOf } from './chart'
   import { type Patient } from './patient.svelte'
   import { purposeOf, who } from './sentences'
 
@@ -23,7 +24,8 @@
 
 <Title text={told.title} lead={told.policies[view.policy]} />
 <p class="actions"><a href="#allow">{words.allow.title}</a></p>
-{#await kept(`given/${patient.id}`) then here}
+<p class="actions"><a href="#proxy">{words.proxy.title}</a></p>
+{#await Promise.all([kept(`given/${patient.id}`), kept(`shelves/${patient.id}`)]) then [here, shelves]}
   <ul class="cards">
     {#each view.proxies as one (hex(one.person))}
       <li>
@@ -38,7 +40,7 @@
       {@const used = users(one)}
       <li class:over={!isOpen(one)}>
         <h2>{given?.whom ?? (one.isForAnybody ? told.anybody : told.unknown)}</h2>
-        <p>{one.isDenial ? told.denial : `${words.extents[one.extent]} · ${shown.list(one.purposes.map(purposeOf))}`}</p>
+        <p>{one.isDenial ? told.denial : `${extentOf(one, shelves ?? {})} · ${shown.list(one.purposes.map(purposeOf))}`}</p>
         {#if used.length}<p>{told.used(shown.list(used))}</p>{/if}
         <p class="soft" aria-live="polite">{one.isRevoked ? told.ended : isOpen(one) ? until(one.toMs) : told.over}</p>
         {#if isOpen(one)}

@@ -1,36 +1,24 @@
 <!-- Records are open only while this screen is: the browser keeps none of them. -->
 <script lang="ts">
-  import { equal, hex } from '../core/bytes'
-  import { type Wallet, boxSecrets } from '../core/keyring'
-  import { type CopiedBatch, ENDINGS, ERASED_MAX, askErasure, openBatch, readCopy } from '../core/records'
-  import { bytes, row } from '../core/rows'
+  import { hex } from '../core/bytes'
+  import { ENDINGS, ERASED_MAX, askErasure } from '../core/records'
   import { saveAs } from '../files'
   import { keep, kept } from '../keep'
   import Form from '../parts/Form.svelte'
-  import Pick from '../parts/Pick.svelte'
   import Title from '../parts/Title.svelte'
   import { shown, words } from '../words'
+  import { type Chart } from './chart'
+  import Fetch from './Fetch.svelte'
   import { type Patient } from './patient.svelte'
-  import { type Titled, titled } from './titles'
-  import Unlock from './Unlock.svelte'
+  import { type Titled } from './titles'
 
   const { patient }: { patient: Patient } = $props()
   const told = words.records
-  const { view, ledger, persona } = $derived(patient)
+  const { view } = $derived(patient)
 
-  let copy = $state.raw<CopiedBatch[]>()
-  let records = $state.raw<Titled[]>()
+  let chart = $state.raw<Chart>()
   let marked = $state.raw<Titled[]>([])
-  let hasClosed = $state(false)
-
-  async function open(wallet: Wallet) {
-    const proven = (await ledger.ask(persona, (session) => ledger.rows(session, 'batch', copy!.map((one) => one.id)))).map(([terms]) => row(terms))
-    const opened = []
-    for (const batch of copy!)
-      opened.push(await openBatch(batch, row(proven.find(([, id]) => equal(bytes(id), batch.id))), view.pid, boxSecrets(wallet, persona.organisation)))
-    hasClosed = opened.includes(null)
-    records = opened.flatMap((some) => some ?? []).map(titled).sort((a, b) => b.month - a.month)
-  }
+  const records = $derived(chart?.records)
 
   async function erase() {
     const { id, operation, letter } = askErasure(view.pid, patient.house.box, marked)
@@ -40,9 +28,9 @@
   }
 </script>
 
-<Title text={words.nav.records} lead={records ? told.checked : told.lead} />
+<Title text={words.nav.records} lead={records?.length ? told.checked : ''} />
 {#if records}
-  {#if hasClosed}<p class="note">{told.closed}</p>{/if}
+  {#if chart?.hasClosed}<p class="note">{told.closed}</p>{:else if !records.length}<p class="note">{told.empty}</p>{/if}
   {#each Object.values(told.groups) as group (group)}
     {@const some = records.filter((one) => one.group === group)}
     {#if some.length}
@@ -64,10 +52,8 @@
     {/if}
   {/each}
   {#if marked.length}<Form action={told.erase} work={erase}><p class="sentence">{told.final(words.count(marked.length))}</p></Form>{/if}
-{:else if copy}
-  <Unlock action={words.start.go} use={open} />
 {:else}
-  <Pick label={words.pick} bytesMax={2 ** 28} take={async (file) => (copy = readCopy(new Uint8Array(await file.arrayBuffer()), view.pid))} />
+  <Fetch {patient} use={(opened) => (chart = opened)} />
 {/if}
 
 {#if view.deletions.length}<h2>{told.deletions}</h2>{/if}

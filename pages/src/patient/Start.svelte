@@ -12,6 +12,7 @@
   import Form from '../parts/Form.svelte'
   import Pick from '../parts/Pick.svelte'
   import Title from '../parts/Title.svelte'
+  import { type Passkey, makePasskey, mayHavePasskey } from '../passkey'
   import { DAY_MS, type Way, words } from '../words'
   import Unlock from './Unlock.svelte'
 
@@ -40,21 +41,27 @@
     file = text
   }
 
-  async function seal() {
-    const ids = (card?.places ?? []).map(({ organisation, pid }) => [organisation, pid] as const).sort((a, b) => compare(a[0], b[0]))
-    const wallet = { ...walletOf(secret!), ids }
-    await settle(wallet, await sealWallet(wallet, password))
+  async function sealWithPasskey() {
+    const [passkey, passphrase] = await makePasskey(words.nav.records)
+    await seal(passphrase, passkey)
   }
 
-  async function settle(wallet: Wallet, sealed: string) {
+  async function seal(passphrase: string, passkey?: Passkey) {
+    const ids = (card?.places ?? []).map(({ organisation, pid }) => [organisation, pid] as const).sort((a, b) => compare(a[0], b[0]))
+    const wallet = { ...walletOf(secret!), ids }
+    await settle(wallet, await sealWallet(wallet, passphrase), passkey)
+  }
+
+  async function settle(wallet: Wallet, sealed: string, passkey?: Passkey) {
     if (await kept('wallet')) return next() // another tab was faster, and its keys may be in use
     if (card) {
       for (const { organisation, escrow } of card.places) {
         const { account } = await keepKey(wallet.secret, organisation)
         if (escrow) await keep(`escrow/${hex(account)}`, escrow)
       }
-      await keep('recovering', { request: ask(card, wallet, ledger.nowMs() + 7 * DAY_MS), needed: card.threshold, approvals: [] })
+      await keep('recovering', { request: ask(card, wallet, ledger.nowMs() + 7 * DAY_MS), needed: card.threshold, approvals: [], delayMs: card.delay_ms })
     } else await forget('recovering')
+    await (passkey ? keep('passkey', passkey) : forget('passkey'))
     await keep('wallet', sealed)
     void navigator.storage?.persist()
     next(wallet)
@@ -62,10 +69,19 @@
 </script>
 
 {#if secret}
-  <Title text={told.choose} lead={told.chooseWhy} />
-  <Form action={told.go} work={seal}>
-    <label class="field">{told.password} <input type="password" autocomplete="new-password" required minlength="10" bind:value={password} /></label>
-  </Form>
+  {#await mayHavePasskey() then isOffered}
+    {#if isOffered}
+      <Title text={told.protect} lead={told.passkeyWhy} />
+      <Form action={told.passkey} work={sealWithPasskey} />
+      <h2>{told.choose}</h2>
+      <p>{told.chooseWhy}</p>
+    {:else}
+      <Title text={told.choose} lead={told.chooseWhy} />
+    {/if}
+    <Form action={told.go} work={() => seal(password)}>
+      <label class="field">{told.password} <input type="password" autocomplete="new-password" required minlength="10" bind:value={password} /></label>
+    </Form>
+  {/await}
 {:else if way === 'words'}
   <Title text={told.ways.words} />
   <Form action={told.go} work={typed}>

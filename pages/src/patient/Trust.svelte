@@ -1,6 +1,6 @@
 <script lang="ts">
   import { equal } from '../core/bytes'
-  import { type Accepted, GUARDIANS_MAX, acceptedFor, invite, keepBoxes, majorityOf, nameGuardians } from '../core/guardians'
+  import { type Accepted, GUARDIANS_MAX, acceptedFor, invite, majorityOf } from '../core/guardians'
   import { type Wallet } from '../core/keyring'
   import { readPaper, writePaper } from '../core/papers'
   import { saveAs } from '../files'
@@ -10,6 +10,7 @@
   import Pick from '../parts/Pick.svelte'
   import Title from '../parts/Title.svelte'
   import { DAY_MS, shown, words } from '../words'
+  import { nameEverywhere, otherSelves } from './naming'
   import { type Patient } from './patient.svelte'
   import Unlock from './Unlock.svelte'
 
@@ -20,7 +21,9 @@
 
   let accepted = $state.raw<Kept[`accepted/`]>([])
   let cards = $state.raw<Kept[`cards/`]>([])
-  let answer = $state.raw<Accepted>()
+  let answer = $state.raw<{ place: Accepted; elsewhere: Accepted[] }>()
+  let others = $state.raw<Patient[]>([])
+  let isEverywhere = $state(false)
   let name = $state('')
   const usualMs = $derived(Math.max(view.delayMinMs, 3 * DAY_MS))
   let delay = $derived(`${usualMs}`)
@@ -28,23 +31,30 @@
   $effect(() => {
     void kept(`accepted/${id}`).then((found) => (accepted = found ?? []))
     void kept(`cards/${id}`).then((found) => (cards = found ?? []))
+    void otherSelves(patient).then((found) => (others = found))
   })
 
   const without = (place: Accepted) => accepted.filter((one) => !equal(one.place.guardian, place.guardian))
   const list = async (people: typeof accepted) => (accepted = await keep(`accepted/${id}`, people))
 
+  const invited = $derived([patient, ...(isEverywhere ? others : [])].map((one) => one.persona))
+  /** Where all of them have accepted. */
+  const alsoAt = $derived(others.filter((self) => accepted.every((one) => one.elsewhere?.some((place) => equal(place.pid, self.persona.did)))))
+
+  async function take(file: File) {
+    const acceptance = readPaper('guardian-acceptance', chain, await file.text())
+    const asked = others.filter((self) => acceptance.places.some((place) => equal(place.pid, self.persona.did)))
+    answer = { place: acceptedFor(chain, persona, acceptance), elsewhere: asked.map((self) => acceptedFor(chain, self.persona, acceptance)) }
+  }
+
   async function add() {
-    await list([...without(answer!), { name, place: answer! }])
+    await list([...without(answer!.place), { name, ...answer! }])
     answer = undefined
     name = ''
   }
 
-  /** The cards are kept before the ledger names them, and shown only while it does. */
   async function confirm(wallet: Wallet) {
-    const escrow = view.jointKey && keepBoxes(chain, persona, wallet, view.jointKey)
-    const named = nameGuardians(accepted.map((one) => one.place), Number(delay), escrow)
-    cards = await keep(`cards/${id}`, [...cards, ...named.cards.map((card, at) => ({ name: accepted[at]!.name, card, terms: named.terms }))])
-    await patient.sign(named.operation)
+    await nameEverywhere([patient, ...alsoAt], accepted, Number(delay), wallet).finally(async () => (cards = (await kept(`cards/${id}`)) ?? []))
     await list([])
   }
 
@@ -62,16 +72,20 @@
 
 <h2>{held ? told.others : told.choose}</h2>
 <p>{told.how}</p>
-<p class="actions"><button onclick={() => saveAs('invitation.json', writePaper('guardian-invitation', chain, invite(persona)))}>{told.invite}</button></p>
+{#if others.length}
+  <label><input type="checkbox" bind:checked={isEverywhere} /> {told.alsoAt(shown.list(others.map((one) => one.house.name)))}</label>
+{/if}
+<p class="actions"><button onclick={() => saveAs('invitation.json', writePaper('guardian-invitation', chain, invite(invited)))}>{told.invite}</button></p>
 {#if answer}
   <Form action={words.start.go} work={add}><label class="field">{told.whose} <input required bind:value={name} /></label></Form>
 {:else if accepted.length < GUARDIANS_MAX}
-  <Pick label={told.answer} take={async (file) => (answer = acceptedFor(chain, persona, readPaper('guardian-acceptance', chain, await file.text())))} />
+  <Pick label={told.answer} {take} />
 {/if}
 <p class="actions">{#each accepted as one (one)}<button onclick={() => list(without(one.place))}>{told.remove(one.name)}</button>{/each}</p>
 {#if accepted.length >= 2}
   <Choice question={told.delay} answers={Object.fromEntries([view.delayMinMs, usualMs].map((ms) => [`${ms}`, shown.span(ms)]))} bind:chosen={delay} />
   <p class="sentence">{shown.list(accepted.map((one) => one.name))}: {told.named(majorityOf(accepted.length), accepted.length)} {view.jointKey ? '' : told.closed}</p>
+  {#if alsoAt.length}<p class="note">{told.alsoAt(shown.list(alsoAt.map((one) => one.house.name)))}</p>{/if}
   <Unlock action={told.confirm} use={confirm} />
 {/if}
 <p class="limits"><a href="#help">{words.help.title}</a></p>

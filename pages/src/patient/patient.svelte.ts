@@ -9,9 +9,12 @@ import { type Ledger } from '../ledger'
 import { memberOf } from '../names'
 import { type View, fetchView } from './view'
 
+const LATE_MS = 10_000
+
 export class Patient {
   view: View
   isChecking = $state(false)
+  isLate = $state(false)
   /** Why `view` could not be renewed. */
   trouble = $state.raw<unknown>(null)
   checkedMs = $state(Date.now())
@@ -34,6 +37,7 @@ export class Patient {
   /** One after the other, so that no slow answer replaces a newer one. */
   renew = (): Promise<void> => (this.renewing = this.renewing.then(async () => {
     this.isChecking = true
+    const late = setTimeout(() => (this.isLate = true), LATE_MS)
     try {
       const view = await fetchView(this.ledger, this.persona, this.view.height, this.signed)
       if (view === null) throw new Refused(Code.notOwner)
@@ -43,7 +47,8 @@ export class Patient {
       this.trouble = error
     }
     this.checkedMs = Date.now()
-    this.isChecking = false
+    clearTimeout(late)
+    this.isChecking = this.isLate = false
   }))
 
   async sign(operation: Value): Promise<void> {

@@ -11,7 +11,15 @@ import { bytes, row } from '../core/rows'
 import { keptPersona } from '../device'
 import { type Ledger } from '../ledger'
 
-export interface Recovering { request: Request; needed: number; approvals: Approval[] }
+export interface Recovering {
+  request: Request
+  needed: number
+  approvals: Approval[]
+  /** For objecting, as the card says. */
+  delayMs?: number
+  /** Once it has begun. */
+  dueMs?: number
+}
 export type Stage = 'done' | 'stopped' | { dueMs: number }
 
 /** Do what is next at each organisation. A node that lies about the stage can delay it, and nothing else. */

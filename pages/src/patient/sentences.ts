@@ -16,16 +16,21 @@ export const purposeOf = (code: string): string => (words.purposes as Record<str
 
 export const outcomeOf = (line: Line) => (line.decision !== 0 ? 'refused' : isEmergency(line) ? 'emergency' : line.isReleased ? 'opened' : 'allowed')
 
+/** No visit: the custodian has given records new versions. */
+const isChange = (line: Line) => line.person !== null && equal(line.person, line.organisation)
+
 export function who(view: View, line: Line): string {
   if (line.person && equal(line.person, view.pid)) return told.you
   if (line.basis === 'proxy') return words.may.proxy
   const house = memberOf(view.members, line.organisation)
   if (!house || line.decision === Code.unknownActor) return told.stranger // anybody can name any organisation
+  if (isChange(line)) return house.name
   const name = view.names[staffId(line)]
   return name ? `${name}, ${house.name}` : told.somebody(house.name)
 }
 
 export function what(line: Line): string {
+  if (isChange(line)) return told.changed(words.count(line.records))
   const outcome = outcomeOf(line)
   return outcome === 'refused' ? `${told.refused} ${REASONS[line.decision] ?? ''}` : told[outcome](words.count(line.records))
 }

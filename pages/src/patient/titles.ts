@@ -4,11 +4,17 @@ import { type OwnRecord } from '../core/records'
 import { words } from '../words'
 
 const { groups } = words.records
-const GROUPS = new Map(Object.entries({
-  AllergyIntolerance: groups.allergies, Condition: groups.conditions, MedicationRequest: groups.medicines, MedicationStatement: groups.medicines,
-  MedicationAdministration: groups.medicines, MedicationDispense: groups.medicines, Observation: groups.results, DiagnosticReport: groups.results,
-  Immunization: groups.vaccinations, Encounter: groups.visits, Procedure: groups.visits,
-}))
+export type Kind = keyof typeof groups
+/** Each class of p2pledger/fhir/compartments.py lies in one kind, so that a permission can name kinds. */
+const TYPES: Record<Exclude<Kind, 'other'>, string[]> = {
+  allergies: ['AllergyIntolerance'],
+  conditions: ['Condition', 'FamilyMemberHistory'],
+  medicines: ['Medication', 'MedicationRequest', 'MedicationStatement', 'MedicationAdministration', 'MedicationDispense'],
+  results: ['Observation', 'DiagnosticReport', 'ImagingStudy'],
+  vaccinations: ['Immunization'],
+  visits: ['Encounter', 'EpisodeOfCare', 'Procedure', 'ServiceRequest'],
+}
+const kindOf = (type: string): Kind => (Object.entries(TYPES).find(([, types]) => types.includes(type))?.[0] as Kind) ?? 'other'
 
 const TECHNICAL = new Set(['resourceType', 'id', 'meta', 'system', 'reference', 'identifier', 'div', 'data'])
 
@@ -24,17 +30,18 @@ function outline(name: string, value: any, indent: string): string {
 
 const fields = (of: object, indent: string): string => Object.entries(of).map(([name, value]) => (TECHNICAL.has(name) ? '' : outline(name, value, indent))).join('')
 
-export interface Titled extends OwnRecord { group: string; title: string; text: string }
+export interface Titled extends OwnRecord { kind: Kind; group: string; title: string; text: string }
 
-export function titled(record: OwnRecord): Titled {
+export function titled<R extends OwnRecord>(record: R): R & Titled {
   const text = /json$|^text/.test(record.mediaType) ? new TextDecoder().decode(record.data) : ''
   try {
     const resource = JSON.parse(text)
     const { resourceType, code, medicationCodeableConcept, vaccineCode, type } = resource
     const concept = code ?? medicationCodeableConcept ?? vaccineCode ?? type?.[0]
     const title = `${concept?.text ?? concept?.coding?.[0]?.display ?? resourceType ?? record.mediaType}`
-    return { ...record, text: resourceType ? fields(resource, '') : text, title, group: GROUPS.get(resourceType) ?? groups.other }
+    const kind = record.mediaType === 'application/fhir+json' ? kindOf(resourceType) : 'other'
+    return { ...record, text: resourceType ? fields(resource, '') : text, title, kind, group: groups[kind] }
   } catch {
-    return { ...record, text, title: record.mediaType, group: groups.other }
+    return { ...record, text, title: record.mediaType, kind: 'other', group: groups.other }
   }
 }

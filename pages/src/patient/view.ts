@@ -43,7 +43,8 @@ export function fetchView(ledger: Ledger, persona: Persona, seen: number, wanted
     const reviews: View['reviews'] = {}
     for (const [access, , , , dueMs, found] of await ledger.rows(session, 'brokenGlass', lines.filter(isEmergency).map((line) => line.access)))
       reviews[hex(bytes(access))] = { dueMs: capped(dueMs), verdict: found === null ? null : (row(found)[1] as Verdict) }
-    return { ...affairs, lines, members, reviews, names: await namesOf(ledger.chain, members, lines.filter(isStaff)) }
+    const names = await namesOf(ledger.chain, members, lines.filter(isStaff), ledger.serverFor(persona.organisation))
+    return { ...affairs, lines, members, reviews, names }
   })
 }
 
