@@ -16,7 +16,8 @@ from p2pledger.client.export import code_name
 from p2pledger.client.guarding import Guarding
 from p2pledger.client.moments import moment
 from p2pledger.client.releases import Release
-from p2pledger.client.wallet.consents import ConsentCard
+from p2pledger.client.wallet.consents import Compartment, ConsentCard
+from p2pledger.fhir.compartments import ResourceClass
 from p2pledger.fhir.pcf import FOREVER_MS
 from p2pledger.health.commitments import RecordRef
 from p2pledger.health.consent import Consent, ConsentGrant
@@ -32,6 +33,15 @@ _REFUSALS: Mapping[int, str] = {
     Code.E_SCOPE: "looked.tooMuch",
     Code.E_LABEL: "looked.tooMuch",
 }
+_KINDS: Mapping[str, tuple[ResourceClass, ...]] = {
+    "allergies": ("allergy",),
+    "conditions": ("condition",),
+    "medicines": ("medication",),
+    "results": ("laboratory", "vital-signs", "social-history", "observation", "report"),
+    "vaccinations": ("immunization",),
+    "visits": ("encounter", "procedure"),
+}
+"""The kinds of records that the pages offer, with their classes."""
 _ID_BYTES = 4
 """Of a reader's id: enough to tell two physicians of a hospital apart."""
 
@@ -130,8 +140,14 @@ class Explainer:
             return say("may.denial")
         if not is_partial(given):
             return say("extents.all" if given.labels is None else "extents.plain")
-        parts = ", ".join(map(str, card.compartments)) if card is not None else ""
+        parts = ", ".join(map(self._part, card.compartments)) if card is not None else ""
         return f"{say('extents.part')} ({parts})" if parts else say("extents.part")
+
+    def _part(self, part: Compartment) -> str:
+        """`Results: laboratory`: a part may be less than its kind, so its own name stays."""
+        resource_class = str(part).partition("/")[0]
+        kind = next((kind for kind, classes in _KINDS.items() if resource_class in classes), None)
+        return str(part) if kind is None else f"{self.language.say(f'records.groups.{kind}')}: {part}"
 
     def _standing(self, found: Consent) -> Iterator[str]:
         say, given = self.language.say, found.terms

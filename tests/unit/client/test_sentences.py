@@ -80,6 +80,11 @@ def test_a_permission_is_told(changes: Any, column: str, sentence: str) -> None:
     assert EXPLAINER.permission(replace(found, revoked=9), None)["now"] == "You have stopped this."
 
 
+def test_a_card_names_the_kinds_of_records() -> None:
+    found = replace(consent(), terms=replace(consent().terms, compartments=(PART,)))
+    assert EXPLAINER.permission(found, card())["what"] == "a part of my records (Diagnoses: condition/ETH+R)"
+
+
 def test_a_card_names_the_role() -> None:
     nurses = replaced(card(), actor=ActorOpening(bytes(32), "role", b"nurse".ljust(16, bytes(1))))
     assert replaced(EXPLAINER, language=Language("de")).permission(consent(), nurses)["who"] == "Pflegefachperson"
