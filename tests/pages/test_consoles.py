@@ -29,6 +29,7 @@ from p2pledger.demo.staff import (
     served_consoles,
 )
 from p2pledger.demo.stage import MEMBERS, A, B
+from p2pledger.pages.names import read_names
 from p2pledger.pages.staff.sign_in import RETURN_PATH
 from tests.pages.conftest import PATIENCE_MS
 from tests.pages.visitor import Visitor
@@ -178,6 +179,10 @@ def test_a_doctor_reads_breaks_the_glass_is_reviewed_and_loses_the_device(houses
     officer.go("Deletions")
     officer.can_use("p2pledger erase decide")
     accounts(houses, officer)
+    names = officer.folder / "names"
+    houses.world.types("staff", "names", "--to", names, at=B)
+    assert [one.name for one in read_names(names.read_bytes())] == [f"{PRACTITIONER} (name)"]
+    assert key_setting(houses.world.stage, B).endswith(houses.world.types("staff", "key", at=B)["key"])
 
     operator.page.get_by_text("Lost or replaced?").click()
     operator.press("End this device")
@@ -212,6 +217,16 @@ def test_the_operator_reads_what_the_doctor_command_says(houses: Houses, sign_in
     expect(operator.page.get_by_role("rowheader")).to_have_text([one["member"] for one in said["members"]])
     operator.press("Sign out")
     operator.can_use("with your organisation's account")
+
+
+def test_the_operator_gets_in_while_the_own_node_is_down(houses: Houses, sign_in: SignIn) -> None:
+    cluster = houses.world.stage.cluster
+    run(cluster.stop, A)
+    try:
+        sign_in(A, OPERATOR).sees("p2pledger start")
+    finally:
+        run(cluster.start, A)
+        run(cluster.wait_ready)
 
 
 def test_who_has_no_role_stays_outside(sign_in: SignIn) -> None:

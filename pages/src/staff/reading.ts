@@ -21,6 +21,7 @@ export interface Access {
   scope: Row
   /** Of the key to which validators seal their shares. It never leaves this page. */
   secret: Bytes
+  key: Bytes
   /** In words; null where it was allowed. */
   denial: string | null
   sealed: Row[]
@@ -67,7 +68,7 @@ async function signed(ledger: Ledger, reader: Persona, wish: Wish, [drafted, cos
   const expiresMs = ledger.nowMs() + SIGNED_FOR_MS
   const { body, inner } = bodyOf(ledger.chain, reader, nonce, expiresMs, [request], row(cosigners).map(bytes))
   const about = { id, pid: bytes(request[Field.pid]), custodian: bytes(custodian), salt: bytes(salt), scope: row(scope) }
-  const access: Access = { ...about, secret, denial: null, sealed: [] }
+  const access: Access = { ...about, secret, key, denial: null, sealed: [] }
   return { access, slip: [await reader.sign(body), body, inner] }
 }
 

@@ -2,7 +2,6 @@
 
 import { type Bytes, demand, equal, fail, u64 } from '../core/bytes'
 import { pack } from '../core/codec'
-import { x25519 } from '../core/crypto'
 import { Unavailable } from '../core/errors'
 import { type Persona } from '../core/keyring'
 import { type JointKey, openCapsule, openObject, readJointKey } from '../core/opening'
@@ -40,7 +39,7 @@ async function opened(chain: Bytes, access: Access, record: Row, key: JointKey, 
   const [batch, index] = row(ref)
   const [, commitment, , , , month] = row(row(proof)[0])
   const label = ['record', chain, access.custodian, access.pid, batch!, index!, epoch!]
-  const context = [access.id, x25519.getPublicKey(access.secret)]
+  const context = [access.id, access.key]
   const { contentKey } = openCapsule(key, bytes(capsule), label, context, access.secret, shares)
   const bound = pack(['p2pl/record/1', ref!, access.pid, access.custodian])
   const data = (await openObject(bytes(object), bound, () => contentKey)) ?? fail('a record that does not open')
