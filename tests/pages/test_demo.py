@@ -37,7 +37,9 @@ def printed() -> Iterator[str]:
             demo.send_signal(signal.SIGINT)
 
 
-def test_each_address_works_and_a_reason_reaches_the_officer(printed: str, browser: Browser, tmp_path: Path) -> None:
+def test_each_address_works_and_a_reason_reaches_officer_and_patient(
+    printed: str, browser: Browser, tmp_path: Path
+) -> None:
     addresses = dict(re.findall(r"^([a-z ]+): (http\S+)$", printed, re.MULTILINE))
     with browser.new_context(locale="en-GB") as context:
         context.set_default_timeout(PATIENCE_MS)
@@ -74,4 +76,5 @@ def test_each_address_works_and_a_reason_reaches_the_officer(printed: str, brows
 
         page.goto(addresses["patients"])
         person.restores(re.search(r"24 words:\n(.*)", printed)[1].strip())
-        person.sees("in an emergency")
+        page.locator("summary", has_text="Why?").first.click()
+        person.sees(WRITTEN)
