@@ -33,7 +33,7 @@ class Slips:
         if slip.access_id != request.access_id:
             raise Rejected(Code.E_COMMIT_MISMATCH, f"the slip is of access {slip.access_id.hex()}")
         kept = [one for one in await self.of(request.pid) if Slip.load(one).access_id != slip.access_id]
-        rows = {request.pid: encode((*kept, text)[-SLIPS_MAX:])}
+        rows = {request.pid: encode((*kept, slip.dump())[-SLIPS_MAX:])}
         await trio.to_thread.run_sync(self.tables.put, TABLE, rows)
 
     async def of(self, pid: bytes) -> tuple[str, ...]:

@@ -26,8 +26,8 @@ async def test_partners_hand_in_the_reason_that_the_chain_has_once_and_read_none
         with pytest.raises(Rejected, match="gateways"):
             await office.keep_slip(slip.access_id, slip.dump())
     async with house.open(PARTNER) as office:
-        await office.keep_slip(slip.access_id, slip.dump() + " ")
         await office.keep_slip(slip.access_id, slip.dump())
+        await office.keep_slip(slip.access_id, slip.dump() + " ")
         with pytest.raises(Rejected) as refused:
             await office.keep_slip(slip.access_id, replace(slip, reason="a crash").dump())
         assert refused.value.code is Code.E_COMMIT_MISMATCH
