@@ -265,6 +265,7 @@ class MemberNode:
                 if self.voice is not None:  # standing by is a service, too
                     nursery.start_soon(keep_telling)
                 await nursery.start(self.take_part)
+                self.board.post(self._facts())  # whoever finds the port is told why the node is not ready
                 self.ports["ops"] = ops.port
                 self._write_ports()
                 nursery.start_soon(_dump_on_signal, self)
@@ -323,17 +324,26 @@ class MemberNode:
         if number is not None and number > PROTOCOL_VERSION:
             raise UnknownRules(number, PROTOCOL_VERSION)
 
+    @property
+    def _stands_by(self) -> bool:
+        return self._spared is not None or (self.voice is not None and not self.voice.is_speaking)
+
+    def _facts(self) -> Facts:
+        if not self._stands_by:
+            return self._readings.take()
+        failure = "" if self._turn is None else self._turn.failure
+        says = [STANDS_BY, f"nobody signs this node's votes: {failure}"] if failure else [STANDS_BY]
+        return Facts({"speaks": False}, {"version": __version__}, says)
+
     async def _keep_posting(self) -> None:
         """Signs of life and gauges for the ops port, our time for the peers; who waits for receipts grows older."""
         promised = encode(HeaderRequest(Height(self.watch.promised), PROMISED))
-        while self._spared is not None or (self.voice is not None and not self.voice.is_speaking):
+        while self._stands_by:
             if self._spared is not None:
                 own, now_ms = self.observing.sources, self.driver.now.wall_ms
                 own.own_pass = own_pass(self._spared, self.engine.me, now_ms)
                 self._readings.take()
-            failure = "" if self._turn is None else self._turn.failure
-            says = [STANDS_BY, f"nobody signs this node's votes: {failure}"] if failure else [STANDS_BY]
-            self.board.post(Facts({"speaks": False}, {"version": __version__}, says))
+            self.board.post(self._facts())
             await trio.sleep(POST_EVERY_S)
         while True:
             time = encode(HeaderRequest(Height(self.driver.now.wall_ms), CLOCK))

@@ -32,6 +32,14 @@ async def ends(stream: trio.abc.ReceiveStream) -> None:
             pass
 
 
+async def is_cut_off(stream: trio.abc.Stream, *bodies: bytes) -> None:
+    """Until the node ends the link because of this; it may have to check signatures first."""
+    with suppress(trio.BrokenResourceError):
+        for body in bodies:
+            await stream.send_all(encode_frame(body))
+    await ends(stream)
+
+
 _ENDS = (OSError, trio.BrokenResourceError, PeerFault, Unavailable)
 
 
@@ -93,24 +101,15 @@ class Insider:
             return None
         return stream
 
-    async def says(self, name: str, *bodies: bytes) -> None:
+    async def says(self, stream: trio.abc.Stream, *bodies: bytes) -> None:
         """Until the node has heard all of it: then it answers a question that comes behind."""
         self.serial += 1
-        async with self.link(name) as stream:
-            for body in (*bodies, encode(Inquiry(self.serial))):
-                await stream.send_all(encode_frame(body))
-            decoder = FrameDecoder(limits.FRAME_BYTES_MAX)
-            with trio.fail_after(PATIENCE_S):
-                while data := await stream.receive_some(65_536):
-                    for message in map(parse_message, decoder.feed(bytes(data))):
-                        if isinstance(message, InquiryAnswer) and message.serial == self.serial:
-                            return
+        for body in (*bodies, encode(Inquiry(self.serial))):
+            await stream.send_all(encode_frame(body))
+        decoder = FrameDecoder(limits.FRAME_BYTES_MAX)
+        with trio.fail_after(PATIENCE_S):
+            while data := await stream.receive_some(65_536):
+                for message in map(parse_message, decoder.feed(bytes(data))):
+                    if isinstance(message, InquiryAnswer) and message.serial == self.serial:
+                        return
         raise AssertionError("the link has ended")
-
-    async def is_cut_off(self, name: str, *bodies: bytes) -> None:
-        """Until the node ends the link because of this; it may have to check signatures first."""
-        async with self.link(name) as stream:
-            with suppress(trio.BrokenResourceError):
-                for body in bodies:
-                    await stream.send_all(encode_frame(body))
-            await ends(stream)

@@ -48,7 +48,7 @@ from p2pledger.state.tree import PARTS
 from tests.network.stage import OTHER_CHAIN, is_closed, member, tls_to
 from tests.node.conftest import BRISK
 from tests.node.health import PATIENCE_S, agree, register, until
-from tests.node.insider import Insider, ends
+from tests.node.insider import Insider, ends, is_cut_off
 
 pytestmark = pytest.mark.process
 
@@ -153,7 +153,7 @@ class Lies:
 
     def t19_a_certificate_of_one_voter(self):
         votes = self.certificate.votes[:1] * len(self.certificate.votes)
-        return [encode(Certified(replace(self.certificate, height=self.next, votes=votes)))], True
+        return [encode(Certified(replace(self.certificate, height=Height(FAR), votes=votes)))], True
 
     def t20_a_claim_without_its_lock(self):
         claim = Claim(View(FAR), self.next, BlockHash(bytes(32)))
@@ -203,9 +203,11 @@ async def test_an_insiders_lie_stops_nobody(besieged: Besieged, lie: str) -> Non
     """Its link ends where the lie proves a fault, and not where it may be a mistake."""
     place = LIES.index(lie)
     target, other = (besieged.nodes[(place + step) % len(besieged.nodes)] for step in (0, 1))
-    lies = Lies(besieged.insider, await besieged.insider.standing(target), besieged.cluster.address(other).key)
-    bodies, costs_the_link = getattr(lies, lie)()
-    await (besieged.insider.is_cut_off if costs_the_link else besieged.insider.says)(target, *bodies)
+    insider = besieged.insider
+    async with insider.link(target) as stream:  # first: the chain goes on while the node keeps the liar waiting
+        lies = Lies(insider, await insider.standing(target), besieged.cluster.address(other).key)
+        bodies, costs_the_link = getattr(lies, lie)()
+        await (is_cut_off if costs_the_link else insider.says)(stream, *bodies)
     await besieged.goes_on()
 
 
@@ -214,12 +216,13 @@ async def test_two_votes_for_one_place_come_onto_the_chain(besieged: Besieged) -
     insider, target = besieged.insider, besieged.nodes[0]
 
     async def is_recorded() -> bool:
-        header, _, view = await insider.standing(target)
-        votes = [
-            Prepare(Epoch(0), view, Height(header.height + 3), BlockHash(bytes([one]) * 32), insider.home.validator)
-            for one in (1, 2)
-        ]
-        await insider.says(target, *map(insider.signed, votes))
+        async with insider.link(target) as stream:
+            header, _, view = await insider.standing(target)
+            votes = [
+                Prepare(Epoch(0), view, Height(header.height + 3), BlockHash(bytes([one]) * 32), insider.home.validator)
+                for one in (1, 2)
+            ]
+            await insider.says(stream, *map(insider.signed, votes))
         async with besieged.client() as ledger:
             return [one.organisation for one in (await ledger.status()).equivocations] == [insider.home.card.name]
 
