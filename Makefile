@@ -12,8 +12,11 @@ HOURS ?= 1
 MINUTES ?= 2
 IN_FIREFOX ?= first_visit patient guardians lies
 
+# Tests start thousands of processes: each would compile the whole package anew.
+unexport PYTHONDONTWRITEBYTECODE
+
 .DEFAULT_GOAL := help
-.PHONY: help demo gateway test check lint types imports unit consent-reference process first-step renewals observers chaos simulate fuzz sim-long model model-short test-system gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages test-pages requirements clean
+.PHONY: help demo gateway test check lint types imports unit consent-reference process first-step renewals observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages test-pages requirements clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | sort | expand -t 16
@@ -89,7 +92,10 @@ unit: $(VENV)/.dev  ## unit, interface, scenario, vector and network tests
 consent-reference: $(VENV)/.dev  ## 100,000 random consents and requests, judged by the evaluator and by its reference
 	CONSENT_CASES=100000 $(PY) -m pytest -q tests/unit/health/test_evaluator.py::test_decide_agrees_with_the_reference
 
-simulate: $(VENV)/.dev  ## the short simulation campaign, with its counters of reached situations
+simulate: $(VENV)/.dev  ## every test of the simulator; of the five largest campaigns a sample
+	$(PY) -m pytest -n $(WORKERS) -q tests/simulation -m "not long"
+
+simulate-all: $(VENV)/.dev  ## the same with all their worlds, which must have met every listed situation
 	$(PY) -m pytest -n $(WORKERS) -q tests/simulation
 
 sim-long: $(VENV)/.runtime  ## the long simulation, all cores, resumable: 100 million messages, 100,000 Twins scenarios

@@ -1,4 +1,4 @@
-"""The short campaign inside `make test`: 1,200 worlds of at least 20 heights, and proof that they went places.
+"""The campaign of `make simulate-all`: 1,200 worlds of at least 20 heights, and proof that they went places.
 
 Chunks run in any order on any number of workers. Whoever finishes the last chunk adds up what all of them reached and
 demands the minimums: a campaign that never met a situation has not tested it.
@@ -19,6 +19,7 @@ from p2pledger.sim.campaign import run_plan, run_seed
 from p2pledger.sim.faults import AIMS
 from p2pledger.sim.node import BOUNDARIES
 from p2pledger.sim.plan import Plan, draw
+from tests.simulation.sampling import one_in
 
 UNREACHED_BOUNDARIES = {"before a stop", "before an archive", "before the shelf", "before a state goes in"}
 """An honest node never stops itself, and no profile lets old blocks go (`test_retention.py`, `test_transfers.py`)."""
@@ -86,7 +87,7 @@ def tallies(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory
 
 
-@pytest.mark.parametrize(("n", "first", "beyond"), CHUNKS)
+@pytest.mark.parametrize(("n", "first", "beyond"), one_in(6, CHUNKS))
 def test_no_seed_breaks_an_invariant(n: int, first: int, beyond: int, tallies: Path) -> None:
     """Invariants 1 to 9 of `sim.observer` hold in every world, and every world makes progress once it heals."""
     reached: Counter[str] = Counter()

@@ -11,9 +11,10 @@ from p2pledger.health.evaluator import judge
 from p2pledger.primitives.errors import Code
 from p2pledger.sim import InvariantBroken, draw, run_plan
 from tests.simulation.clinic import Clinic
+from tests.simulation.sampling import one_in
 
 
-@pytest.mark.parametrize("first", range(0, 40, 5))
+@pytest.mark.parametrize("first", one_in(4, range(0, 40, 5)))
 def test_consents_and_logs_hold_in_unkind_worlds(first: int) -> None:
     for seed in range(first, first + 5):
         run_plan(draw(seed, 4, "nasty", 12), Clinic())

@@ -23,11 +23,12 @@ from p2pledger.sim.observer import InvariantBroken
 from p2pledger.sim.whole.machine import Hazards
 from p2pledger.sim.whole.nodes import Trouble, draw, run_seed, run_trouble
 from p2pledger.storage.ledger import LmdbLedgerStore
+from tests.simulation.sampling import one_in
 
 CHUNK = 10
 
 
-@pytest.mark.parametrize("first", range(0, 100, CHUNK))
+@pytest.mark.parametrize("first", one_in(5, range(0, 100, CHUNK)))
 def test_whole_nodes_keep_every_invariant(first: int) -> None:
     """Agreement, certificates on the wire, nothing said before it is durable, nothing acknowledged ever lost."""
     reached: Counter[str] = Counter()
