@@ -91,6 +91,16 @@ class FirefoxVisitor(Visitor):
                 return file
         return None
 
+    def tabs(self) -> None:
+        """From the last control to the first, as in Chromium: BiDi cannot bring the focus back from the toolbar."""
+        edge = self.page.evaluate_handle("document.body.appendChild(document.createElement('span'))")
+        edge.evaluate("edge => { edge.tabIndex = 0 }")
+        self.page.keyboard.press("Tab")
+        if edge.evaluate("edge => edge === document.activeElement"):
+            edge.evaluate("edge => { document.body.prepend(edge); edge.focus() }")
+            self.page.keyboard.press("Tab")
+        edge.evaluate("edge => edge.remove()")
+
     def goes_online(self) -> None:
         """A page that was loaded while Firefox pretended to be offline gets no `online` event."""
         self.page.context.set_offline(False)

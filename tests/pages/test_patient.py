@@ -27,7 +27,7 @@ def reach(visitor: Visitor, name: str, key: str = "Enter") -> None:
     visitor.sees(name)
     focused = "(document.activeElement.closest('label, button, a')?.innerText ?? '').trim()"
     for _ in range(40):
-        visitor.page.keyboard.press("Tab")
+        visitor.tabs()
         if visitor.page.evaluate(focused) == name:
             return visitor.page.keyboard.press(key)
     raise AssertionError(f"no Tab leads to {name}")

@@ -76,6 +76,9 @@ class Visitor:
         self.choose(house)
         self.press("Continue")
 
+    def tabs(self) -> None:
+        self.page.keyboard.press("Tab")
+
     def goes_online(self) -> None:
         self.page.context.set_offline(False)
 
