@@ -24,9 +24,10 @@ from p2pledger.storage.files import make_folder, sync_folder
 KEPT = (
     *("keys", "deposits", "labels", "emergency", "erasures", "guardian-cards"),
     *("node.crt.der", "card.json", "genesis", "config.toml", "joins", "ended", "inheritance", "staff.csv"),
-    "sign_floor",
+    *("medicines.key", "sign_floor"),
 )
-"""Beside the stores and the office's tables. Not the shares: an old copy would undo a refresh."""
+"""Beside the stores and the office's tables. Not the shares: an old copy would undo a refresh. Nor records and samples:
+no erasure would reach them."""
 
 
 @dataclass

@@ -41,6 +41,13 @@ def test_a_copy_is_proven_and_votes_for_nobody(home: Home, tmp_path: Path) -> No
         copy_home(home, tmp_path / "copy", lambda size: None, nobody_looks)
 
 
+def test_a_copy_has_the_secret_that_names_packages(home: Home, tmp_path: Path) -> None:
+    """Without it a member finds none of its packages on the chain."""
+    home.layout.medicine_names.write_text("secret")
+    copy = Home.load(copy_home(home, tmp_path / "copy", lambda size: None, nobody_looks).folder, {})
+    assert copy.layout.medicine_names.read_text() == "secret"
+
+
 def test_a_damaged_copy_is_no_backup(home: Home, tmp_path: Path) -> None:
     """Its state is compared with the roots of the chain, its blocks with their certificates."""
     folder = copy_home(home, tmp_path / "copy", lambda size: None, nobody_looks).folder
