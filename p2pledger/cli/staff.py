@@ -27,7 +27,7 @@ def staff() -> None:
 
 
 @staff.command("serve")
-@click.option("--listen", default="127.0.0.1:7429", show_default=True, help="Where the proxy or browser finds them.")
+@click.option("--listen", default="127.0.0.1:7419", show_default=True, help="Where the proxy or browser finds them.")
 @click.option("--base", metavar="URL", help="By which browsers know this server. [default: http://LISTEN]")
 @click.option("--issuer", required=True, metavar="URL", help="The identity provider, as its tokens name it.")
 @click.option("--client-id", required=True, help="What the provider calls this server.")
