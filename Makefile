@@ -10,7 +10,7 @@ SIM_LONG = $(PY) -m p2pledger sim run --jobs $(CORES)
 SCENARIO ?= standard
 HOURS ?= 1
 MINUTES ?= 2
-IN_FIREFOX ?= first_visit patient guardians lies
+IN_FIREFOX ?= first_visit.py or patient.py or guardians.py or lies.py or breaks_the_glass or doctor_command
 
 # Tests start thousands of processes: each would compile the whole package anew.
 unexport PYTHONDONTWRITEBYTECODE
@@ -63,7 +63,7 @@ test-pages: $(VENV)/.pages $(VENV)/.dev build/peers/.npm  ## their types and tes
 	$(PY) pages/build.py --with-tests
 	$(PY) pages/check.py
 	$(PY) -m pytest -q tests/pages -m pages
-	PAGES_BROWSER=firefox $(PY) -m pytest -q --timeout 900 $(IN_FIREFOX:%=tests/pages/test_%.py)
+	PAGES_BROWSER=firefox $(PY) -m pytest -q --timeout 900 tests/pages -k "$(IN_FIREFOX)"
 
 $(VENV)/.gateway: $(VENV)/.runtime requirements/gateway.txt
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/gateway.txt

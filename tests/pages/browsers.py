@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from tempfile import mkdtemp
 
-from playwright.sync_api import Browser, Playwright
+from playwright.sync_api import Browser, Page, Playwright
 
 from tests.pages.visitor import Visitor
 
@@ -69,6 +69,11 @@ def launch(playwright: Playwright, downloads: Path) -> Browser:
     )
 
 
+def visitor_at(page: Page, folder: Path, downloads: Path) -> Visitor:
+    """Who knows the ways of this browser."""
+    return FirefoxVisitor(page, folder, downloads) if NAME == "firefox" else Visitor(page, folder)
+
+
 @dataclass
 class FirefoxVisitor(Visitor):
     """Over BiDi, Playwright hears neither of WebSockets nor of files that a page saves."""
@@ -76,6 +81,8 @@ class FirefoxVisitor(Visitor):
     downloads: Path
 
     def saves(self, button: str) -> Path:
+        for earlier in self.downloads.iterdir():  # saved by another button
+            earlier.unlink()
         self.press(button)
         deadline = time.monotonic() + PATIENCE_MS / 1000
         while (saved := self._whole_file()) is None:
@@ -107,8 +114,9 @@ class FirefoxVisitor(Visitor):
         self.press("Try again")
 
     def renews(self) -> None:
-        self.misses("Checking…")
-        self.page.evaluate(WATCH_FOR, ["Checking…", PATIENCE_MS])
+        busy = "One moment…" if "?staff" in self.page.url else "Checking…"
+        self.misses(busy)
+        self.page.evaluate(WATCH_FOR, [busy, PATIENCE_MS])
         self.press("Check again")
         self.page.evaluate("window.appeared")
-        self.misses("Checking…")
+        self.misses(busy)

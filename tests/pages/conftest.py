@@ -53,9 +53,7 @@ def visit(browser: Browser, downloads: Path, tmp_path: Path) -> Iterator[Visit]:
         page.on("console", lambda said: "Content Security Policy" in said.text and wrong.append(said.text))
         page.on("console", lambda said: said.type == "error" and print(said.text))
         page.goto(address)
-        if browsers.NAME == "firefox":
-            return browsers.FirefoxVisitor(page, tmp_path, downloads)
-        return Visitor(page, tmp_path)
+        return browsers.visitor_at(page, tmp_path, downloads)
 
     yield opened
     for context in browser.contexts:

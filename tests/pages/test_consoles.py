@@ -31,7 +31,7 @@ from p2pledger.demo.staff import (
 from p2pledger.demo.stage import MEMBERS, A, B
 from p2pledger.pages.names import read_names
 from p2pledger.pages.staff.sign_in import RETURN_PATH
-from tests.pages.conftest import PATIENCE_MS
+from tests.pages.browsers import FIREFOX_UNCONNECTED, PATIENCE_MS, visitor_at
 from tests.pages.visitor import Visitor
 from tests.pages.world import World, run, stage_of
 from tests.unit.client.test_expiry import certificate_file
@@ -90,7 +90,7 @@ def houses(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Houses]:
 
 
 @pytest.fixture
-def sign_in(houses: Houses, browser: Browser, tmp_path: Path) -> Iterator[SignIn]:
+def sign_in(houses: Houses, browser: Browser, downloads: Path, tmp_path: Path) -> Iterator[SignIn]:
     """A new browser of 320 px. No script may fail or break the content policy; only navigations reach the provider."""
     wrong: list[str] = []
 
@@ -103,7 +103,7 @@ def sign_in(houses: Houses, browser: Browser, tmp_path: Path) -> Iterator[SignIn
         page.on("console", lambda said: "Content Security Policy" in said.text and wrong.append(said.text))
         page.on("console", lambda said: said.type == "error" and print(said.text))
         page.goto(f"{houses.base(house)}/?staff")
-        visitor = Visitor(page, tmp_path)
+        visitor = visitor_at(page, tmp_path, downloads)
         if subject is not None:
             visitor.press("Sign in")
             at_provider(visitor, subject)
@@ -113,7 +113,7 @@ def sign_in(houses: Houses, browser: Browser, tmp_path: Path) -> Iterator[SignIn
     for context in browser.contexts:
         print(*(page.inner_text("body")[:1000] for page in context.pages))  # shown where the test has failed
         context.close()
-    assert wrong == []
+    assert [one for one in wrong if not FIREFOX_UNCONNECTED.match(one)] == []
 
 
 def at_provider(visitor: Visitor, subject: str, *, second_factor: bool = False) -> None:

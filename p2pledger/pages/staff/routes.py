@@ -29,6 +29,7 @@ from p2pledger.vault.connection import VaultAddress
 
 T = TypeVar("T")
 BODY_BYTES_MAX = 256 * 1024
+PARTING_S = 5.0
 REQUEST_S_MAX = 120.0
 _NOT_KEPT = {"cache-control": "no-store"}
 _Key = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
@@ -146,7 +147,7 @@ class StaffRoutes:
                 await browser.tell("failed", *_told(error))
             else:
                 await browser.tell("done")
-            await socket.close()
+            await browser.part()
 
     # Privacy officers
 
@@ -227,6 +228,14 @@ class _Socket:
         if message["type"] == "websocket.disconnect":
             raise WebSocketDisconnect
         return decode(kind, message.get("bytes") or b"", BODY_BYTES_MAX)
+
+    async def part(self) -> None:
+        """Let the browser hang up first: Firefox loses the last message where its own one meets a closed socket."""
+        with trio.move_on_after(PARTING_S):
+            while (await self.socket.receive())["type"] != "websocket.disconnect":
+                pass
+            return
+        await self.socket.close()
 
 
 async def _body(request: Request, kind: type[T]) -> T:
