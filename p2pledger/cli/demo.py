@@ -27,7 +27,6 @@ def demo(profile: ProfileName, keep: bool, folder: Path | None, pages: bool) -> 
     import trio
     from rich.console import Console
 
-    from p2pledger.demo.pages import show_pages
     from p2pledger.demo.profiles import tell_profile
     from p2pledger.demo.story import tell
 
@@ -36,6 +35,12 @@ def demo(profile: ProfileName, keep: bool, folder: Path | None, pages: bool) -> 
         console = Console(width=140)  # for a file: lines long enough for whole sentences
     # Only at checkpoints: in the midst of starting a process, Ctrl-C would leave it behind, unknown.
     if pages:
+        from p2pledger.pages.built import require_pages
+
+        require_pages()  # first: only the pages need a web server
+
+        from p2pledger.demo.pages import show_pages
+
         trio.run(show_pages, console, folder, restrict_keyboard_interrupt_to_checkpoints=True)
     elif profile == "full":
         trio.run(tell, console, folder, keep, restrict_keyboard_interrupt_to_checkpoints=True)

@@ -12,5 +12,5 @@ def require_pages(assets: Path = ASSETS) -> None:
     """Raises ConfigError naming what is missing to serve them."""
     if not (assets / "index.html").exists():
         raise ConfigError("the pages are not here: run 'make pages' in a checkout, or install a wheel that has them")
-    if not all(map(find_spec, ("anycorn", "starlette"))):
+    if not all(map(find_spec, ("anycorn", "httpx2", "starlette"))):
         raise ConfigError("the pages need a web server: pip install 'p2pledger[gateway]'")

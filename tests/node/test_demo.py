@@ -22,15 +22,20 @@ KEPT = (
     "4 triples tried",
 )
 """What must be in the story, in its words."""
+WITHOUT_EXTRAS = """
+import runpy, sys
+sys.modules.update(dict.fromkeys(["anycorn", "httpx2", "starlette", "paho", "hypothesis", "pytest"]))
+runpy.run_module("p2pledger", run_name="__main__")
+"""
+DEMO = [sys.executable, "-c", WITHOUT_EXTRAS, "demo"]
+"""As `make demo` has it: what only extras and tests install cannot be imported."""
 
 
 def test_the_demonstration_keeps_all_its_promises_and_cleans_up(tmp_path: Path) -> None:
     """One command, real processes, every claim checked, status 0, no process or file left. F-01: a request, its answer,
     and the records; F-10: stolen homes are combined, and searched, with the memory of the nodes, for the secret."""
     environ = {**os.environ, "TMPDIR": str(tmp_path), "NO_COLOR": "1"}
-    done = subprocess.run(
-        [sys.executable, "-m", "p2pledger", "demo"], env=environ, capture_output=True, text=True, check=False
-    )
+    done = subprocess.run(DEMO, env=environ, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout[-4_000:] + done.stderr[-2_000:]
     assert "promises held" in done.stdout
     for promise in KEPT:
@@ -51,7 +56,7 @@ def test_the_demonstration_keeps_all_its_promises_and_cleans_up(tmp_path: Path) 
 def test_each_first_project_runs_alone(profile: str, kept: str) -> None:
     """F-74: without vaults and joint keys, by the commands that people type. F-50 to F-54 are shown by the trial, F-60
     to F-63 by the medicines."""
-    command = [sys.executable, "-m", "p2pledger", "demo", "--profile", profile]
+    command = [*DEMO, "--profile", profile]
     done = subprocess.run(command, env={**os.environ, "NO_COLOR": "1"}, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout[-4_000:] + done.stderr[-2_000:]
     assert kept in done.stdout and "promises held" in done.stdout
