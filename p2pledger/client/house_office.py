@@ -89,6 +89,13 @@ class Askable:
     records: tuple[AllowedRecord, ...]
     """As FHIR calls them, in the order of the index."""
 
+    @staticmethod
+    def of(pid: bytes, custodian: bytes, part: AllowedPart) -> "Askable":
+        """As the custodian's vault has told it."""
+        index = ChartIndex(pid, custodian, tuple(map(_entry, part.records)))
+        card = None if part.card is None else ConsentCard.load(part.card)
+        return Askable(index, card, part.declared, part.by_name, part.records)
+
     def only(self, is_wanted: Callable[[str, int], bool]) -> "Askable | None":
         """Those of wanted types and months; None where there are none."""
         kept = [place for place, one in enumerate(self.records) if is_wanted(one.resource_type, one.month)]
@@ -126,7 +133,7 @@ class HouseOffice:
         """What of a chart the reader would be allowed now; as the house's node foresees, and no permission yet."""
         question = ListAllowed(Bytes16(reader.organisation), Bytes16(pid), purpose)
         reply = await self.links.ask(self.address, question, AllowedReply, reader.signing)
-        return [self._askable(pid, part) for part in reply.parts]
+        return [Askable.of(pid, self.organisation, part) for part in reply.parts]
 
     async def versions(
         self, reader: Persona, pid: bytes, purpose: Purpose, record: RecordRef
@@ -134,12 +141,7 @@ class HouseOffice:
         """As `allowed`, about all versions of one record; and their order, the newest first."""
         question = ListVersions(Bytes16(reader.organisation), Bytes16(pid), purpose, record)
         reply = await self.links.ask(self.address, question, VersionsReply, reader.signing)
-        return [self._askable(pid, part) for part in reply.parts], reply.newest_first
-
-    def _askable(self, pid: bytes, part: AllowedPart) -> Askable:
-        index = ChartIndex(pid, self.organisation, tuple(map(_entry, part.records)))
-        card = None if part.card is None else ConsentCard.load(part.card)
-        return Askable(index, card, part.declared, part.by_name, part.records)
+        return [Askable.of(pid, self.organisation, part) for part in reply.parts], reply.newest_first
 
     async def keep_card(self, card: ConsentCard) -> None:
         """A consent card that a patient has handed over."""

@@ -27,7 +27,6 @@ from p2pledger.demo.staff import PATIENT_NUMBER, allow_allergies, key_setting, o
 from p2pledger.demo.stage import DAY_MS, MEMBERS, A, B, DemoStage, all_clients, client_of, enter, now_ms
 from p2pledger.health.credentials import Group
 from p2pledger.office.slips import Slips
-from p2pledger.pages.built import require_pages
 from p2pledger.pages.copies import sealed_copy
 from p2pledger.pages.names import sign_names
 from p2pledger.pages.reasons import reason_file
@@ -39,8 +38,7 @@ PARAMETERS = {"heartbeat_ms": 2_000, "recovery_delay_min_ms": 1_000}
 
 
 async def show_pages(console: Console, folder: Path | None) -> None:
-    """Raises ConfigError where the pages were not built, DemoFailed."""
-    require_pages()
+    """Needs the built pages (`built.require_pages`); raises DemoFailed."""
     with tempfile.TemporaryDirectory(prefix="p2pledger-demo-") as temporary:
         root = folder or Path(temporary)
         with Cluster.create(root / "consortium", MEMBERS, params=PARAMETERS) as cluster:

@@ -176,7 +176,7 @@ class VaultSessions:
             requests.append(Request(operation, frozenset({len(requests)}), is_foreseen=True, slip=slip))
             records.append([Readable(record, ticket, office) for record in part.records])
         if not requests:
-            index = _something(pid, office.organisation)
+            index = unknown_record(pid, office.organisation)
             operation, ticket = ask_for(
                 asker.persona, self._chain, index, asker.purpose, asker.not_after_ms, reason=asker.reason
             )
@@ -215,7 +215,7 @@ class VaultSessions:
                 session.until_ms, session.records = 0, ()
 
 
-def _something(pid: bytes, custodian: bytes) -> ChartIndex:
+def unknown_record(pid: bytes, custodian: bytes) -> ChartIndex:
     """A record with names that nobody knows: asking for it is denied, and that is written down."""
     entry = IndexEntry(
         RecordRef(token_bytes(16), 0), "other", token_bytes(16), (token_bytes(16),), (), (custodian,), None, 197001

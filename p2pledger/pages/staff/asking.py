@@ -22,15 +22,13 @@ from msgspec.structs import replace
 from p2pledger.client.audit import words
 from p2pledger.client.audit.disclosures import Slip
 from p2pledger.client.house_office import Askable
-from p2pledger.client.records.chart_index import ChartIndex, IndexEntry
 from p2pledger.client.records.reading import ask_for
 from p2pledger.client.records.tickets import Ticket
 from p2pledger.client.signing import Draft
-from p2pledger.client.wallet.consents import ConsentCard, decision_of
+from p2pledger.client.wallet.consents import decision_of
 from p2pledger.client.wallet.keyring import Persona
 from p2pledger.fhir.compartments import ResourceClass
-from p2pledger.gateway.vault_sessions import SESSION_MS
-from p2pledger.health.commitments import RecordRef
+from p2pledger.gateway.vault_sessions import SESSION_MS, unknown_record
 from p2pledger.health.consent import AccessRequest
 from p2pledger.health.directory import Identity
 from p2pledger.health.purposes import Purpose
@@ -147,28 +145,11 @@ class _Asking:
 
     def _wanted(self, part: AllowedPart) -> Askable:
         records = tuple(one for one in part.records if not self.wish.classes or one.resource_class in self.wish.classes)
-        entries = tuple(
-            IndexEntry(
-                one.ref,
-                one.resource_class,
-                one.class_handle,
-                one.compartments,
-                one.labels,
-                one.authors,
-                one.encounter,
-                one.month,
-            )
-            for one in records
-        )
-        index = ChartIndex(self.patient.did, self.patient.organisation, entries)
-        card = None if part.card is None else ConsentCard.load(part.card)
-        return Askable(index, card, part.declared, part.by_name, records)
+        return Askable.of(self.patient.did, self.patient.organisation, replace(part, records=records))
 
     def _nothing(self) -> Askable:
         """A record that nobody knows: the patient's log has every question, also one that opens nothing."""
-        custodian, ref = self.patient.organisation, RecordRef(token_bytes(16), 0)
-        entry = IndexEntry(ref, "other", token_bytes(16), (token_bytes(16),), (), (custodian,), None, 197001)
-        return Askable(ChartIndex(self.patient.did, custodian, (entry,)), None, False, False, ())
+        return Askable(unknown_record(self.patient.did, self.patient.organisation), None, False, False, ())
 
     async def _decided(self, part: Askable) -> Ticket | None:
         """Have the chain decide; None for a denial."""
