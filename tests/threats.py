@@ -1,42 +1,34 @@
 """Which test shows which attack, and without which check, read from the tests themselves: `python -m tests.threats`."""
 
 import ast
-import re
+import tomllib
 from collections import defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
-ROOT = Path(__file__).parent.parent
-THREATS = ROOT / "docs" / "threats.md"
+import msgspec
 
-REASONS = {
-    "T28": "A crash is no choice of an attacker, and no single check answers it. Processes are killed at any moment in "
-    "tests/unit/storage/test_kill.py, at every boundary between effects in the simulator, and in "
-    "tests/node/test_crashes.py.",
-    "T29": "A loss of power cannot be staged in a test. The flags that it depends on are asserted at every start: "
-    "tests/unit/storage/test_ledger_on_disk.py `test_the_flags_are_the_safe_ones`.",
-    "T30": "A disk decides by itself when it is full. That the first failed write is final is shown in "
-    "tests/unit/storage/test_ledger_on_disk.py and tests/system/test_disk.py.",
-    "T34": "A wrong clock is refused by the rule of T22, by every other node; timers do not read it. Whole nodes with "
-    "wrong clocks: tests/system/test_clock.py.",
-    "T71": "There is no decision to switch off: a session has no other custodian's copies in its hands. Shown in "
-    "tests/unit/vault/test_replicas.py `test_a_replica_serves_copies_to_their_owner_alone`.",
-    "T79": "A browser believes what other clients believe, and T38 shows that. That it signs in by itself, for a node's"
-    " own key, is T4.",
-    "T93": "A crash is no choice of an attacker. A process is killed after each step of an erasure in "
-    "tests/unit/client/test_erasure.py, and what it has begun ends in the same.",
-    "T108": "No single check answers it. Liars surround observers in tests/simulation/test_observers.py.",
-}
-"""Rows without an attack test, and why."""
+ROOT = Path(__file__).parent.parent
+ROWS = ROOT / "tests" / "threats.toml"
 
 HEADING = """# Attacks and the checks that refuse them
 
-For each row of docs/threats.md: the tests that show the attack succeed with one check switched off, and refused with it
-on. A check is named by its function and the beginning of its statement. Where the precaution is not our code (a trust
-store, a setting), the victim is set up without it, and the precaution is described in words.
+For each row of tests/threats.toml: the tests that show the attack succeed with one check switched off, and refused with
+it on. A check is named by its function and the beginning of its statement. Where the precaution is not our code (a
+trust store, a setting), the victim is set up without it, and the precaution is described in words.
 """
+
+
+class Threat(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """One row."""
+
+    by: str
+    attack: str
+    outcome: str
+    untested: str = ""
+    """Why no attack test shows it."""
 
 
 @dataclass(frozen=True)
@@ -85,13 +77,18 @@ def _checks(test: ast.AST) -> Iterator[str]:
                 yield str(node.args[0].value)
 
 
-def threat_rows() -> list[str]:
-    """The rows of the tables in docs/threats.md, T5–T10 counted one by one; a row outside of a table is none."""
-    rows: list[int] = []
-    for table in re.findall(r"^\| # \|.*\n\|[-|]+\n((?:\|.*\n)+)", THREATS.read_text(), re.MULTILINE):
-        for first, last in re.findall(r"^\| T(\d+)(?:–T(\d+))? \|", table, re.MULTILINE):
-            rows += range(int(first), int(last or first) + 1)
-    return [f"T{row}" for row in sorted(rows)]
+def numbered(first: str, last: str = "") -> list[str]:
+    """The names from `first` to `last`, such as T5 to T10."""
+    return [f"T{number}" for number in range(int(first[1:]), int((last or first)[1:]) + 1)]
+
+
+@cache
+def threats() -> Mapping[str, Threat]:
+    """All rows in their order, T5 to T10 counted one by one; raises ValidationError where the file has another form."""
+    found = msgspec.convert(tomllib.loads(ROWS.read_text()), dict[str, Threat])
+    rows = [(row, threat) for name, threat in found.items() for row in numbered(*name.split("-"))]
+    assert len(rows) == len(dict(rows)), "a number names one threat"
+    return dict(rows)
 
 
 def report() -> str:
@@ -101,10 +98,11 @@ def report() -> str:
         for row in shown.rows:
             of_row[row].append(shown)
     parts = [HEADING]
-    for row in threat_rows():
+    for row, threat in threats().items():
         parts.append(f"\n## {row}\n\n")
-        if row in REASONS:
-            parts.append(f"{REASONS[row]}\n")
+        parts.append(f"Attack ({threat.by}): {threat.attack}.\n\nWhat happens: {threat.outcome}.\n\n")
+        if threat.untested:
+            parts.append(f"{threat.untested}\n")
         for shown in of_row[row]:
             parts.append(f"- {shown.path} `{shown.name}`; without\n")
             parts += [f"  - {check}\n" for check in shown.checks]

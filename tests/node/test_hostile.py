@@ -1,4 +1,4 @@
-"""The catalogue of docs/threats.md against one consortium of real processes, which goes on after each row.
+"""The catalogue of tests/threats.toml against one consortium of real processes, which goes on after each row.
 
 Three members run their nodes. The fourth lies, as a validator with its keys can; outsiders and clients come, too. Rows
 about disks, clocks and operators need machines of their own: `test_crashes.py`, `test_process.py`, `tests/system`.

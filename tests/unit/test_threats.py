@@ -2,16 +2,15 @@
 
 import re
 
-from tests.threats import REASONS, THREATS, report, shown_attacks, threat_rows
+from tests.threats import ROOT, numbered, report, shown_attacks, threats
 
 
 def test_every_row_has_an_attack_test_or_a_reason() -> None:
     shown = {row for attack in shown_attacks() for row in attack.rows}
-    rows = set(threat_rows())
-    assert rows - shown - REASONS.keys() == set(), "neither shown nor reasoned"
-    assert shown - rows == set(), "no such row in docs/threats.md"
-    assert REASONS.keys() - rows == set()
-    assert REASONS.keys() & shown == set(), "a reason for something that is shown"
+    reasoned = {row for row, threat in threats().items() if threat.untested}
+    assert threats().keys() - shown - reasoned == set(), "neither shown nor reasoned"
+    assert shown - threats().keys() == set(), "no such row in tests/threats.toml"
+    assert reasoned & shown == set(), "a reason for something that is shown"
 
 
 def test_every_attack_test_names_what_it_switches_off() -> None:
@@ -19,14 +18,16 @@ def test_every_attack_test_names_what_it_switches_off() -> None:
     assert [attack.name for attack in shown_attacks() if not attack.checks] == []
 
 
-def test_every_number_names_one_threat_in_a_table() -> None:
-    rows = threat_rows()
-    assert len(rows) == len(set(rows))
-    assert {f"T{row}" for row in re.findall(r"^\| T(\d+)", THREATS.read_text(), re.MULTILINE)} <= set(rows)
+def test_the_manual_names_every_threat_once() -> None:
+    """By number, under "Attacks that fail", and none that is not a row."""
+    section = (ROOT / "docs" / "threats.md").read_text().partition("## Attacks that fail")[2].partition("\n## ")[0]
+    named = [row for ends in re.findall(r"\b(T\d+)(?:\s+to\s+(T\d+))?", section) for row in numbered(*ends)]
+    assert sorted(named) == sorted(threats())
 
 
 def test_the_report_has_every_threat_and_every_attack_test() -> None:
     """`python -m tests.threats` prints it."""
     text = report()
-    assert re.findall(r"^## (T\d+)$", text, re.MULTILINE) == threat_rows()
+    assert re.findall(r"^## (T\d+)$", text, re.MULTILINE) == list(threats())
+    assert [row for row, threat in threats().items() if threat.attack not in text or threat.outcome not in text] == []
     assert [attack.name for attack in shown_attacks() if f"{attack.path} `{attack.name}`" not in text] == []
