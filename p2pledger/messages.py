@@ -145,6 +145,7 @@ class Relay(Record, frozen=True, tag=14):
     """Strictly growing per origin, also across restarts; what was seen is not carried again."""
     body: bytes
     signature: Signature
+    """By the origin's node key, over `p2pl/relay/1`, the chain and the four fields above."""
 
 
 class ConditionRequest(Record, frozen=True, tag=15):
@@ -154,7 +155,7 @@ class ConditionRequest(Record, frozen=True, tag=15):
 
 
 class ConditionAnswer(Record, frozen=True, tag=16):
-    """In the words of the client port, which the agreement does not read."""
+    """msgpack([StatusReply, ConditionReply]), as clients are told; the agreement does not read it."""
 
     serial: U64
     data: bytes

@@ -1,7 +1,20 @@
 """What a replica must not forget: the records of its vote journal (P19).
 
-Each record has a key in the store's journal table; a later record with the same key replaces the earlier one, but
-for votes, where the store refuses a different one: guard and journal are one.
+Each record has a key in the store's journal table. The store refuses a vote that differs from the one it has, so guard
+and journal are one. Integers in keys are big-endian.
+
+| record         | key                                                | a later one with this key                     |
+|----------------|----------------------------------------------------|-----------------------------------------------|
+| ViewRecord     | `view`                                             | replaces it; never with a lower (epoch, view) |
+| VoteRecord     | `s` ‖ kind (1) ‖ epoch (8) ‖ view (8) ‖ height (8) | must say the same                             |
+| LockRecord     | `lock`                                             | replaces it                                   |
+| BlockRecord    | `b` ‖ height (8) ‖ block hash                      | is the same                                   |
+| HaltRecord     | `halt`                                             | replaces it; a LiftHalt drops it (P22)        |
+| EvidenceRecord | `f` ‖ validator                                    | is not written: the first pair stays (P14)    |
+| ForkRecord     | `fork`                                             | replaces it                                   |
+| ClosedRecord   | `closed`                                           | must be the same                              |
+
+No ViewRecord, VoteRecord or LockRecord is taken after a ClosedRecord (L1).
 """
 
 from typing import TypeAlias

@@ -2,6 +2,21 @@
 
 One environment, because one transaction with one sync then makes a whole turn durable. `apply` belongs to one writer
 thread; everything else may be called from any thread and sees what was durable when it was called.
+
+Integers in keys are big-endian. *Sealed* means SHA-256 ‖ canonical bytes.
+
+| table     | key                     | value                                                                        |
+|-----------|-------------------------|------------------------------------------------------------------------------|
+| `meta`    | `kind`, `chain`, `node` | `ledger`, chain id, node id                                                  |
+|           | `format`                | 5; 6 after a promise (A2) or without old batches, which 0.1.0 refuses        |
+|           | `identity`              | 16 random bytes, which the sign floor knows                                  |
+|           | `relay serial`          | highest serial reserved for relays (8); none before the first                |
+|           | `gone`                  | height up to which batches may be missing (8); none before the first         |
+|           | `charter` and its epoch | sealed charter (P18); none of epoch 0                                        |
+| `blocks`  | height (8)              | sealed CommittedRecord                                                       |
+| `bodies`  | batch id                | the batch as it travelled; after a pruning a sealed PrunedBatch              |
+| `loose`   | batch id                | empty; marks bodies that belong to no committed block yet                    |
+| `journal` | `rules.journal_key`     | sealed JournalRecord (`consensus/journal.py`)                                |
 """
 
 from collections.abc import Iterator, Sequence

@@ -1,5 +1,6 @@
 """The port of a vault: that of a node for its clients, with questions of its own and one of them at a time.
 
+The service shows the organisation's node key, which callers pin from the genesis, and callers sign a hello as usual.
 Whoever proves a member's node key is that custodian; any other key is a reader's. What a reader is given is decided in
 `client/records/vault_service.py`.
 """

@@ -51,6 +51,11 @@ def test_pages_tell_no_history():
     assert {name: words for name, words in told.items() if words} == {}
 
 
+def test_the_manual_stays_short():
+    """What is added makes room for itself: say a thing once, and leave details to docstrings and `--help`."""
+    assert sum(len(page.read_text().split()) for page in ROOT.glob("docs/**/*.md")) <= 25_500
+
+
 def test_pages_that_code_names_exist():
     """Comments, messages and settings send readers to the manual."""
     files = [
