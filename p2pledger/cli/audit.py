@@ -11,6 +11,7 @@ from p2pledger.cli.connect import FILE, Connection, with_connection
 from p2pledger.cli.languages import language_option
 from p2pledger.cli.output import CommandGroup, say
 from p2pledger.cli.values import Hex, Instant
+from p2pledger.client.counting import counted
 from p2pledger.client.moments import moment
 from p2pledger.primitives.errors import InvalidInput, ProofError
 
@@ -55,14 +56,12 @@ def log(connection: Connection, pid: bytes | None) -> None:
     rows = [_row(connection, line, found.released.told(line), proven=True) for line in found.lines]
     rows += [_row(connection, line, NOT_YET, proven=False) for line in found.newer]
     connection.session.show_all(rows, _COLUMNS)
-    say(
-        f"verified: these are all {len(found.lines)} decisions up to height {found.height}, "
-        f"proven by a block of {moment(found.proven_ms)}"
-    )
+    whole = "this is the only decision" if len(found.lines) == 1 else f"these are all {len(found.lines)} decisions"
+    say(f"verified: {whole} up to height {found.height}, proven by a block of {moment(found.proven_ms)}")
     for recovery, release in found.released.recoveries((*found.lines, *found.newer)):
         say(f"keys of the patient's old wallet, for recovery {recovery.hex()}: released {release.text}")
     if found.newer:
-        say(f"{len(found.newer)} newer lines are not proven yet; the next checkpoint proves them")
+        say(f"{counted(len(found.newer), 'newer line is', 'newer lines are')} not proven until the next checkpoint")
     for alert in alerts:
         say(words.alert(alert, connection.members()))
 
@@ -234,7 +233,7 @@ def releases(connection: Connection) -> None:
     bad = [one for one in audited if not one.is_allowed or one.reported < one.entries]
     if bad:
         raise ProofError(
-            f"the chain does not confirm {len(bad)} of {len(audited)} accesses; the first is {bad[0].access_id.hex()}: "
-            f"{bad[0].verdict} at the last checkpoint"
+            f"the chain does not confirm {len(bad)} of {counted(len(audited), 'access', 'accesses')}; "
+            f"the first is {bad[0].access_id.hex()}: {bad[0].verdict} at the last checkpoint"
         )
-    say(f"the chain confirms all releases of {len(audited)} accesses")
+    say(f"the chain confirms all releases of {counted(len(audited), 'access', 'accesses')}")

@@ -9,6 +9,7 @@ from p2pledger.cli.connect import FILE, Connection, with_connection
 from p2pledger.cli.earlier_consents import end_versions, submit_after
 from p2pledger.cli.output import progress_bar, say
 from p2pledger.cli.values import Hex
+from p2pledger.client.counting import counted
 from p2pledger.client.moments import moment
 from p2pledger.primitives.errors import InvalidInput, Refused, Rejected
 
@@ -182,4 +183,4 @@ def names(connection: Connection, pid: bytes, target: Path | None) -> None:
         click.echo(text, nl=False)
         return
     write_new(target, text.encode(), 0o600)
-    say(f"{len(manifests)} batches; written to {target}")
+    say(f"{counted(len(manifests), 'batch', 'batches')}; written to {target}")

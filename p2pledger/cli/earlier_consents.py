@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 
 from p2pledger.cli.connect import Connection
 from p2pledger.cli.output import say
+from p2pledger.client.counting import for_people
 from p2pledger.primitives.errors import Rejected
 
 if TYPE_CHECKING:
@@ -102,4 +103,4 @@ def _tell(connection: Connection, what: str, consents: "Sequence[Consent]") -> N
 
     for one in consents:
         says = words.consent(one, None, connection.members(), now_ms())
-        say(f"consent {one.terms.consent_id.hex()} ({says['who']}, {says['what']}, {says['why']}) {what}")
+        say(for_people(f"consent {one.terms.consent_id.hex()} ({says['who']}, {says['what']}, {says['why']}) {what}"))

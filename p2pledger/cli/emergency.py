@@ -8,6 +8,7 @@ import click
 from p2pledger.cli.connect import FILE, Connection, with_connection
 from p2pledger.cli.output import CommandGroup, say
 from p2pledger.cli.values import Hex
+from p2pledger.client.counting import counted
 from p2pledger.client.moments import moment
 from p2pledger.primitives.errors import InvalidInput
 
@@ -122,7 +123,10 @@ def status(connection: Connection) -> None:
         for one in shelf.openings()
     ]
     connection.session.show_all(rows, ["opening", "when", "pid", "anchored", "overdue"])
-    say(f"{len(shelf.kept())} patients have a summary here; {len(waiting)} openings are not on the chain yet")
+    say(
+        f"{counted(len(shelf.kept()), 'patient has', 'patients have')} a summary here; "
+        f"{counted(len(waiting), 'opening is', 'openings are')} not on the chain yet"
+    )
 
 
 def _shelf(connection: Connection) -> "EmergencyShelf":

@@ -10,6 +10,7 @@ import click
 from p2pledger.cli.connect import FILE, Connection, vault_of, with_connection
 from p2pledger.cli.output import say
 from p2pledger.cli.values import Hex
+from p2pledger.client.counting import counted
 from p2pledger.health.vocabulary import ErasureBasis
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
 
@@ -182,7 +183,7 @@ def _go_on(connection: Connection, erase_id: bytes) -> bool:
     others = ", then ".join(one.erase_id.hex() for one in letters)
     say(f"next: p2pledger erase run {erase_id.hex()}, and once that is certified {others}")
     versions = sum(len(one.refs) for one in letters)
-    say(f"what comes after the first is about {versions} other versions of these records")
+    say(f"what comes after the first is about {counted(versions, 'other version')} of these records")
     return True
 
 

@@ -9,6 +9,7 @@ import click
 
 from p2pledger.cli.connect import FILE, Connection, with_connection
 from p2pledger.cli.output import CommandContext, CommandGroup, say, with_session
+from p2pledger.client.counting import counted
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 
 if TYPE_CHECKING:
@@ -78,7 +79,7 @@ def keep(session: CommandContext, folder: Path, cards: tuple[Path, ...]) -> None
     from p2pledger.gateway.house import hand_over
 
     trio.run(hand_over, house_in(session, folder), [read_card(path) for path in cards])
-    say(f"{len(cards)} consent cards are kept")
+    say(f"{counted(len(cards), 'consent card is', 'consent cards are')} kept")
 
 
 @gateway.command("start")

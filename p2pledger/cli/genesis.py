@@ -12,6 +12,7 @@ import click
 from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.chain.genesis import GENESIS_BYTES_MAX, Genesis, SignedGenesis, parse_genesis
 from p2pledger.cli.output import CommandContext, CommandGroup, say, with_session
+from p2pledger.client.counting import counted
 from p2pledger.client.moments import moment
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import InvalidInput
@@ -136,7 +137,7 @@ def install(session: CommandContext, file: Path) -> None:
     _check_is_first(made, "install")
     founding = install_genesis(session.home, parse_genesis(_read(file)))
     session.show(_summary(session, made))
-    say(f"installed; {founding.tolerated_faults} of {founding.validators.n} members may fail or lie")
+    say(f"installed; {founding.tolerated_faults} of {counted(founding.validators.n, 'member')} may fail or lie")
 
 
 def parse_pairs(given: tuple[str, ...]) -> dict[str, str]:

@@ -10,6 +10,7 @@ from p2pledger.cli.medicine_alerts import alerts
 from p2pledger.cli.medicine_server import serve
 from p2pledger.cli.output import CommandGroup, say
 from p2pledger.cli.values import Hex
+from p2pledger.client.counting import counted
 from p2pledger.primitives.errors import Code, ConfigError, InvalidInput, Refused
 
 if TYPE_CHECKING:
@@ -119,7 +120,7 @@ def commission(connection: Connection, serials: Path, gtin: str, lot: str, expir
         for units in batches(naming.unit(printed.gtin, line) for line in lines)
     ]
     connection.ask(connection.organisation().account, lambda ledger: put(ledger, made))
-    say(f"{len(lines)} packages are on the chain")
+    say(f"{counted(len(lines), 'package is', 'packages are')} on the chain")
 
 
 # Moving

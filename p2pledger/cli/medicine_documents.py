@@ -10,6 +10,7 @@ from p2pledger.cli import medicine as desk
 from p2pledger.cli.connect import FILE, Connection, with_connection
 from p2pledger.cli.output import CommandContext, with_session
 from p2pledger.cli.values import Hex
+from p2pledger.client.counting import counted
 from p2pledger.primitives.errors import InvalidInput, Refused
 
 if TYPE_CHECKING:
@@ -105,7 +106,7 @@ def validate(session: CommandContext, files: tuple[Path, ...]) -> None:
             rows.append({"file": file, "place": None, "id": None, "refused": str(error)})
     session.show_all(rows, ["file", "place", "id", "refused"])
     if refused := sum(row["refused"] is not None for row in rows):
-        raise InvalidInput(f"{refused} of {len(files)} documents are refused")
+        raise InvalidInput(f"{refused} of {counted(len(files), 'document is', 'documents are')} refused")
 
 
 def _read(file: Path) -> "Sequence[Event]":

@@ -15,6 +15,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from p2pledger.client.counting import for_people
+
 if TYPE_CHECKING:
     from p2pledger.client.records.vault import Progress
     from p2pledger.node.home import Home, Layout
@@ -158,7 +160,7 @@ def _cell(value: Any) -> str:
         case list() | tuple():
             return ", ".join(_cell(item) for item in value)
         case _:
-            text = str(value)
+            text = for_people(str(value))
             return "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in text)
 
 

@@ -6,6 +6,7 @@ import click
 
 from p2pledger.cli.connect import FILE, Connection, with_connection
 from p2pledger.cli.output import CommandGroup, say
+from p2pledger.client.counting import counted
 
 
 @click.group(cls=CommandGroup)
@@ -29,4 +30,4 @@ def import_(connection: Connection, table: Path) -> None:
     members = {member.name: member.organisation for member in connection.members()}
     rows = read_people(read_text(table, 256 * 1024 * 1024), home.card.organisation, members)
     PeopleTable(Tables(home.layout.office_tables, wallet.custodian)).enter(rows)
-    say(f"{len(rows)} identifiers are known now")
+    say(f"{counted(len(rows), 'identifier is', 'identifiers are')} known now")

@@ -6,6 +6,7 @@ import click
 
 from p2pledger.cli.connect import Connection, with_connection
 from p2pledger.cli.output import CommandGroup, say
+from p2pledger.client.counting import counted
 from p2pledger.client.moments import moment
 
 if TYPE_CHECKING:
@@ -89,14 +90,14 @@ def _waits_for(found: "Membership", wait: "StillMissing", time_ms: int, lost: "L
     if not wait.nodes:
         return "nothing: another change has made it impossible"
     if wait.due_ms is None:
-        votes = f"{wait.votes} more vote{'s' if wait.votes > 1 else ''}"
+        votes = counted(wait.votes, "more vote")
         return f"{votes}; not heard from {_names(found, wait.undecided) or 'nobody'}"
     if time_ms < wait.due_ms:
         return f"the notice to end, {moment(wait.due_ms)}"
     if lost is not None and lost.joint_keys:
         return "new shares of the joint key, which the nodes make by themselves"
     if lost is not None and lost.records:
-        return f"'record reseal' by {_names(found, lost.records)}: {sum(lost.records.values())} records"
+        return f"'record reseal' by {_names(found, lost.records)}: {counted(sum(lost.records.values()), 'record')}"
     nodes = f"the nodes of {_names(found, [seat.organisation for seat in wait.nodes])}: {wait.nodes_needed} at least"
     newcomers = _names(found, [seat.organisation for seat in wait.newcomers])
     return f"{nodes}, among them {newcomers}" if newcomers else nodes

@@ -15,6 +15,7 @@ from p2pledger.cli.record_reading import ask, export, get, handover, index
 from p2pledger.cli.record_relabelling import relabel, reseal
 from p2pledger.cli.record_taking import deposit, ingest
 from p2pledger.cli.values import Hex, ref_of
+from p2pledger.client.counting import counted
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
@@ -49,7 +50,10 @@ def list_(connection: Connection, batch: bytes | None, compartments: bool) -> No
         today = list(Judges.of_folder(connection.home().layout.labels).names)
         before = sum(row["records"] > 0 and row["judged by"] != today for row in rows)
         if before:
-            say(f"{before} batches were judged by other tables than those of today: see 'record relabel'")
+            say(
+                f"{counted(before, 'batch was', 'batches were')} judged by other tables than those of today: "
+                "see 'record relabel'"
+            )
     elif compartments:
         session.show_all(_compartment_rows(vault.manifest(batch)), ["compartment", "name", "records"])
     else:

@@ -7,6 +7,7 @@ import click
 
 from p2pledger.cli.connect import FILE, Connection, with_connection
 from p2pledger.cli.output import say
+from p2pledger.client.counting import counted
 from p2pledger.primitives.errors import ProofError
 
 if TYPE_CHECKING:
@@ -47,7 +48,11 @@ def check(connection: Connection, files: tuple[Path, ...]) -> None:
     silent = [one for one in compared if one.unsaid]
     if silent:
         raise ProofError(
-            f"{len(silent)} records have lost sensitive labels of which the patient's log says nothing; "
+            f"{counted(len(silent), 'record has', 'records have')} "
+            "lost sensitive labels of which the patient's log says nothing; "
             f"the first is {silent[0].earlier}, now {silent[0].later}"
         )
-    say(f"{len(held)} records stand on the chain; {len(compared)} later versions have lost nothing in silence")
+    say(
+        f"{counted(len(held), 'record stands', 'records stand')} on the chain; "
+        f"{counted(len(compared), 'later version has', 'later versions have')} lost nothing in silence"
+    )

@@ -8,6 +8,7 @@ from p2pledger.cli.connect import Connection, vault_of, with_connection
 from p2pledger.cli.output import progress_bar, say
 from p2pledger.cli.record_taking import deposit_all, origin_of
 from p2pledger.cli.values import Hex, MonthsValue
+from p2pledger.client.counting import counted
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
@@ -67,7 +68,10 @@ def relabel(connection: Connection, pid: bytes | None, withhold: bool, renew: bo
         return
     open_ones = sum(one.is_more_sensitive and not row["withheld"] for one, row in zip(found, rows, strict=True))
     if open_ones:
-        say(f"{open_ones} of them open by consents for less: --{'renew' if knows_versions else 'withhold'} stops that")
+        say(
+            f"{counted(open_ones, 'of them opens', 'of them open')} by consents for less: "
+            f"--{'renew' if knows_versions else 'withhold'} stops that"
+        )
 
 
 def _knows_versions(connection: Connection) -> bool:
@@ -86,7 +90,10 @@ def _renew(
     is_released = any(one.entry.capsule is not None for one in found)
     renewed = _commit_kept(connection, vault, people)
     renewed |= _new_versions(connection, vault, found, also_less, one_time=False, without_release=not is_released)
-    say(f"{sum(renewed.values())} records have new versions with the labels of today, proven")
+    say(
+        f"{counted(sum(renewed.values()), 'record has a new version', 'records have new versions')} "
+        "with the labels of today, proven"
+    )
 
 
 def _commit_kept(connection: Connection, vault: "Vault", people: "Sequence[bytes]") -> dict[bytes, int]:
@@ -203,7 +210,11 @@ def reseal(
     renewed |= _new_versions(connection, vault, found, True, one_time=one_time, without_release=False, excluding=first)
     if one_time:
         deposit_all(connection, vault, [*renewed, *_undeposited(connection, vault, people, renewed)])
-    say(f"{sum(renewed.values())} records are sealed anew, proven" if renewed else "no record needs it")
+    say(
+        f"{counted(sum(renewed.values()), 'record is', 'records are')} sealed anew, proven"
+        if renewed
+        else "no record needs it"
+    )
     earlier = [{"earlier version": ref} for each in people for ref in earlier_with_one_time_secrets(vault, each, table)]
     connection.session.show_all(earlier, ["earlier version"])
     if earlier:

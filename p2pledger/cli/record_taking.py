@@ -14,6 +14,7 @@ from p2pledger.cli.earlier_consents import tell_outgrown
 from p2pledger.cli.output import progress_bar, say
 from p2pledger.cli.patients import Given, patients_given
 from p2pledger.cli.values import Hex
+from p2pledger.client.counting import counted
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 
 if TYPE_CHECKING:
@@ -254,23 +255,30 @@ def _show(connection: Connection, charts: "Charts", taking: "Taking") -> None:
         )
     connection.session.show_all(rows, ["batch", "pid", "records", "height", "root"])
     records = sum(operation.n for operation, _ in taking.committed)
-    say(f"{taking.restricted} of {records} records are restricted")
+    say(f"{taking.restricted} of {counted(records, 'record is', 'records are')} restricted")
     if taking.unjudged:
-        say(f"{taking.unjudged} have codes that no table of sensitive codes knows: they are normal unless marked")
+        say(
+            f"{counted(taking.unjudged, 'has', 'have')} codes that no table of sensitive codes knows: "
+            "such records are normal unless marked"
+        )
     if taking.unchanged or taking.revised:
-        say(f"{taking.unchanged} records are unchanged and were not taken in again, {taking.revised} are new versions")
+        say(
+            f"{counted(taking.unchanged, 'record is unchanged and was', 'records are unchanged and were')} "
+            f"not taken in again, {counted(taking.revised, 'is a new version', 'are new versions')}"
+        )
     if taking.beside:
         say(
-            f"{taking.beside} records have changed and stand beside the earlier ones, which readers still see: "
-            "the chain's rules know no new versions yet"
+            f"{counted(taking.beside, 'record has changed and stands', 'records have changed and stand')} "
+            "beside earlier versions, which readers still see: the chain's rules know no new versions yet"
         )
     if taking.unclear:
         say(
-            f"{taking.unclear} records have ids that the chart has from several servers. Nobody says from which these "
-            "come, so they stand beside the others: use --source"
+            f"{counted(taking.unclear, 'record has an id', 'records have ids')} "
+            "that the chart has from several servers. Nobody says from which such "
+            "records come, so they stand beside the others: use --source"
         )
     if taking.known:
-        say(f"{len(taking.known)} batches were taken in before")
+        say(f"{counted(len(taking.known), 'batch was', 'batches were')} taken in before")
     for why, reason in charts.left_out.items():
         say(f"left out: {why}: {reason}")
     say("committed, proven. 'record list BATCH --compartments' shows what a consent can name")
@@ -315,8 +323,9 @@ def _deposit(connection: Connection, vault: "Vault", batches: "list[bytes]") -> 
         demand_enough(done)
         missing = [one for one in done.custody if one.reason]
         say(
-            f"batch {done.batch_id.hex()}: {len(done.custody) - len(missing)} validators have acknowledged their "
-            f"shares of {done.records} records; any {done.threshold} of them open one"
+            f"batch {done.batch_id.hex()}: "
+            f"{counted(len(done.custody) - len(missing), 'validator has', 'validators have')} acknowledged the "
+            f"shares of {counted(done.records, 'record')}; any {done.threshold} of them open one"
         )
         for one in missing:
             say(f"warning: {one.organisation} has acknowledged {one.acknowledged}: {one.reason}")

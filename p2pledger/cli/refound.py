@@ -8,6 +8,7 @@ import click
 from p2pledger.cli.connect import FILE
 from p2pledger.cli.output import CommandContext, CommandGroup, say, with_session
 from p2pledger.cli.statuses import FAILURE
+from p2pledger.client.counting import counted
 from p2pledger.client.moments import moment
 from p2pledger.primitives.errors import InvalidInput
 
@@ -271,7 +272,8 @@ def lines_about(made: "NextGenesis", shut: "Shut", has_executed: bool) -> list[s
         f"the old chain has ended with block {continued.tip.height}; "
         + ("this member's own execution agrees" if has_executed else "those who have closed vouch for its state"),
         f"missing: {', '.join(member.name for member in continued.missing) or 'nobody'}",
-        f"{shut.records} records in {shut.batches} batches and {shut.joint_keys} joint keys lose their last shares: "
+        f"{counted(shut.records, 'record')} in {counted(shut.batches, 'batch', 'batches')} "
+        f"and {counted(shut.joint_keys, 'joint key')} lose their last shares: "
         "they open for nobody until their custodians run 'record reseal --all'",
         f"it begins at {moment(made.created_ms)}, unless somebody shows a later block of the old chain",
     ]

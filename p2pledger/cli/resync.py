@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from p2pledger.cli.output import CommandContext, say, with_session
+from p2pledger.client.counting import counted
 
 if TYPE_CHECKING:
     from p2pledger.engine.executor import RootMismatch
@@ -61,9 +62,9 @@ def _explain(node: "StoppedNode") -> None:
     damage = node.damage()
     say(f"its state store is {'sound' if damage is None else f'damaged: {damage}'}")
     say(
-        f"{node.tip} blocks will be checked and executed with this version, from the genesis or, after a pruning, from "
-        "this node's last checkpoint; if every root agrees with the chain, the result replaces the "
-        "state store. Blocks, votes and the sign floor are not touched."
+        f"{counted(node.tip, 'block')} will be checked and executed with this version, from the genesis or, "
+        "after a pruning, from this node's last checkpoint; if every root agrees with the chain, the result replaces "
+        "the state store. Blocks, votes and the sign floor are not touched."
     )
 
 

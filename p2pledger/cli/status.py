@@ -6,6 +6,7 @@ import click
 
 from p2pledger.cli.connect import Connection, with_connection
 from p2pledger.cli.output import say
+from p2pledger.client.counting import counted
 from p2pledger.primitives.errors import Unreachable
 
 if TYPE_CHECKING:
@@ -81,7 +82,7 @@ def _show_one(connection: Connection) -> None:
             | {"observing": linked}
         )
     if found.n < 4:
-        say(f"with {found.n} members no fault is tolerated: if one stops, all stop, and a liar is believed")
+        say(f"with {counted(found.n, 'member')} no fault is tolerated: if one stops, all stop, and a liar is believed")
 
 
 def _record(found: "StatusReply") -> dict[str, Any]:

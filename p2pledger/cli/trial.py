@@ -10,6 +10,7 @@ from p2pledger.cli.connect import FILE, Connection, with_connection
 from p2pledger.cli.output import CommandContext, CommandGroup, say, with_session
 from p2pledger.cli.statuses import UNPROVEN
 from p2pledger.cli.values import Hex
+from p2pledger.client.counting import counted
 from p2pledger.client.moments import moment
 from p2pledger.primitives.errors import Code, InvalidInput, Refused
 
@@ -223,9 +224,12 @@ def _say_verdict(session: CommandContext, verdict: "StudyVerdict") -> None:
     rows = [{"finding": one.kind, "outcome": one.outcome, "detail": one.detail} for one in verdict.findings]
     session.show_all(rows, ["finding", "outcome", "detail"])
     say(f"chain {history.chain.hex()}, study {history.identifier.hex()}, as of {moment(history.proven_ms)}")
-    say(f"registered {moment(history.versions[0].time_ms)}; {verdict.analyses} analyses are those that the chain knows")
+    say(
+        f"registered {moment(history.versions[0].time_ms)}; "
+        f"{counted(verdict.analyses, 'analysis is the one', 'analyses are those')} that the chain knows"
+    )
     if others := history.study.analyses - verdict.analyses:
-        say(f"{others} more analyses were run, and are not in the report")
+        say(f"{counted(others, 'more analysis was run, and is', 'more analyses were run, and are')} not in the report")
     for line in verdict.traced:
         say(line)
     if verdict.unseen:

@@ -9,6 +9,7 @@ import click
 from p2pledger.cli.connect import FILE, Connection, node_at, own_node, with_connection
 from p2pledger.cli.output import CommandGroup, say
 from p2pledger.cli.values import Hex
+from p2pledger.client.counting import counted
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.primitives.ids import Bytes16
 
@@ -68,7 +69,7 @@ def put(connection: Connection, files: tuple[Path, ...]) -> None:
     kept = _run(replicas.keep, list(names))
     connection.session.show_all([{"name": name, "file": path} for name, path in names.items()], ["name", "file"])
     _say_failures(kept.failures)
-    say(f"{len(names)} objects, {kept.copies} durable copies of each")
+    say(f"{counted(len(names), 'object')}, {counted(kept.copies, 'durable copy', 'durable copies')} of each")
 
 
 @vault.command("get")
@@ -183,16 +184,22 @@ def repair(connection: Connection, restore: bool) -> None:
         }
     )
     if done.erased:
-        say(f"{len(done.erased)} objects of erased records still exist: 'erase recheck' here, 'erase replica' there")
+        say(
+            f"erased records still have {counted(len(done.erased), 'object')}: 'erase recheck' here, "
+            "'erase replica' there"
+        )
     if done.unnamed:
-        say(f"{done.unnamed} objects at replicas belong to no manifest and were left there")
+        say(f"{counted(done.unnamed, 'object')} without a manifest stayed at replicas")
     _say_failures(mended.failures)
     if mended.lost:
         raise Unavailable(
-            f"{len(mended.lost)} objects are lost everywhere; restore them from a backup with 'vault put'"
+            f"{counted(len(mended.lost), 'object is', 'objects are')} lost everywhere; "
+            "restore from a backup with 'vault put'"
         )
     if mended.failures:
-        raise Unavailable(f"{len(mended.failures)} replicas are not complete; try again when they are back")
+        raise Unavailable(
+            f"{counted(len(mended.failures), 'replica is', 'replicas are')} not complete; try again when all are back"
+        )
 
 
 async def enter_keepers(connection: Connection, ledger: "LedgerClient") -> None:

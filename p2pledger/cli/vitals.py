@@ -9,6 +9,7 @@ from p2pledger.cli.connect import FILE, Connection, with_connection
 from p2pledger.cli.output import CommandContext, CommandGroup, say, with_session
 from p2pledger.cli.record_taking import ONE_TIME, WITHOUT_RELEASE
 from p2pledger.cli.values import Hex
+from p2pledger.client.counting import counted
 from p2pledger.client.moments import moment
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 
@@ -144,7 +145,10 @@ def file(connection: Connection, beds: Path, patients: Path, one_time: bool, wit
     done = sorted(set(folder.minutes()) - set(folder.unproven()))
     found, nobody = _by_patient(folder, done, stays)
     if nobody:
-        say(f"{nobody} minutes of streams were measured on nobody whom both tables name: they stay here")
+        say(
+            f"{counted(nobody, 'minute of a stream was', 'minutes of streams were')} "
+            "measured on nobody whom both tables name: such minutes stay here"
+        )
     if not found:
         say("there is nothing to file")
         return

@@ -11,6 +11,7 @@ from p2pledger.cli.connect import FILE, Connection, with_connection
 from p2pledger.cli.following import follow
 from p2pledger.cli.output import CommandContext, CommandGroup, say, with_session
 from p2pledger.cli.wallet_views import consents, log, revoke, who
+from p2pledger.client.counting import counted
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.primitives.json_text import read_json
 
@@ -95,7 +96,7 @@ def restore(connection: Connection, file: Path, n_former: int, no_passphrase: bo
     elif restored.pending is not None:
         say(f"a rotation is not finished. Next: p2pledger wallet rotate --wallet {file}")
     else:
-        say(f"restored into {file}, known at {len(found)} organisations")
+        say(f"restored into {file}, known at {counted(len(found), 'organisation')}")
 
 
 @wallet.command("rotate")

@@ -13,6 +13,7 @@ import click
 from p2pledger.cli.connect import FILE, Connection, with_connection
 from p2pledger.cli.languages import explainer_for, language_option, show_told
 from p2pledger.cli.output import say
+from p2pledger.client.counting import counted, for_people
 from p2pledger.client.moments import moment
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 
@@ -206,7 +207,7 @@ def revoke(connection: Connection, number: int, yes: bool, language: str | None)
 
     found = _numbered(connection)
     if number > len(found):
-        raise InvalidInput(f"none of the {len(found)} consents has number {number}; see 'wallet consents'")
+        raise InvalidInput(f"there is no number {number} among {counted(len(found), 'consent')}; see 'wallet consents'")
     one, consent = found[number - 1]
     says = words.consent(consent, None, connection.members(), now_ms())
     identifier = consent.terms.consent_id
@@ -214,7 +215,7 @@ def revoke(connection: Connection, number: int, yes: bool, language: str | None)
         raise InvalidInput(f"consent {identifier.hex()} cannot be taken back: it is {says['now']}")
     at, explainer = _name(connection, one), explainer_for(connection, language)
     if explainer is None:
-        say(f"consent {identifier.hex()} at {at}: {says['who']}, {says['what']}, {says['until']}")
+        say(for_people(f"consent {identifier.hex()} at {at}: {says['who']}, {says['what']}, {says['until']}"))
     else:
         say(f"{at}: {'; '.join(explainer.permission(consent, None).values())}")
     question = "Take it back?" if explainer is None else explainer.language.say("wallet.sure")

@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from p2pledger.chain.validators import ValidatorSet
+from p2pledger.client.counting import counted
 from p2pledger.client.times import instant
 from p2pledger.health.log import LogLine
 from p2pledger.health.release_log import ReleaseLine
@@ -43,7 +44,7 @@ class Release:
         """In words: whether, of how many records, by how many validators, and since when."""
         if self.first_ms is None:
             return "no"
-        told = f"{self.records} record{'s' if self.records != 1 else ''}, {self.validators} of {self.of} validators"
+        told = f"{counted(self.records, 'record')}, {self.validators} of {self.of} validators"
         lacking = "" if self.is_open else f", {self.enough} needed"
         return f"{self.verdict}: {told}{lacking}, first reported {instant(self.first_ms)}"
 

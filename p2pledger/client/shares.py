@@ -8,6 +8,7 @@ from typing import Any
 import trio
 
 from p2pledger.chain.validators import Validator
+from p2pledger.client.counting import counted
 from p2pledger.client.links import Node
 from p2pledger.client.verify import Trusted, charters_of
 from p2pledger.health.recovery_release import ShareRequest
@@ -57,4 +58,7 @@ def _check(node: Node, reply: SharesReply, seats: Collection[Validator], request
     if all((seat.node, seat.id) != (node.key, reply.validator) for seat in seats):
         raise PeerFault(node.key, f"answers with shares of validator {reply.validator.hex()}, which is not its own")
     if len(reply.shares) != len(request.openings):
-        raise PeerFault(node.key, f"answers with {len(reply.shares)} shares for {len(request.openings)} records")
+        raise PeerFault(
+            node.key,
+            f"answers with {counted(len(reply.shares), 'share')} for {counted(len(request.openings), 'record')}",
+        )

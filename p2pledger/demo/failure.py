@@ -4,6 +4,7 @@ from contextlib import AsyncExitStack
 
 import trio
 
+from p2pledger.client.counting import counted
 from p2pledger.client.ledger import Receipt, open_ledger
 from p2pledger.demo.autopsy import remains_of, watching
 from p2pledger.demo.load import Load, quantile_ms
@@ -49,7 +50,7 @@ async def kill_the_primary(stage: DemoStage) -> int:
     narrator.check(
         f"{status.primary}, primary of view {status.view}, was killed with SIGKILL",
         in_flight >= IN_FLIGHT,
-        f"{in_flight} undecided transactions at {survivor} right after",
+        f"{counted(in_flight, 'undecided transaction')} at {survivor} right after",
     )
     narrator.check(
         "its journal shows a height prepared but not committed", bool(prepared), f"{prepared} above tip {tip}"

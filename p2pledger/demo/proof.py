@@ -10,6 +10,7 @@ from pathlib import Path
 
 import trio
 
+from p2pledger.client.counting import counted
 from p2pledger.client.export import code_name
 from p2pledger.client.joint_keys import Audited, audit_releases
 from p2pledger.client.ledger import Receipt
@@ -76,7 +77,8 @@ async def _audit_shares(stage: DemoStage) -> None:
     stage.narrator.check(
         "every share that left a validator is on the chain, under an access or a recovery that was allowed",
         bool(audited) and all(one.verdict == "reported" for one in audited),
-        f"{sum(one.reported for one in audited)} shares, {len({one.access_id for one in audited})} occasions",
+        f"{sum(one.reported for one in audited)} shares, "
+        f"{counted(len({one.access_id for one in audited}), 'occasion')}",
     )
 
 

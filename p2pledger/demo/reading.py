@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
+from p2pledger.client.counting import counted
 from p2pledger.client.export import code_name
 from p2pledger.client.records.chart_index import ChartIndex
 from p2pledger.client.records.manifest import Manifest, compartments_of
@@ -50,7 +51,7 @@ async def read_allergies(stage: DemoStage, manifest: Manifest, served: Served) -
         request, ticket = ask_for(doctor, ledger.founding.chain, allergies, "ETREAT", now_ms() + HOUR_MS, card=card)
         decided = decision_of((await stage.submit(ledger, request)).executed)
         narrator.check(
-            f"the doctor asks for {len(allergies.refs)} allergies: ALLOWED",
+            f"the doctor asks for {counted(len(allergies.refs), 'allergy', 'allergies')}: ALLOWED",
             decided.decision == Code.OK,
             f"under a consent of {CONSENT_MS // 1000} seconds",
         )

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from p2pledger.client.counting import counted
 from p2pledger.client.wallet.consents import ConsentCard
 from p2pledger.fhir.clinical_dates import MONTH_FIRST, MONTH_LAST
 from p2pledger.fhir.pcf import PcfConsent, Provision, read_consent
@@ -87,15 +88,16 @@ def _named(one: Provision) -> str:
 
 def _counted(one: PolicyException) -> str:
     kinds = [
-        (one.compartments, "{} parts of the chart"),
-        (one.classes, "{} kinds of records"),
-        (one.records, "{} single records"),
-        (one.authors, "records by some authors"),  # no number: one has several handles, and so has what is unclear
-        (one.encounters, "records of some encounters"),
+        (one.compartments, "part of the chart", "parts of the chart"),
+        (one.classes, "kind of records", "kinds of records"),
+        (one.records, "single record", "single records"),
     ]
-    parts = [text.format(len(handles)) for handles, text in kinds if handles]
+    parts = [counted(len(handles), singular, plural) for handles, singular, plural in kinds if handles]
+    # No numbers: an author has several handles, and so has what is unclear.
+    parts += ["records by some authors"] if one.authors else []
+    parts += ["records of some encounters"] if one.encounters else []
     labels = None if one.labels is None else ("",) * len(one.labels)
-    return _sentence(parts, labels, one.months, f"{len(one.actor_commits)} readers" if one.actor_commits else "")
+    return _sentence(parts, labels, one.months, counted(len(one.actor_commits), "reader") if one.actor_commits else "")
 
 
 def _sentence(parts: Sequence[str], labels: Sequence[str] | None, months: tuple[int, int] | None, readers: str) -> str:

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Literal, TypeAlias
 
 from p2pledger.chain.charter import Charters
+from p2pledger.client.counting import counted
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.times import instant
 from p2pledger.client.trials.history import StudyEvidence, ask_history, check_study
@@ -144,10 +145,13 @@ class _Checkpoint:
 def _study(proofs: ExtractProofs, charters: Charters) -> Iterator[_Line]:
     history = check_study(StudyEvidence(proofs.genesis, proofs.identifier, proofs.passages, proofs.values), charters)
     for number, version in enumerate(history.versions, start=1):
-        detail = f"{version.phase}; {len(version.design.endpoints)} outcomes"
+        detail = f"{version.phase}; {counted(len(version.design.endpoints), 'outcome')}"
         yield version.height, version.time_ms, f"design {number}", detail
     for number, data in enumerate(history.cuts, start=1):
-        detail = f"{data.cut.rows} rows of {data.cut.participants} participants, {data.cut.withdrawn} withdrawn"
+        detail = (
+            f"{counted(data.cut.rows, 'row')} of {counted(data.cut.participants, 'participant')}, "
+            f"{data.cut.withdrawn} withdrawn"
+        )
         yield data.height, data.time_ms, f"data cut {number}", f"{data.phase}; {detail}"
     for number, one in enumerate(history.runs, start=1):
         detail = f"data cut {one.run.cut}, code {one.run.code.hex()}, environment {one.run.environment.hex()}"

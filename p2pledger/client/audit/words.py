@@ -1,4 +1,8 @@
-"""Codes of the health layer in words that a patient understands (F-75). What has no words here shows its code."""
+"""Codes of the health layer in words that a patient understands (F-75). What has no words here shows its code.
+
+Sentences that release 0.1.0 gave in JSON stay as they were, even "1 readers"; `counting.for_people` mends them in
+tables.
+"""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -11,6 +15,7 @@ from p2pledger.chain.member_names import NamedMember
 from p2pledger.client.audit import formal
 from p2pledger.client.audit.exceptions import exceptions, opens_sensitive, period
 from p2pledger.client.audit.readers import readers_in
+from p2pledger.client.counting import counted
 from p2pledger.client.export import code_name
 from p2pledger.client.moments import moment
 from p2pledger.client.wallet.consents import ConsentCard
@@ -159,13 +164,13 @@ def actor(opening: ActorOpening | None, cards: Sequence[NamedMember], names: Map
 
 def limits(terms: ConsentGrant) -> str:
     """How a consent is limited beside its compartments, as the end of a sentence; empty where it is not."""
-    counted = [
+    kinds = [
         (terms.classes, "kinds of records"),
         (terms.records, "single records"),
         (terms.authors, "authors"),
         (terms.encounters, "encounters"),
     ]
-    found = [f"of {len(handles)} {name} only" for handles, name in counted if handles]
+    found = [f"of {len(handles)} {name} only" for handles, name in kinds if handles]
     if terms.months is not None:
         found.append(period(terms.months))
     if terms.labels is not None:
@@ -217,7 +222,11 @@ def log_line(line: LogLine, cards: Sequence[NamedMember], names: Mapping[bytes, 
 
 def _new_versions(line: LogLine, custodian: str) -> dict[str, object]:
     """No access: the custodian has changed records that it keeps."""
-    lost = f"; they lose {len(line.labels)} kinds of sensitive labels" if line.labels else ""
+    lost = (
+        f"; they lose {counted(len(line.labels), 'kind of sensitive label', 'kinds of sensitive labels')}"
+        if line.labels
+        else ""
+    )
     return {
         "who": custodian,
         "why": purpose(line.purpose),

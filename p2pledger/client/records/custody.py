@@ -5,6 +5,7 @@ from functools import partial
 
 import trio
 
+from p2pledger.client.counting import counted
 from p2pledger.client.joint_keys import newest_table
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.client.records.ingest import Capsules, Prepared, batch_operation
@@ -147,7 +148,8 @@ async def one_time_of(ledger: LedgerClient) -> Capsules:
     if table is None or not table.is_usable:
         standing = 0 if table is None else len(table.holders)
         raise Unavailable(
-            f"E_UNAVAILABLE: {standing} validators have announced a deposit key at the last checkpoint, "
+            f"E_UNAVAILABLE: {counted(standing, 'validator has', 'validators have')} announced a deposit key "
+            "at the last checkpoint, "
             f"{'n - f' if table is None else table.threshold} are needed; their nodes do it by themselves"
         )
     known = {node.key for node in ledger.nodes}

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 
 import trio
 
+from p2pledger.client.counting import counted
 from p2pledger.client.joint_keys import deposit_table
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.links import Node
@@ -180,7 +181,7 @@ def _reason(validator: bytes, missing: int, heard: _Heard) -> str:
     if validator in heard.silent:
         return heard.silent[validator]
     if heard.bad.get(validator):
-        return f"its shares of {heard.bad[validator]} records do not fit"
+        return f"its shares of {counted(heard.bad[validator], 'record')} do not fit"
     return "took them, and the chain has no acknowledgement yet"
 
 
@@ -189,7 +190,7 @@ def demand_enough(done: Deposited) -> None:
     if done.open:
         missing = "; ".join(f"{one.organisation}: {one.reason}" for one in done.custody if one.reason)
         raise Unavailable(
-            f"{Code.E_DEAL.name}: {done.open} of {done.records} records of batch {done.batch_id.hex()} are not "
-            f"acknowledged by {done.threshold} validators yet; {missing}; "
+            f"{Code.E_DEAL.name}: {done.open} of {counted(done.records, 'record')} of batch {done.batch_id.hex()} "
+            f"{'is' if done.records == 1 else 'are'} not acknowledged by {done.threshold} validators yet; {missing}; "
             f"go on with: p2pledger record deposit {done.batch_id.hex()}"
         )

@@ -19,6 +19,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
+from p2pledger.client.counting import counted
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.sealing import decrypt, encrypt, new_key, seal_to
 from p2pledger.client.wallet.keyring import Persona
@@ -273,7 +274,8 @@ class EmergencyShelf:
         if late:
             raise Rejected(
                 Code.E_OFFLINE_UNANCHORED,
-                f"{len(late)} emergency openings are older than {ANCHOR_WITHIN_MS // 3_600_000} h, not anchored, "
+                f"{counted(len(late), 'emergency opening is', 'emergency openings are')} "
+                f"older than {ANCHOR_WITHIN_MS // 3_600_000} h, not anchored, "
                 f"the first is number {late[0].number}; run: p2pledger emergency anchor",
             )
 

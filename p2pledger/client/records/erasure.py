@@ -23,6 +23,7 @@ from typing import Annotated, TypeVar
 
 from msgspec import Meta
 
+from p2pledger.client.counting import counted
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.client.records.backup import Backups
 from p2pledger.client.records.manifest import Manifest, copies_of, open_record, seal_manifest
@@ -473,7 +474,9 @@ def carry_out(asked: Erasure, house: House, patient: Patient, now_ms: int) -> It
         yield step
     left = remains(order, [house.vault.store])
     if left:
-        raise StoreError(f"{len(left)} objects of erasure {erase_id.hex()} are still there, {left[0].hex()} for one")
+        raise StoreError(
+            f"{counted(len(left), 'object')} of erasure {erase_id.hex()} remained, {left[0].hex()} for one"
+        )
     holder = house.custodian.organisation
     house.papers.keep(EraseReport(erase_id, Bytes16(holder), len(order.names), tuple(steps), Millis(now_ms)))
     yield "report"

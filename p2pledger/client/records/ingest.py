@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from functools import cache, partial
 
+from p2pledger.client.counting import counted
 from p2pledger.client.records.charts import Part
 from p2pledger.client.records.labelling import Judged, Judges
 from p2pledger.client.records.lasting import excluded_from, marks
@@ -417,7 +418,9 @@ def batch_operation(manifest: Manifest) -> RecordBatch:
     """
     if manifest.erased:
         raise Rejected(
-            Code.E_ERASED, f"batch {manifest.batch_id.hex()}: {len(manifest.erased)} records of it were erased"
+            Code.E_ERASED,
+            f"batch {manifest.batch_id.hex()}: "
+            f"{counted(len(manifest.erased), 'record of it was', 'records of it were')} erased",
         )
     counts = Counter(entry.compartment for entry in manifest.entries)
     months = [entry.month for entry in manifest.entries]

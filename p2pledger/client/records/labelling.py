@@ -18,6 +18,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from p2pledger.client.counting import counted
 from p2pledger.fhir.code_tables import CodeTable, Labels, judge, labels_in, read_table, read_value_set
 from p2pledger.fhir.default_codes import DEFAULT_CODES
 from p2pledger.fhir.inheritance import Known, Related, inherited, nothing
@@ -122,7 +123,10 @@ class Judges:
             raise InvalidInput(f"{self.program} failed with status {done.returncode}: {''.join(said)}")
         answers = done.stdout.decode(errors="replace").splitlines()
         if len(answers) != len(lines):
-            raise InvalidInput(f"{self.program} was asked about {len(lines)} records and answered {len(answers)} lines")
+            raise InvalidInput(
+                f"{self.program} was asked about {counted(len(lines), 'record')} "
+                f"and answered {counted(len(answers), 'line')}"
+            )
         return [
             labels_in(answer, f"{self.program}, line {number}") if answer.strip() else None
             for number, answer in enumerate(answers, start=1)

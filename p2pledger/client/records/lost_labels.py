@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 from typing import Any
 
+from p2pledger.client.counting import counted
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.health import keys
 from p2pledger.health.commitments import RecordLeaf, RecordProof, RecordRef, check_record
@@ -85,7 +86,7 @@ async def compare(ledger: LedgerClient, held: Sequence[Held]) -> list[Compared]:
     for ref, proof in held:
         batch = await chain.batch(ref.batch_id)
         if proof.size != batch.n:
-            raise ProofError(f"record {ref}: its batch has {batch.n} records, the proof says {proof.size}")
+            raise ProofError(f"record {ref}: its batch has {counted(batch.n, 'record')}, the proof says {proof.size}")
         check_record(proof, batch.root)
         version = await chain.version(ref)
         if version is not None:

@@ -12,6 +12,7 @@ from typing import Annotated, Literal, TypeAlias
 from msgspec import Meta
 from msgspec.structs import replace
 
+from p2pledger.client.counting import counted
 from p2pledger.client.sealing import Algorithm, decrypt, encrypt, new_key, seal_to
 from p2pledger.client.wallet.consents import Compartment
 from p2pledger.client.wallet.keyring import Custodian, Patient
@@ -230,7 +231,7 @@ class Manifest(Record, frozen=True):
         if any(entry.index == index for entry in self.erased):
             raise Rejected(Code.E_ERASED, f"record {self.ref(index)}: it was erased")
         size = len(self.entries) + len(self.erased)
-        raise Rejected(Code.E_NOT_FOUND, f"record {self.ref(index)}: its batch has {size} records")
+        raise Rejected(Code.E_NOT_FOUND, f"record {self.ref(index)}: its batch has {counted(size, 'record')}")
 
     def without(self, indices: Collection[int]) -> "Manifest":
         """The manifest with these records erased: their salts, keys' places and everything said of them are gone."""

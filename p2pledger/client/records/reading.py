@@ -17,6 +17,7 @@ from typing import Protocol
 
 import trio
 
+from p2pledger.client.counting import counted
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.records.chart_index import ChartIndex
@@ -223,7 +224,9 @@ def _told(progress: Progress, before: int, total: int, done: int) -> None:
 def _check_answer(wanted: Sequence[RecordRef], sealed: Sequence[SealedRecord]) -> None:
     """That the source gave what was asked for, each with the leaf that it belongs to; raises InvalidInput, Changed."""
     if [one.ref for one in sealed] != list(wanted):
-        raise InvalidInput(f"asked for {len(wanted)} records, the vault answered with {len(sealed)} others")
+        raise InvalidInput(
+            f"asked for {counted(len(wanted), 'record')}, the vault answered with {counted(len(sealed), 'other')}"
+        )
     for one in sealed:
         leaf = one.proof.leaf
         if leaf.index != one.ref.index:
@@ -367,9 +370,11 @@ def _too_few(heard: Heard, opening: _Opening, blamed: Sequence[Blame], epochs: E
     refusals = Counter(error.code for _, error in heard.failures if isinstance(error, Rejected))
     for code, count in refusals.most_common():
         if count > epochs.faulty_max and code not in _NOT_A_RULE:
-            return Rejected(code, f"{count} validators refuse; {said}")
+            return Rejected(code, f"{counted(count, 'validator refuses', 'validators refuse')}; {said}")
     threshold = opening.threshold
-    return Unavailable(f"E_UNAVAILABLE: {opening.good} validators sent good shares, {threshold} are needed; {said}")
+    return Unavailable(
+        f"E_UNAVAILABLE: {counted(opening.good, 'validator')} sent good shares, {threshold} are needed; {said}"
+    )
 
 
 def _unasked(heard: Heard, epochs: Epochs) -> Iterator[Blame]:

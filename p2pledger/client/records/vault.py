@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from p2pledger.client.counting import counted
 from p2pledger.client.records.manifest import (
     Manifest,
     ManifestEntry,
@@ -202,7 +203,7 @@ class Vault:
         for ref in refs:
             if name in names_of(self.manifest(ref.batch_id).entry(ref.index)):
                 return ref
-        raise Rejected(Code.E_NOT_FOUND, f"{name.hex()} belongs to none of {len(refs)} records")
+        raise Rejected(Code.E_NOT_FOUND, f"{name.hex()} belongs to none of {counted(len(refs), 'record')}")
 
     def wanted(self) -> list[bytes]:
         """All that must be there: the manifests, and what those name that are whole."""

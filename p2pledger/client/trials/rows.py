@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import IO, Any
 from xml.parsers import expat
 
+from p2pledger.client.counting import counted
 from p2pledger.client.trials.design import canonical
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import members_once, no_constant
@@ -97,7 +98,10 @@ def _csv(lines: Iterator[str], source: str, participant: str | None) -> Iterator
             if not any(cells):
                 continue
             if len(cells) != len(columns):
-                raise InvalidInput(f"{source}, line {reader.line_num}: {len(cells)} values for {len(columns)} columns")
+                raise InvalidInput(
+                    f"{source}, line {reader.line_num}: "
+                    f"{counted(len(cells), 'value')} for {counted(len(columns), 'column')}"
+                )
             yield _row(cells[place], dict(zip(columns, cells, strict=True)), f"{source}, line {reader.line_num}")
     except csv.Error as error:
         raise InvalidInput(f"{source}, line {reader.line_num}: {error}") from error

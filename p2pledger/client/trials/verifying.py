@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from hashlib import sha256
 from pathlib import Path
 
+from p2pledger.client.counting import counted
 from p2pledger.client.trials.design import DesignPaper, canonical, check_design, document_hash
 from p2pledger.client.trials.history import HISTORY_BYTES_MAX, StudyHistory, read_history
 from p2pledger.client.trials.judging import ReportedOutcome, ReportFinding, read_report, switches
@@ -90,10 +91,12 @@ def _trace_source(
                 found.add(number)
     if left:
         raise ProofError(
-            f"source: {len(left)} of {count} rows of {path.name} are not shown to be in the analysed data, the first "
+            f"source: {len(left)} of {counted(count, 'row')} of {path.name} "
+            "cannot be shown to be in the analysed data, the first "
             f"is row {min(left.values())}: they were changed or left out, or their participants have withdrawn"
         )
-    return f"all {count} rows of {path.name} are in data cut {_listed(found)}"
+    rows = f"the only row of {path.name} is" if count == 1 else f"all {count} rows of {path.name} are"
+    return f"{rows} in data cut {_listed(found)}"
 
 
 def _trace_programs(given: StudyOriginals, runs: Mapping[int, RunPaper]) -> Iterator[str]:
@@ -164,7 +167,10 @@ def _check_cut(folder: StudyFolder, history: StudyHistory, number: int) -> bool:
     for row in rows:
         leaves.add(row)
     if (leaves.root, leaves.count) != (cut.root, cut.rows):
-        raise ProofError(f"data cut {number}: its {leaves.count} rows are not those that the chain was told of")
+        raise ProofError(
+            f"data cut {number}: "
+            f"its {counted(leaves.count, 'row is not the one', 'rows are not those')} that the chain was told of"
+        )
     return True
 
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 
 import trio
 
+from p2pledger.client.counting import counted
 from p2pledger.client.vitals.collecting import MINUTE_MS, Collector, StreamMinute
 from p2pledger.client.vitals.minutes import GatewayFolder
 from p2pledger.client.vitals.samples import LINE_BYTES_MAX, Sample, read_line
@@ -150,5 +151,8 @@ class VitalsService:
             if one.faults:
                 self.tell(f"device {one.device!r}, {one.code!r}: {one.faults}")
         if self._refused.count:  # without the reason, which may quote a patient's value
-            self.tell(f"{self._refused.count} lines from the broker were no samples: 'vitals take' says why of a copy")
+            self.tell(
+                f"{counted(self._refused.count, 'line')} from the broker held no sample: "
+                "'vitals take' says why of a copy"
+            )
             self._refused = _Refusals()

@@ -19,6 +19,7 @@ from typing import Annotated, Literal, TypeVar
 import msgspec
 from msgspec import Meta, Struct
 
+from p2pledger.client.counting import counted
 from p2pledger.client.moments import moment
 from p2pledger.client.sealing import decrypt, encrypt
 from p2pledger.client.wallet.keyring import Persona, Wallet
@@ -202,7 +203,8 @@ def name_guardians(
         raise InvalidInput("the same guardian stands in two acceptances; each counts once")
     if not 2 <= threshold <= len(places) <= limits.GUARDIANS_MAX:
         raise InvalidInput(
-            f"{threshold} of {len(places)} guardians: at least 2 must be needed, of at most {limits.GUARDIANS_MAX}"
+            f"{threshold} of {counted(len(places), 'guardian')}: at least 2 must be needed, "
+            f"of at most {limits.GUARDIANS_MAX}"
         )
     operation = GuardianSet(
         persona.did,

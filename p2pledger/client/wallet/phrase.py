@@ -7,6 +7,7 @@ made anew from its 24 words is the same wallet, and a miswritten word is noticed
 from functools import cache
 from importlib import resources
 
+from p2pledger.client.counting import counted
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import InvalidInput
 
@@ -35,7 +36,7 @@ def secret_of(phrase: str) -> bytes:
     """
     given = phrase.lower().split()
     if len(given) not in _LENGTHS:
-        raise InvalidInput(f"a backup phrase of {len(given)} words; it has 12, 15, 18, 21 or 24")
+        raise InvalidInput(f"a backup phrase of {counted(len(given), 'word')}; it has 12, 15, 18, 21 or 24")
     number = 0
     for place, word in enumerate(given, start=1):
         index = _index().get(word[:_PREFIX])

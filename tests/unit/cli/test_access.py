@@ -114,7 +114,7 @@ def test_lines_after_the_checkpoint_are_marked(town, asked, card, patient, monke
     monkeypatch.setattr(town.chain, "log_reply", lambda *_: replace(before, newer=newer))
     shown = run("audit", "log", *town.as_person("patient.wallet"), "--output", "json")
     assert [row["proven"] for row in json.loads(shown.stdout)] == [True] * len(before.lines) + [False]
-    assert "1 newer lines" in shown.stderr
+    assert "1 newer line is" in shown.stderr
 
 
 def test_a_sealed_wallet_asks_once(town):

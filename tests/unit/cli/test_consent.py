@@ -44,7 +44,7 @@ def test_with_the_card_consents_are_shown_in_words(town, granted, doctor):
     assert opened["purposes"] == ["treatment (TREAT)"]
     assert (opened["state"], opened["uses"]) == ("in force", "unlimited")
     assert closed["who"].startswith("commitment ") and closed["what"] == ALLERGY
-    assert "have no card here" in run("consent", "show", *town.as_person("patient.wallet")).stderr
+    assert "1 of 1 consent has no card here" in run("consent", "show", *town.as_person("patient.wallet")).stderr
 
 
 def test_a_card_that_was_changed_is_not_believed(town, granted):

@@ -166,7 +166,7 @@ def test_who_keeps_copies_has_to_certify(town: Town, batch: str) -> None:
         again = run("erase", "holder", NAMES[1], *town.as_organisation())
         assert f"{NAMES[1]} is registered already" in again.stderr
         mended = run("vault", "repair", *town.as_organisation(), expect=75)
-        assert "1 replicas are not complete" in said(mended) and "is entered" not in mended.stderr
+        assert "1 replica is not complete" in said(mended) and "is entered" not in mended.stderr
     finally:
         config.write_text(before)
 

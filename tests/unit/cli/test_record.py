@@ -152,7 +152,7 @@ def test_a_changed_record_stands_beside_the_earlier_one(town):
     (row,) = json.loads(again.stdout)
     assert row["records"] == 1
     assert f"{len(chart['entry']) - 1} records are unchanged" in again.stderr
-    assert "1 records have changed and stand beside" in again.stderr
+    assert "1 record has changed and stands beside" in again.stderr
     (record,) = listed(town, row["batch"])
     assert (record["version"], record["superseded by"]) == (1, None)
 
@@ -235,7 +235,7 @@ def test_after_an_interruption_the_same_command_goes_on(town):
     (first,) = json.loads(run(*ingest, given[0]).stdout)
     rest = run(*ingest, *given)
     assert [row["batch"] for row in json.loads(rest.stdout)] != [first["batch"]]
-    assert "1 batches were taken in before" in rest.stderr
+    assert "1 batch was taken in before" in rest.stderr
 
 
 def test_one_page_of_a_search_in_utf_16_is_taken_in(town):

@@ -159,6 +159,7 @@ def test_who_may_see_what_until_when_and_one_step_back(town: Town, two_places: d
     assert [(row["number"], row["at"]) for row in shown] == [(1, NAMES[0]), (2, NAMES[1])]
     assert shown[0]["who"] == f"person {doctor}" and shown[0]["why"] == "treatment (TREAT)"
     assert shown[1]["who"] == "1 readers named on the consent card" and shown[1]["now"] == "holds"
+    assert "1 reader named on the consent card" in run("wallet", "consents", *owner).stdout
     assert "UTC" in shown[0]["until"]
 
     assert "nothing was taken back" in said(run("wallet", "revoke", 1, *owner, input="n\n", expect=2))
@@ -166,7 +167,7 @@ def test_who_may_see_what_until_when_and_one_step_back(town: Town, two_places: d
     after = rows("wallet", "consents", *owner)
     assert after[0]["now"].startswith("taken back at height") and after[1]["now"] == "holds"
     assert "cannot be taken back" in said(run("wallet", "revoke", 1, *owner, "--yes", expect=2))
-    assert "consents has number 3" in said(run("wallet", "revoke", 3, *owner, "--yes", expect=2))
+    assert "no number 3 among 2 consents" in said(run("wallet", "revoke", 3, *owner, "--yes", expect=2))
 
 
 def test_who_looked_when_why_and_on_which_basis(town: Town, two_places: dict[str, str], doctor: str) -> None:

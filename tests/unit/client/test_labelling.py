@@ -70,7 +70,7 @@ def test_a_program_is_asked_about_each_record(tmp_path: Path) -> None:
     ("text", "reason"),
     [
         ("echo no service >&2; exit 3", "failed with status 3: no service"),
-        ("echo N", "was asked about 3 records and answered 1 lines"),
+        ("echo N", "was asked about 3 records and answered 1 line"),
         ("echo N; echo SECRET; echo N", "line 2: 'SECRET' is no sensitivity code"),
     ],
 )

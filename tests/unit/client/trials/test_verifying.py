@@ -149,7 +149,7 @@ def test_a_source_record_is_followed_to_the_report_without_the_others(sponsor: S
         path.unlink()
     assert verdict("P1,40").is_as_said
     for other in ("P1,41", "P11,20"):
-        with pytest.raises(ProofError, match="source: 1 of 1 rows"):
+        with pytest.raises(ProofError, match="source: 1 of 1 row of"):
             verdict(other)
     shown = files.papers / "rows-2.json"
     shown.write_text(shown.read_text().replace('\\"40', '\\"41'))

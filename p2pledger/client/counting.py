@@ -1,0 +1,31 @@
+"""Numbers with their nouns, as people read them: 1 record, 2 records."""
+
+import re
+
+_RELEASED = {
+    "1 readers named on": "1 reader named on",
+    "1 parts of the chart": "1 part of the chart",
+    "of 1 kinds of records only": "of 1 kind of records only",
+    "of 1 single records only": "of 1 single record only",
+    "of 1 authors only": "of 1 author only",
+    "of 1 encounters only": "of 1 encounter only",
+    "its shares of 1 records": "its shares of 1 record",
+    "asked to erase 1 records": "asked to erase 1 record",
+    "1 records are being erased": "1 record is being erased",
+    "by 1 holders": "by 1 holder",
+    "of 1 holders have deleted": "of 1 holder has deleted",
+    "as all 1 holders certify": "as its holder certifies",
+    "of 1 times": "of 1 time",
+}
+"""Phrases of `audit/words.py` that release 0.1.0 gave in JSON, where programs may rely on them."""
+_PHRASE = re.compile(rf"\b(?:{'|'.join(_RELEASED)})\b")
+
+
+def counted(number: int, one: str, many: str = "") -> str:
+    """`1 record`, `2 records`. Give `many` where an s is not enough, as for `batch` or `record is`."""
+    return f"{number} {one if number == 1 else many or one + 's'}"
+
+
+def for_people(text: str) -> str:
+    """A sentence whose JSON must stay as it was released, with singulars where it counts one."""
+    return _PHRASE.sub(lambda found: _RELEASED[found[0]], text)
