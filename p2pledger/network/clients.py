@@ -4,6 +4,7 @@ This part knows who asks and how much at once; what the answer is, is the handle
 wrong ends that session only.
 """
 
+import math
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
@@ -15,6 +16,7 @@ import structlog
 import trio
 
 from p2pledger.network.accounts import ACCOUNTS_MAX, STRANGERS_ACCOUNTS_MAX, Accounts
+from p2pledger.network.alarm import Alarm
 from p2pledger.network.api import (
     DETAIL_CHARS_MAX,
     Challenge,
@@ -98,6 +100,7 @@ class _Connection:
     slots: trio.Semaphore
     unread_max: int
     feeds: int = 0
+    silence: Alarm = field(default_factory=Alarm)
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
 
 
@@ -260,6 +263,7 @@ class ClientServer:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._write, connection)
                     async with trio.open_nursery() as requests:
+                        requests.start_soon(self._end_when_silent, connection, requests.cancel_scope)
                         await self._read(connection, requests)
                         requests.cancel_scope.cancel()
                     scope.deadline = trio.current_time() + _FAREWELL_S
@@ -321,12 +325,16 @@ class ClientServer:
 
     async def _receive(self, connection: _Connection, decoder: FrameDecoder, heard: float) -> bytes:
         """The next bytes; none: the session is over. `heard`: when the last whole frame was dealt with."""
-        with trio.move_on_at(heard + self._patience_s(self.settings.silence_s, decoder.unfinished)):
-            data = bytes(await connection.stream.receive_some(_RECEIVE_BYTES))
-            self.counters.bytes_in += len(data)
-            return data
+        connection.silence.set(heard + self._patience_s(self.settings.silence_s, decoder.unfinished))
+        data = bytes(await connection.stream.receive_some(_RECEIVE_BYTES))
+        connection.silence.set(math.inf)  # while we do not read, the silence is ours
+        self.counters.bytes_in += len(data)
+        return data
+
+    async def _end_when_silent(self, connection: _Connection, reading: trio.CancelScope) -> None:
+        await connection.silence.wait()
         self.counters.silent += 1
-        return b""
+        reading.cancel()
 
     def _patience_s(self, seconds: float, size: int) -> float:
         return seconds + size / self.settings.line_bytes_per_s

@@ -5,10 +5,12 @@ Both sides say Hello as their first frame; after that a link carries messages bo
 
 import math
 from dataclasses import dataclass
+from typing import Protocol
 
 import trio
 
 from p2pledger.chain.block import PROTOCOL_VERSION
+from p2pledger.network.alarm import Alarm
 from p2pledger.network.budget import Budget, Rates
 from p2pledger.network.frame import FrameDecoder, Tag, encode_frame
 from p2pledger.network.lobby import receive_first
@@ -106,6 +108,16 @@ class Frames:
 LinkEvent = Connected | Disconnected | LinkFailed | Frames
 
 
+class LinkEvents(Protocol):
+    """Where links tell what happens: a channel, or whoever would read one."""
+
+    def send_nowait(self, event: LinkEvent, /) -> None:
+        """Raises trio.WouldBlock while there is no room."""
+
+    async def send(self, event: LinkEvent, /) -> None:
+        """Waits for room."""
+
+
 PEER_RATES = Rates(bytes_per_s=32 * 1024 * 1024, frames_per_s=20_000)
 
 
@@ -164,6 +176,7 @@ class Link:
         self._counters = counters
         self._outbox = Outbox(settings.out_bytes_max)
         self._scope = trio.CancelScope()
+        self._silence = Alarm()
         self._reason = "closed by the other side"
         self.is_up = True
         """Nobody has dropped it yet."""
@@ -183,7 +196,7 @@ class Link:
         """
         if not self.is_up:
             return False
-        if not self._outbox.push(frame):
+        if not self._outbox.send(frame):
             self._counters.out_queue_full += 1
             self.drop(f"read too slowly: {self._outbox.size} bytes waiting, the limit is {self._outbox.bytes_max}")
             return False
@@ -198,12 +211,13 @@ class Link:
             self._reason = reason
             self._scope.cancel()
 
-    async def run(self, events: trio.MemorySendChannel[LinkEvent]) -> str:
+    async def run(self, events: LinkEvents) -> str:
         """Carry messages until the link ends; why it ended."""
         try:
             with self._scope:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._write)
+                    nursery.start_soon(self._drop_when_silent)
                     await self._read(events)
         finally:
             self._outbox.close()  # at once: what refers to this link may be found to be garbage much later
@@ -215,30 +229,25 @@ class Link:
         except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
             self.drop(f"broken: {tls_reason(error)}")
 
-    async def _read(self, events: trio.MemorySendChannel[LinkEvent]) -> None:
-        decoder = FrameDecoder(limits.FRAME_BYTES_MAX)
-        budget = Budget(self._settings.rates, trio.current_time())
-        with trio.CancelScope() as silence:
-            try:
-                await self._read_until_end(decoder, budget, silence, events)
-            except InvalidInput as error:
-                self.drop(str(error))
-            except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
-                self.drop(f"broken: {tls_reason(error)}")
-        if silence.cancelled_caught:
-            self.drop(f"no complete frame for {self._settings.silence_s:g} s")
+    async def _drop_when_silent(self) -> None:
+        await self._silence.wait()
+        self.drop(f"no complete frame for {self._settings.silence_s:g} s")
+
+    async def _read(self, events: LinkEvents) -> None:
+        try:
+            await self._read_until_end(events)
+        except InvalidInput as error:
+            self.drop(str(error))
+        except (trio.BrokenResourceError, trio.ClosedResourceError) as error:
+            self.drop(f"broken: {tls_reason(error)}")
         self.drop(self._reason)
 
-    async def _read_until_end(
-        self,
-        decoder: FrameDecoder,
-        budget: Budget,
-        silence: trio.CancelScope,
-        events: trio.MemorySendChannel[LinkEvent],
-    ) -> None:
-        counters = self._counters
+    async def _read_until_end(self, events: LinkEvents) -> None:
+        decoder = FrameDecoder(limits.FRAME_BYTES_MAX)
+        budget = Budget(self._settings.rates, trio.current_time())
+        counters, silence = self._counters, self._silence
         unpaid = 0
-        silence.deadline = trio.current_time() + self._settings.silence_s
+        silence.set(trio.current_time() + self._settings.silence_s)
         while data := await self._stream.receive_some(RECEIVE_BYTES):
             before = decoder.frames
             bodies = decoder.feed(bytes(data))
@@ -247,7 +256,7 @@ class Link:
             if decoder.frames == before:
                 continue
             counters.messages_in += len(bodies)
-            silence.deadline = math.inf  # while we do not read, the silence is ours
+            silence.set(math.inf)  # while we do not read, the silence is ours
             pause_s = budget.spend(unpaid, decoder.frames - before, trio.current_time())
             unpaid = 0
             if bodies and not self.is_taken:
@@ -262,7 +271,7 @@ class Link:
             if pause_s:
                 counters.throttled += 1
                 await trio.sleep(pause_s)
-            silence.deadline = trio.current_time() + self._settings.silence_s
+            silence.set(trio.current_time() + self._settings.silence_s)
 
     def __repr__(self) -> str:
         return f"Link({short(self.node)}, dialed by {short(self.dialer)})"

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 import trio
 
 from p2pledger.network.frame import HEAD_BYTES, Tag, check_length
+from p2pledger.network.streams import Prompt
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 
@@ -26,6 +27,7 @@ class MeteredStream(trio.abc.Stream):
 
     def __init__(self, transport: trio.abc.Stream, bytes_max: int = limits.HANDSHAKE_BYTES_MAX) -> None:
         self._transport = transport
+        self._prompt = transport if isinstance(transport, Prompt) else None
         self._bytes_max = bytes_max
         self._left: int | None = bytes_max
 
@@ -42,6 +44,9 @@ class MeteredStream(trio.abc.Stream):
         if self._left is not None:  # it may have been lifted meanwhile
             self._left -= len(data)
         return data
+
+    def send_now(self, data: bytes | bytearray | memoryview) -> int:
+        return 0 if self._prompt is None else self._prompt.send_now(data)
 
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
         await self._transport.send_all(data)

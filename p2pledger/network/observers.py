@@ -1,7 +1,8 @@
 """Links between observers and the nodes that serve them, over a port of their own.
 
-TLS proves the key of whoever serves, as it does for clients. The observer signs a challenge with its node key, shows
-its pass, and is told whether it is served and whom else it may follow. What stands then is a link as between members.
+TLS proves the key of whoever serves, as it does for clients. The observer answers the Challenge with `[hello, pass or
+nil, address]`, the hello signed with its node key, and is told whether it is served and whom else it may follow. What
+stands then is a link as between members, on which the observer may send `messages.ObserverQuestion` only.
 Who is let in, and whom to follow, is up to the caller (`p2pledger/observers.py`).
 """
 

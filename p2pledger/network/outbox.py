@@ -9,13 +9,14 @@ import trio
 
 from p2pledger.network.frame import PING
 from p2pledger.network.readers import Readers
+from p2pledger.network.streams import TlsOver
 
 WRITE_BYTES_MAX = 64 * 1024
 """At once: TLS copies what it is given, and only a finished write shows that the other side reads."""
 
 
 class Outbox:
-    """The out-list of one stream. `push` never waits; `run` is the writer task.
+    """The out-list of one stream. `push` and `send` never wait; `run` is the writer task.
 
     `among` counts it with others until it is closed, and may call `end` to have the connection ended.
     """
@@ -33,6 +34,9 @@ class Outbox:
         self._is_closing = False
         self._is_closed = False
         self._written = trio.lowlevel.ParkingLot()
+        self._idle: TlsOver | None = None
+        """The stream, while its writer has nothing to do."""
+        self._sent_at = 0.0
         self._among.enter(self)
 
     def push(self, frame: bytes) -> bool:
@@ -48,6 +52,16 @@ class Outbox:
         self._among.queued(len(frame))
         self._wake.set()
         return not self._is_closed
+
+    def send(self, frame: bytes) -> bool:
+        """As `push`, for what should not wait for company: written on the spot if nothing is ahead of it."""
+        stream = self._idle
+        if stream is None or self._frames or len(frame) > min(self.bytes_max, WRITE_BYTES_MAX) or self._is_closed:
+            return self.push(frame)
+        if not stream.send_now(frame):
+            return self.push(frame)
+        self._sent_at = trio.current_time()
+        return not stream.is_behind or self.push(b"")
 
     async def room(self, bytes_max: int) -> None:
         """Return once at most so many bytes wait."""
@@ -76,25 +90,37 @@ class Outbox:
 
     async def run(self, stream: trio.abc.SendStream, ping_s: float = math.inf) -> None:
         """Write until `finish` or `close`, a ping after `ping_s` without anything else. Raises what the stream does."""
+        self._sent_at = trio.current_time()
         while not self._is_closed:
             if not self._frames:
                 if self._is_closing:
                     return
-                self._wake = trio.Event()
-                if ping_s == math.inf:  # a scope costs as much as a frame
-                    await self._wake.wait()
-                    continue
-                with trio.move_on_after(ping_s) as quiet:
-                    await self._wake.wait()
-                if quiet.cancelled_caught and not self._frames:
-                    self.push(PING)
+                await self._rest(stream, ping_s)
                 continue
             data = self._next()
             await stream.send_all(data)
+            self._sent_at = trio.current_time()
             if not self._is_closed:
                 self.size -= len(data)
                 self.moved = self._among.taken(len(data))
                 self._written.unpark_all()
+            if self._frames:
+                await trio.lowlevel.checkpoint()
+
+    async def _rest(self, stream: trio.abc.SendStream, ping_s: float) -> None:
+        """Until something is pushed, which a ping is when it is due."""
+        self._wake = trio.Event()
+        self._idle = stream if isinstance(stream, TlsOver) else None
+        try:
+            if ping_s == math.inf:  # a scope costs as much as a frame
+                await self._wake.wait()
+                return
+            with trio.move_on_at(self._sent_at + ping_s):
+                await self._wake.wait()
+        finally:
+            self._idle = None
+        if not self._frames and trio.current_time() >= self._sent_at + ping_s:
+            self.push(PING)
 
     def _next(self) -> bytes | memoryview:
         """All that waits, or the first `WRITE_BYTES_MAX` of it."""

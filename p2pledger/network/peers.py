@@ -1,8 +1,12 @@
 """The mesh: one link to every other node that we may talk to, kept up for as long as the node runs.
 
 One side of a pair dials, so that there is one link. If it does not come, its settings may have an old address, and
-the other side dials, too; of two links the one dialed by the smaller id stays. What arrives goes in batches into one
-bounded channel whose reader is the node's driver; what leaves is queued at once.
+the other side dials, too; of two links the one dialed by the smaller id stays. What arrives goes in batches to the
+node's driver, or into one bounded channel; what leaves is written or queued at once.
+
+Of two links by the same dialer the newer stays. A dialer's TLS handshake ends before the acceptor has judged it, so a
+link stands only once the other side's hello has come. Frames queued on a broken link are lost; on a new link both sides
+say where they stand. `link.LinkSettings` has the times.
 """
 
 from collections import deque
@@ -20,6 +24,7 @@ from p2pledger.network.link import (
     Link,
     LinkCounters,
     LinkEvent,
+    LinkEvents,
     LinkFailed,
     LinkSettings,
     OtherVersion,
@@ -107,7 +112,8 @@ class PeerLinks:
         """In which version the others last did."""
         self._transport = transport
         self._hello = PeerHello(WIRE_VERSION, chain, self.node)
-        self._send_events, self.events = trio.open_memory_channel[LinkEvent](self.settings.inbox_batches)
+        sent, self.events = trio.open_memory_channel[LinkEvent](self.settings.inbox_batches)
+        self._send_events: LinkEvents = sent
         self._lobby = Lobby(self.settings.pre_auth_max)
         self._links: dict[NodeId, Link] = {}
         self._quarantined: dict[NodeId, float] = {}
@@ -133,6 +139,10 @@ class PeerLinks:
         self._start_dialers()
 
     # What the driver calls
+
+    def report_to(self, taker: LinkEvents) -> None:
+        """Instead of `events`, which costs a turn of the event loop for each; before `serve`."""
+        self._send_events = taker
 
     async def serve(
         self, host: str, port: int, *, task_status: trio.TaskStatus[int] = trio.TASK_STATUS_IGNORED

@@ -18,6 +18,7 @@ from contextlib import contextmanager
 import trio
 
 from p2pledger.network.certificates import certificate_pem, key_pem, node_id_of
+from p2pledger.network.streams import TlsOver
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import ConfigError, InvalidInput, PeerFault
 from p2pledger.primitives.ids import NodeId
@@ -31,7 +32,7 @@ ALPN_OBSERVER = "p2pledger-observer/1"
 _OPEN_FILES = ("/dev/fd", "/proc/self/fd")
 """Where a process finds its own open files; a chroot may lack either."""
 
-TlsStream = trio.SSLStream[trio.abc.Stream]
+TlsStream = TlsOver | trio.SSLStream[trio.abc.Stream]
 
 
 def peer_contexts(

@@ -17,13 +17,13 @@ from typing import Generic, NamedTuple, Protocol, TypeVar
 import structlog
 import trio
 
+from p2pledger.network.streams import TcpListener, TcpStream, TlsOver
 from p2pledger.network.tls import (
     ALPN_CLIENT,
     ALPN_OBSERVER,
     ALPN_PEER,
     ALPN_SIGNER,
     ALPN_VAULT,
-    TlsStream,
     client_port_context,
     handshake,
     peer_contexts,
@@ -103,14 +103,14 @@ class TlsOverTcp:
 
     async def listen(self, host: str, port: int) -> Listening:
         listeners = await _listeners_at(host, port)
-        return Listening(listeners, int(listeners[0].socket.getsockname()[1]))
+        return Listening([*map(TcpListener, listeners)], int(listeners[0].socket.getsockname()[1]))
 
     async def connect(self, host: str, port: int) -> trio.abc.Stream:
         with _as_os_error(host):
-            return await trio.open_tcp_stream(host, port)
+            return TcpStream(await trio.open_tcp_stream(host, port))
 
     def origin(self, stream: trio.abc.Stream) -> str:
-        assert isinstance(stream, trio.SocketStream)
+        assert isinstance(stream, TcpStream | trio.SocketStream)
         try:
             return str(stream.socket.getpeername()[0])
         except OSError:
@@ -123,7 +123,7 @@ class TlsOverTcp:
         context, protocol = client_port_context(key, certificate, self._protocol), self._protocol
 
         def secured(stream: trio.abc.Stream) -> Secured[None]:
-            tls: TlsStream = trio.SSLStream(stream, context, server_side=True, https_compatible=True)
+            tls = TlsOver(stream, context, server_side=True)
 
             async def shake() -> None:
                 await tls.do_handshake()
@@ -136,7 +136,7 @@ class TlsOverTcp:
 
     def to_client_port(self, stream: trio.abc.Stream, server: NodeId) -> Secured[NodeId]:
         protocol = self._protocol
-        tls: TlsStream = trio.SSLStream(stream, pinning_client_context(protocol), https_compatible=True)
+        tls = TlsOver(stream, pinning_client_context(protocol))
         return Secured(tls, lambda: handshake(tls, lambda proven: proven == server, protocol))
 
     def random_bytes(self, size: int) -> bytes:
@@ -171,7 +171,7 @@ class TlsOverAnySocket(TlsOverTcp):
         return await trio.open_unix_socket(host.removeprefix(UNIX))
 
     def origin(self, stream: trio.abc.Stream) -> str:
-        assert isinstance(stream, trio.SocketStream)
+        assert isinstance(stream, TcpStream | trio.SocketStream)
         return UNIX if stream.socket.family == trio.socket.AF_UNIX else super().origin(stream)
 
 
@@ -226,13 +226,13 @@ class _MutualTls:
         self._accepting, self._dialing = peer_contexts(self._key, self._certificate, members)
 
     def accept(self, stream: trio.abc.Stream, is_expected: IsExpected) -> Secured[NodeId]:
-        return _peer_end(trio.SSLStream(stream, self._accepting, server_side=True, https_compatible=True), is_expected)
+        return _peer_end(TlsOver(stream, self._accepting, server_side=True), is_expected)
 
     def dial(self, stream: trio.abc.Stream, is_expected: IsExpected) -> Secured[NodeId]:
-        return _peer_end(trio.SSLStream(stream, self._dialing, https_compatible=True), is_expected)
+        return _peer_end(TlsOver(stream, self._dialing), is_expected)
 
 
-def _peer_end(tls: TlsStream, is_expected: IsExpected) -> Secured[NodeId]:
+def _peer_end(tls: TlsOver, is_expected: IsExpected) -> Secured[NodeId]:
     return Secured(tls, lambda: handshake(tls, is_expected, ALPN_PEER))
 
 
