@@ -211,12 +211,14 @@ class Catchup:
         yield from self._transfers.due(self._is_stuck())
         if self.syncer.is_active:
             yield from self._ask_header()
-        if self.syncer.wants_blocks and self.syncer.asked is None and self._timers.monotonic_ms < self._next_ask_ms:
+        if not self.syncer.wants_blocks:
+            return
+        if self.syncer.asked is None and self._timers.monotonic_ms < self._next_ask_ms:
             self._timers.at("sync", self._next_ask_ms)
             return
         links = sorted(self._router.links)
         node = self.syncer.next_peer(links, self._timers.monotonic_ms)
-        if node is None and links and self.syncer.wants_blocks and self.syncer.asked is None:
+        if node is None and links and self.syncer.asked is None:
             self._timers.at("sync", self.syncer.resumes_ms(links))
         if node is not None:
             yield from transmit(self._router.send(node, RangeRequest(Height(self._executor.executed + 1))))

@@ -195,7 +195,7 @@ class Engine:
                 self._batches.on_verified(event, self._proposing.wanted_headers())
                 return self._proposing.try_again()
             case on.OwnSigned():
-                return self._on_own(event.signed)
+                return self._on_own(event.signed, event.is_sent)
             case on.Submitted():
                 return iter((self.admission.answer(event, now),))
             case on.DutiesOwed():
@@ -302,9 +302,17 @@ class Engine:
         self._watch.view_changed()
         self._following.start_anew()
 
-    def _on_own(self, signed: Signed) -> Iterator[EngineEffect]:
+    def directly(self, signed: Signed) -> on.Transmit | None:
+        """What takes our statement to all members, if that needs no relay: a relay's serial must be durable first."""
+        if self._stopped or not self.router.links or not self.router.members <= self.router.links:
+            return None
+        [transmission] = self.router.broadcast(wire.Agreement(signed))
+        return on.Transmit(transmission)
+
+    def _on_own(self, signed: Signed, is_sent: bool) -> Iterator[EngineEffect]:
         self.pulse.hears(self.me, wire.Agreement(signed))
-        yield from transmit(self.router.broadcast(wire.Agreement(signed)))
+        if not is_sent:
+            yield from transmit(self.router.broadcast(wire.Agreement(signed)))
         yield from self._tell(replica_event.Received(replica_event.Verified(signed)))
 
     # Epochs

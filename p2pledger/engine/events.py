@@ -87,6 +87,8 @@ class OwnSigned(Value, frozen=True):
     """The answer to SignMessage."""
 
     signed: Signed
+    is_sent: bool = False
+    """Whether the driver has sent it already, as `Engine.directly` said."""
 
 
 class Submitted(Value, frozen=True):

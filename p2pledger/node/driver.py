@@ -5,6 +5,7 @@ durable write serves them all.
 """
 
 import logging
+import math
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
@@ -47,6 +48,7 @@ from p2pledger.engine.events import (
 )
 from p2pledger.engine.ports import AppendBlock, LedgerStore, LedgerWrite, Shelf, StateStore
 from p2pledger.network import link as link_event
+from p2pledger.network.alarm import Alarm
 from p2pledger.network.observers import ObserverLinks
 from p2pledger.network.peers import PeerLinks
 from p2pledger.node.metrics import Metrics
@@ -57,7 +59,8 @@ from p2pledger.primitives.errors import Divergence, P2PLedgerError, Rejected, St
 from p2pledger.primitives.ids import ChainId, NodeId, Signature
 from p2pledger.storage.sign_floor import SignFloor
 
-EVENTS_PER_TURN = 512
+EVENTS_AT_ONCE = 256
+"""Twice in a turn: before the verifier's look, and after it."""
 INBOX_HIGH = 4_096
 """News waiting for the driver at which links are not read any further."""
 FLOOR_EVERY_HEIGHTS = 64
@@ -128,6 +131,9 @@ class Driver:
     """Processor time by phase, for the metrics; taken once a turn and once a write."""
     _inbox: deque[EngineEvent] = field(default_factory=deque)
     _wake: trio.Event = field(default_factory=trio.Event)
+    _alarm: Alarm = field(default_factory=Alarm)
+    _alarm_ms: int | None = None
+    """When the engine wants to be called again."""
     _room: trio.Event = field(default_factory=trio.Event)
     _handed_in: list[_HandedIn] = field(default_factory=list)
     """Since the last turn."""
@@ -162,6 +168,7 @@ class Driver:
     def submit(self, job: Submission) -> None:
         """Check a client's signatures, then call its `done`."""
         self.verifier.ask_submission(job)
+        self._wake.set()
 
     def hand_in(self, transactions: Sequence[Transaction], answered: Answered) -> None:
         """Give checked transactions to the engine; `answered` is called with what it says of each."""
@@ -175,7 +182,8 @@ class Driver:
         await self._perform(self.engine.start())
         self.engine.executor.learn_tree()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self._read_links)
+            self.links.report_to(_FromLinks(self))
+            nursery.start_soon(self._ring)
             nursery.start_soon(self.verifier.run)
             nursery.start_soon(self._flush_in_background)
             task_status.started()
@@ -183,28 +191,56 @@ class Driver:
 
     async def _turns(self) -> None:
         while True:
-            if not (self._inbox or self._handed_in):
-                self._wake = trio.Event()
-                wake = self.engine.next_wake()
-                if wake is None:
-                    await self._wake.wait()
-                else:
-                    with trio.move_on_after(max(0.0, (wake - self.now.monotonic_ms) / 1000)):
-                        await self._wake.wait()
-            effects: list[EngineEffect] = []
-            began_s = time.thread_time()
-            if self._handed_in:
-                effects += self.engine.handle(self._all_handed_in(), self.now)
-            for _ in range(min(EVENTS_PER_TURN, len(self._inbox))):
-                effects += self.engine.handle(self._inbox.popleft(), self.now)
+            await self._news()
+            effects = self._ask_verifier(self._handle_news())
+            self.verifier.check_few()
+            effects += self._handle_news()
             wake = self.engine.next_wake()
             if wake is not None and wake <= self.now.monotonic_ms:
-                effects += self.engine.handle(Woke(), self.now)
-            self.cpu_s["engine"] += time.thread_time() - began_s
+                effects += self._handle((Woke(),))
             if len(self._inbox) < INBOX_HIGH:
                 self._room.set()
             await self._perform(effects)
+
+    async def _news(self) -> None:
+        """Return once there is something to do, and other tasks have had their turn."""
+        wake, now_ms = self.engine.next_wake(), self.now.monotonic_ms
+        if self._inbox or self._handed_in or self.verifier.has_few or (wake is not None and wake <= now_ms):
             await trio.lowlevel.checkpoint()
+            return
+        if wake != self._alarm_ms:
+            self._alarm_ms = wake
+            self._alarm.set(math.inf if wake is None else trio.current_time() + (wake - now_ms) / 1000)
+        self._wake = trio.Event()
+        await self._wake.wait()
+
+    async def _ring(self) -> None:
+        while True:
+            await self._alarm.wait()
+            self._alarm.set(math.inf)
+            self._alarm_ms = None
+            self._wake.set()
+
+    def _handle_news(self) -> list[EngineEffect]:
+        events: list[EngineEvent] = [self._all_handed_in()] if self._handed_in else []
+        events += [self._inbox.popleft() for _ in range(min(EVENTS_AT_ONCE, len(self._inbox)))]
+        return self._handle(events) if events else []
+
+    def _handle(self, events: Iterable[EngineEvent]) -> list[EngineEffect]:
+        began_s = time.thread_time()
+        effects = [effect for event in events for effect in self.engine.handle(event, self.now)]
+        self.cpu_s["engine"] += time.thread_time() - began_s
+        return effects
+
+    def _ask_verifier(self, effects: list[EngineEffect]) -> list[EngineEffect]:
+        """The other effects. Checks wait for no write, and the answers to a few belong to the same turn."""
+        others: list[EngineEffect] = []
+        for effect in effects:
+            if isinstance(effect, VerifyMessage | VerifyBatch):
+                self._perform_one(effect)
+            else:
+                others.append(effect)
+        return others
 
     def _all_handed_in(self) -> Submitted:
         """All of a turn is one event: what any event may make possible is looked at once for them."""
@@ -274,13 +310,7 @@ class Driver:
                 pass
             case SignMessage():
                 signature = self.signer.sign(effect.message)
-                if signature is None:
-                    return ()
-                signed = Signed(effect.message, signature)
-                began_s = time.thread_time()
-                follow = self.engine.handle(OwnSigned(signed), self.now)  # a node's own commit executes the block
-                self.cpu_s["engine"] += time.thread_time() - began_s
-                return follow
+                return () if signature is None else self._say(Signed(effect.message, signature))
             case VerifyMessage():
                 self.verifier.ask_message(effect)
             case VerifyBatch():
@@ -317,6 +347,13 @@ class Driver:
                 raise effect.cause or (Divergence if effect.is_divergence else P2PLedgerError)(effect.reason)
         return ()
 
+    def _say(self, signed: Signed) -> list[EngineEffect]:
+        """Others get a vote before it is counted here: it may decide a block, which takes long to execute and write."""
+        sent = self.engine.directly(signed)
+        if sent is not None:
+            self._perform_one(sent)
+        return self._handle((OwnSigned(signed, is_sent=sent is not None),))
+
     async def _flush_in_background(self) -> None:
         while True:
             while self._flushes:
@@ -328,25 +365,27 @@ class Driver:
             self._flush_wake = trio.Event()
             await self._flush_wake.wait()
 
-    async def _read_links(self) -> None:
-        async for event in self.links.events:
-            match event:
-                case link_event.Connected():
-                    log.info("link_came_up", **self._who(event.node))
-                    self.post(LinkUp(event.node))
-                case link_event.Disconnected():
-                    log.info("link_went_down", **self._who(event.node), reason=event.reason)
-                    self.post(LinkDown(event.node))
-                case link_event.LinkFailed():
-                    log.info("link_failed", **self._who(event.node), reason=event.reason)
-                case link_event.Frames():
-                    for body in event.bodies:
-                        self.post(FromPeer(event.node, body))
-            await self.room()
+    def hear(self, event: link_event.LinkEvent) -> None:
+        """What has happened on a link to another member."""
+        match event:
+            case link_event.Frames():
+                for body in event.bodies:
+                    self.post(FromPeer(event.node, body))
+            case link_event.Connected():
+                log.info("link_came_up", **self._who(event.node))
+                self.post(LinkUp(event.node))
+            case link_event.Disconnected():
+                log.info("link_went_down", **self._who(event.node), reason=event.reason)
+                self.post(LinkDown(event.node))
+            case link_event.LinkFailed():
+                log.info("link_failed", **self._who(event.node), reason=event.reason)
 
     async def room(self) -> None:
-        """Return once it has caught up with its news, so that whoever brings more is not read any faster."""
-        while len(self._inbox) >= INBOX_HIGH:
+        """Return once it has caught up with its news, so that whoever brings more is not read any faster.
+
+        All who wait go on together: who brings much must not take the room again before the others have had it.
+        """
+        if len(self._inbox) >= INBOX_HIGH:
             if self._room.is_set():
                 self._room = trio.Event()
             await self._room.wait()
@@ -395,3 +434,20 @@ class Driver:
         nodes = {member.id.hex(): member.node for member in self.engine.replica.validators.members}
         node = nodes.get(text)
         return next((name for key, name in charters.names.items() if key == node or key.hex() == text), None)
+
+
+@dataclass(frozen=True, slots=True)
+class _FromLinks:
+    """What links report to: while the driver is behind with its news, they wait and read nothing."""
+
+    driver: Driver
+
+    def send_nowait(self, event: link_event.LinkEvent) -> None:
+        if self.driver.news_waiting >= INBOX_HIGH:
+            raise trio.WouldBlock
+        self.driver.hear(event)
+
+    async def send(self, event: link_event.LinkEvent) -> None:
+        await trio.lowlevel.checkpoint()
+        await self.driver.room()
+        self.driver.hear(event)

@@ -24,8 +24,22 @@ def machine_time() -> Now:
 
 
 async def in_a_thread(write: Callable[[], None]) -> None:
-    """In a worker thread. Not abandoned on cancellation: a commit under way is finished before the process ends."""
-    await trio.to_thread.run_sync(write)
+    """In a worker thread. Not abandoned on cancellation: a commit under way is finished before the process ends.
+
+    Each vote waits for this, and `trio.to_thread` adds a turn of the event loop and two renamings of its thread.
+    """
+    await trio.lowlevel.checkpoint_if_cancelled()
+    task, token = trio.lowlevel.current_task(), trio.lowlevel.current_trio_token()
+    limiter = trio.to_thread.current_default_thread_limiter()
+    try:
+        limiter.acquire_nowait()
+    except trio.WouldBlock:
+        await limiter.acquire()
+    try:
+        trio.lowlevel.start_thread_soon(write, lambda done: token.run_sync_soon(trio.lowlevel.reschedule, task, done))
+        await trio.lowlevel.wait_task_rescheduled(lambda _: trio.lowlevel.Abort.FAILED)
+    finally:
+        limiter.release()
 
 
 @dataclass(frozen=True, slots=True)

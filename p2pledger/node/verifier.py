@@ -1,15 +1,17 @@
-"""Checks signatures off the driver's thread: votes first, then peers' batches, then clients' transactions.
+"""Checks signatures: votes first, then peers' batches, then clients' transactions.
 
-libsodium releases the interpreter lock, so worker threads really run beside the driver. Queues are bounded by
-what the engine asks for (votes, wanted batches) and by the client port's intake control (submissions).
+A few are checked within the driver's turn, more by workers. Checks release the interpreter lock, so worker threads
+really run beside the driver. Queues are bounded by what the engine asks for (votes, wanted batches) and by the client
+port's intake control (submissions).
 """
 
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import islice
-from typing import Literal, TypeVar
+from typing import Any, Literal, TypeAlias, TypeVar
 
 import trio
 
@@ -21,10 +23,11 @@ from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import NodeId
 
-T = TypeVar("T")
 R = TypeVar("R")
 SignedKind = Literal["vote", "batch", "transaction", "submission"]
 """What a signature stands under: an agreement message, a batch, a transaction in a batch, one a client hands in."""
+_Job: TypeAlias = tuple[str, Callable[[], Any], int, Callable[[Any], None]]
+"""Its kind, the check, which any thread may run, how many signatures that is, and what takes the result."""
 
 VOTES_PER_NODE = 4_096
 """Two votes for each of W heights in 8 views of 50 validators, carried on for others, are 3,200 at the very most."""
@@ -78,7 +81,9 @@ class Verifier:
     _batches: deque[VerifyBatch] = field(default_factory=deque)
     _queued: Counter[NodeId] = field(default_factory=Counter)
     _batches_queued: Counter[NodeId] = field(default_factory=Counter)
+    _batch_bytes: int = 0
     _submissions: deque[Submission] = field(default_factory=deque)
+    _signatures_submitted: int = 0
     submissions_waiting: int = 0
     """Transactions in them."""
     _idle: trio.lowlevel.ParkingLot = field(default_factory=trio.lowlevel.ParkingLot)
@@ -99,7 +104,7 @@ class Verifier:
             return
         self._queued[job.node] += 1
         self._votes.append(job)
-        self._idle.unpark()
+        self._share_out()
 
     def ask_batch(self, job: VerifyBatch) -> None:
         """Queue a batch; one too many of a node is not looked at, it is pulled again when a block names it."""
@@ -109,14 +114,35 @@ class Verifier:
             return
         self._batches_queued[job.node] += 1
         self._batches.append(job)
-        self._idle.unpark()
+        self._batch_bytes += len(job.data)
+        self._share_out()
 
     def ask_submission(self, job: Submission) -> None:
         """Queue a client's transactions."""
         self._submissions.append(job)
         self.submissions_waiting += len(job.transactions)
-        if self._idle:
+        self._signatures_submitted += _signatures([job])
+        self._share_out()
+
+    @property
+    def has_few(self) -> bool:
+        """Whether something waits for which no worker was woken: it is left to `check_few`."""
+        return bool(self._votes or self._batches or self._submissions) and self._all_rest()
+
+    def _all_rest(self) -> bool:
+        return len(self._idle) == max(1, self.threads)
+
+    def _share_out(self) -> None:
+        """While a worker is busy nothing is checked on the spot, or it would overtake what that one has."""
+        most = max(len(self._votes), self._batch_bytes // TRANSACTION_BYTES_LEAST, self._signatures_submitted)
+        if self._idle and (most > (INLINE if self.threads else CHUNK) or not self._all_rest()):
             self._idle.unpark()
+
+    def check_few(self) -> None:
+        """Check on the spot all that waits, if that is little."""
+        while self.has_few:
+            for kind, check, _, done in self._jobs():
+                self._finish(kind, done, *_timed(check))
 
     async def run(self) -> None:
         """The workers, until cancelled."""
@@ -126,30 +152,45 @@ class Verifier:
                 nursery.start_soon(self._work, limiter)
 
     async def _work(self, limiter: trio.CapacityLimiter) -> None:
-        """Votes first, but one job of each kind in turn: a flood of one kind delays the others, and starves none."""
         while True:
             if not (self._votes or self._batches or self._submissions):
                 await self._idle.park()
-            if self._votes:
-                votes = [self._votes.popleft() for _ in range(min(CHUNK, len(self._votes)))]
-                self._queued.subtract(job.node for job in votes)
-                events = await self._call(limiter, "vote", self._check_votes, votes, len(votes))
-                self.checked["vote"] += len(votes)
-                for event in events:
-                    self._tell(event)
-            if self._batches:
-                batches = self._next_batches()
-                signatures = sum(len(job.data) for job in batches) // TRANSACTION_BYTES_LEAST
-                for event in await self._call(limiter, "batch", self._check_batches, batches, signatures):
-                    self._tell(event)
-            if self._submissions:
-                jobs = self._next_submissions()
-                signatures = sum(len(one.envelope.signatures) for job in jobs for one in job.transactions)
-                verdicts = await self._call(limiter, "submission", self._check_all, jobs, signatures)
-                self.checked["submission"] += signatures
-                for job, refusals in zip(jobs, verdicts, strict=True):
-                    self.bad += sum(refusal is not None for refusal in refusals)
-                    job.done(refusals)
+            for kind, check, signatures, done in self._jobs():
+                if self.threads == 0 or signatures <= INLINE:
+                    await trio.lowlevel.checkpoint()
+                    self._finish(kind, done, *_timed(check))
+                else:
+                    self._finish(kind, done, *await trio.to_thread.run_sync(_timed, check, limiter=limiter))
+
+    def _jobs(self) -> Iterator[_Job]:
+        """Votes first, but one job of each kind in turn: a flood of one kind delays the others, and starves none."""
+        if self._votes:
+            votes = [self._votes.popleft() for _ in range(min(CHUNK, len(self._votes)))]
+            self._queued.subtract(job.node for job in votes)
+            yield "vote", partial(self._check_votes, votes), len(votes), self._on_votes
+        if self._batches:
+            batches = self._next_batches()
+            signatures = sum(len(job.data) for job in batches) // TRANSACTION_BYTES_LEAST
+            yield "batch", partial(self._check_batches, batches), signatures, self._tell
+        if self._submissions:
+            jobs = self._next_submissions()
+            signatures = _signatures(jobs)
+            self._signatures_submitted -= signatures
+            yield "submission", partial(self._check_all, jobs), signatures, partial(self._answer, jobs, signatures)
+
+    def _finish(self, kind: str, done: Callable[[R], None], spent_s: float, found: R) -> None:
+        self.cpu_s[kind] += spent_s
+        done(found)
+
+    def _on_votes(self, events: list[EngineEvent]) -> None:
+        self.checked["vote"] += len(events)
+        self._tell(events)
+
+    def _answer(self, jobs: list[Submission], signatures: int, verdicts: list[list[Rejected | None]]) -> None:
+        self.checked["submission"] += signatures
+        for job, refusals in zip(jobs, verdicts, strict=True):
+            self.bad += len(refusals) - refusals.count(None)
+            job.done(refusals)
 
     def _next_submissions(self) -> list[Submission]:
         """What came in bulk is a job by itself; what came one by one is gathered, each with a signature or two."""
@@ -169,29 +210,17 @@ class Verifier:
             chosen.append(self._batches.popleft())
             size += len(chosen[-1].data)
         self._batches_queued.subtract(job.node for job in chosen)
+        self._batch_bytes -= size
         return chosen
 
-    def _tell(self, event: EngineEvent) -> None:
-        match event:
-            case BatchVerified():
+    def _tell(self, events: list[EngineEvent]) -> None:
+        for event in events:
+            if isinstance(event, BatchVerified):
                 self.checked["batch"] += 1
                 self.checked["transaction"] += sum(len(item.envelope.signatures) for item in event.transactions)
-            case MessageBad():
+            elif isinstance(event, MessageBad):
                 self.bad += 1
-            case _:
-                pass
-        self.post(event)
-
-    async def _call(
-        self, limiter: trio.CapacityLimiter, kind: str, check: Callable[[T], R], job: T, signatures: int
-    ) -> R:
-        if self.threads == 0 or signatures <= INLINE:
-            await trio.lowlevel.checkpoint()
-            spent_s, result = _timed(check, job)
-        else:
-            spent_s, result = await trio.to_thread.run_sync(_timed, check, job, limiter=limiter)
-        self.cpu_s[kind] += spent_s
-        return result
+            self.post(event)
 
     def _check_votes(self, jobs: list[VerifyMessage]) -> list[EngineEvent]:
         return [self.checker.message(job) for job in jobs]
@@ -205,8 +234,12 @@ class Verifier:
         return [list(islice(found, len(job.transactions))) for job in jobs]
 
 
-def _timed(check: Callable[[T], R], job: T) -> tuple[float, R]:
+def _signatures(jobs: Iterable[Submission]) -> int:
+    return sum(len(one.envelope.signatures) for job in jobs for one in job.transactions)
+
+
+def _timed(check: Callable[[], R]) -> tuple[float, R]:
     """(processor seconds of this thread, the result)."""
     started = time.thread_time()
-    result = check(job)
+    result = check()
     return time.thread_time() - started, result

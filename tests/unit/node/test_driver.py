@@ -9,14 +9,14 @@ from structlog.testing import capture_logs
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.transaction import parse, sign
 from p2pledger.consensus.events import Verified
-from p2pledger.consensus.journal import VoteRecord
-from p2pledger.consensus.messages import Message, Prepare, Signed, statement
+from p2pledger.consensus.journal import BlockRecord, VoteRecord
+from p2pledger.consensus.messages import Commit, Message, Prepare, Signed, statement
 from p2pledger.engine.engine import Engine
-from p2pledger.engine.events import FromPeer, MessageVerified, Submitted
+from p2pledger.engine.events import FromPeer, LinkUp, MessageVerified, Submitted
 from p2pledger.engine.executor import genesis_flush
 from p2pledger.engine.ports import AppendBlock, PutBody
 from p2pledger.execution.contract import Application, Call, Outcome
-from p2pledger.messages import InquiryAnswer
+from p2pledger.messages import Agreement, InquiryAnswer, Relay, parse_message
 from p2pledger.network.peers import PeerLinks
 from p2pledger.node.driver import FLOOR_EVERY_HEIGHTS, ConsensusSigner, Driver
 from p2pledger.node.metrics import make_metrics
@@ -44,18 +44,18 @@ class Witness:
         return self.signer.sign(message)
 
 
-def driver_of(folder: Path, application: Application, n: int = 1) -> tuple[Driver, Witness, Consortium]:
-    """The first member's driver over memory; it has no links."""
+def driver_of(folder: Path, application: Application, n: int = 1, me: int = 0) -> tuple[Driver, Witness, Consortium]:
+    """A member's driver over memory; it has no links."""
     consortium = found(n, Parameters())
     founding = consortium.founding
     ledger, state = MemoryLedgerStore(founding.chain, founding.header.hash), MemoryStateStore()
     state.flush(genesis_flush({1: application}, founding))
     now = Surroundings().now()
-    validator = consortium.validator(0)
-    engine = Engine(founding, {1: application}, consortium.nodes[0], validator, ledger, state, now, life=1)
+    validator = consortium.validator(me)
+    engine = Engine(founding, {1: application}, consortium.nodes[me], validator, ledger, state, now, life=1)
     floor = SignFloor(folder / "floor")
     floor.adopt(ledger.identity, ledger.tip())
-    witness = Witness(ConsensusSigner(consortium.consensus[0], founding.chain), ledger)
+    witness = Witness(ConsensusSigner(consortium.consensus[me], founding.chain), ledger)
     nobody = cast(PeerLinks, None)
     driver = Driver(engine, ledger, state, nobody, cast(Any, witness), floor, make_metrics(), 1, lambda executed: None)
     return driver, witness, consortium
@@ -149,3 +149,48 @@ async def test_a_validator_that_contradicts_itself_is_an_error_with_its_name(tmp
     assert shows(driver.metrics.registry, "Equivocation")
     (line,) = [line for line in lines if line["event"] == "equivocation_seen"]
     assert (line["log_level"], line["member"]) == ("error", driver.engine.founding.names[node])
+
+
+class Ears:
+    """Links that note which of the driver's statements they get, and how high its ledger is by then."""
+
+    def __init__(self, ledger: MemoryLedgerStore) -> None:
+        self.ledger = ledger
+        self.heard: list[tuple[str, bool, int]] = []
+        """(kind, whether it was relayed, tip)."""
+
+    def send_many(self, nodes: object, body: bytes) -> None:
+        message = parse_message(body)
+        inner = parse_message(message.body) if isinstance(message, Relay) else message
+        if isinstance(inner, Agreement):
+            assert VoteRecord(inner.signed.message) in self.ledger.journal() or self.ledger.tip()
+            assert not isinstance(message, Relay) or message.serial <= self.ledger.reserved_serial()
+            self.heard.append((type(inner.signed.message).__name__, inner is not message, self.ledger.tip()))
+
+
+@pytest.mark.parametrize("links", [3, 2])
+async def test_a_vote_that_decides_a_block_leaves_before_the_block_is_written(tmp_path: Path, links: int) -> None:
+    """Others may need it for their quorum. It is durable itself (P19), and sent once; a relay waits for the write."""
+    members = found(4, Parameters())
+    leads = members.founding.validators.primary(Epoch(0), View(0))
+    primary, *others = sorted(range(4), key=lambda one: members.validator(one) != leads)
+    driver, witness, consortium = driver_of(tmp_path, RegisterApplication(), 4, primary)
+    ears = driver.links = cast(Any, Ears(witness.ledger))
+    await driver._perform(driver.engine.start())
+    nodes = [NodeId(key.public) for key in consortium.nodes]
+    for node in [nodes[one] for one in others[:links]]:
+        for event in (LinkUp(node), FromPeer(node, encode(InquiryAnswer(1, ())))):
+            await driver._perform(driver.engine.handle(event, driver.now))
+    expires = Millis(driver.now.wall_ms + 60_000)
+    transaction = parse(sign(driver.engine.chain, consortium.accounts[0], Nonce(1), expires, [Put(b"k", b"v")]))
+    await driver._perform(driver.engine.handle(Submitted(1, (transaction,)), driver.now))
+    [header] = [record.header for record in driver.ledger.journal() if isinstance(record, BlockRecord)]
+    for kind in (Commit, Prepare):
+        for seat in others[:2]:
+            vote = kind(Epoch(0), View(0), Height(1), header.hash, consortium.validator(seat))
+            signed = Signed(vote, consortium.consensus[seat].sign(statement(driver.engine.chain, vote)))
+            await driver._perform(driver.engine.handle(MessageVerified(nodes[seat], Verified(signed)), driver.now))
+    assert driver.ledger.tip() == 1
+    assert [one for one in ears.heard if one[0] == "Commit"] == [
+        ("Commit", False, 0) if links == 3 else ("Commit", True, 1)
+    ]

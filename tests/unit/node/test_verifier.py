@@ -1,13 +1,15 @@
-"""What the verifier counts: signatures by what they stand under, and the processor time that it took."""
+"""The verifier: what it counts, what it checks on the spot, and in which order."""
 
 from collections.abc import Sequence
 from pathlib import Path
 
+import pytest
 import trio
+from trio.testing import wait_all_tasks_blocked
 
 from p2pledger.chain.charter import Charters
 from p2pledger.engine.checking import Checker
-from p2pledger.node.verifier import Submission, Verifier
+from p2pledger.node.verifier import CHUNK, Submission, Verifier
 from p2pledger.primitives.errors import Rejected
 from p2pledger.rules import KNOWN
 from tests.unit.node.lone import home_of_one, lone_node
@@ -38,3 +40,28 @@ async def test_each_signature_of_a_submission_is_counted_once(tmp_path: Path) ->
     assert verifier.bad == verifier.submissions_waiting == 0
     assert verifier.cpu_s["submission"] > 0
     assert verifier.cpu_s["vote"] == verifier.cpu_s["batch"] == 0
+
+
+@pytest.mark.parametrize("threads", [0, 1])
+async def test_a_few_are_checked_on_the_spot_but_overtake_nothing(
+    tmp_path: Path, nursery: trio.Nursery, threads: int
+) -> None:
+    """A client's transactions may depend on those that it has sent before."""
+    home = home_of_one(tmp_path / "lone")
+    order: list[str] = []
+    done = trio.Event()
+    with lone_node(home) as lone:
+        verifier = Verifier(Checker(Charters(home.founding), KNOWN), lambda _: None, threads)
+        one = lone.registration(1)
+        nursery.start_soon(verifier.run)
+        await wait_all_tasks_blocked()
+        verifier.ask_submission(Submission([one], lambda _: order.append("alone")))
+        verifier.check_few()
+        assert order == ["alone"]
+        verifier.ask_submission(Submission([one] * CHUNK, lambda _: order.append("many")))
+        while verifier.submissions_waiting:  # until the worker has taken them
+            await trio.lowlevel.checkpoint()
+        verifier.ask_submission(Submission([one], lambda _: (order.append("later"), done.set())))
+        verifier.check_few()
+        await done.wait()
+    assert order == ["alone", "many", "later"]
