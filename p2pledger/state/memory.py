@@ -19,7 +19,9 @@ Place = tuple[Callable[..., Any], Any]
 
 _UNKNOWN: Any = object()
 REMEMBERED_MAX = 65_536
-"""Keys, and results: beyond so many all are forgotten. What is read again and again is far less."""
+"""Keys: beyond so many all are forgotten. What is read again and again is far less."""
+DERIVED_MAX = 32_768
+"""The same of results. Those that were forgotten count, too: they are still noted under the other keys they read."""
 
 
 class Get(Protocol):
@@ -47,13 +49,14 @@ class _Values(dict[bytes, bytes | None]):
 class Memory:
     """Belongs to one view at a time, which says what was written."""
 
-    __slots__ = ("_depending", "_scanned", "derived", "get", "values")
+    __slots__ = ("_depending", "_derivations", "_scanned", "derived", "get", "values")
 
     def __init__(self, read: Get) -> None:
         self.values = _Values(read)
         self.get = cast(Get, self.values.__getitem__)
         """One look, without a call of Python's where the key is known."""
         self.derived: dict[Place, Any] = {}
+        self._derivations = 0
         self._depending: dict[bytes, set[Place]] = {}
         """By a key or a prefix that was read, what was made of it."""
         self._scanned: dict[int, set[int]] = {}
@@ -92,10 +95,12 @@ class Memory:
 
     def derive(self, place: Place, state: StateView) -> Any:
         """What a function makes of `state`, to be remembered."""
-        if len(self.derived) >= REMEMBERED_MAX:
+        if self._derivations >= DERIVED_MAX:
+            self._derivations = 0
             self.derived.clear()
             self._depending.clear()
             self._scanned.clear()
+        self._derivations += 1
         noting = _Noting(state)
         function, argument = place
         value = function(argument, noting)

@@ -54,8 +54,7 @@ WAITING_FORMAT = 6
 WAITING_BYTES_MAX = 48 * 1024**2
 """Of memory: the more wait, the more go into one page."""
 SETTLED_BYTES = 8 * 1024**2
-"""So many more leave in one transaction than come, after a crash and when a node stops: LMDB holds what it changes in
-memory."""
+"""So many more leave with a flush than come, after a crash: then more may wait than have room."""
 _PIECE_BYTES = 2_016
 """Of the log: two of them fill a page, and a longer value would have pages of its own."""
 _ROOT = b"r"
@@ -156,8 +155,17 @@ class LmdbStateStore:
             if flush.forgetting is not None:
                 self._forget(txn, flush.forgetting)
             txn.put(_HEIGHT, flush.height.to_bytes(8, "big"), db=table[META])
-            log = self._take_in(txn, rows, max(self._room, self._waiting.size - SETTLED_BYTES))
+            room = max(self._room, self._waiting.size - SETTLED_BYTES)
+            log = self._take_in(txn, rows, room)
         self._done, self._log, self._is_ahead = flush.height, log, False
+        self._make_room(room)
+
+    def _make_room(self, room: int) -> None:
+        """A part at a time, because LMDB holds changed pages in memory until they are written."""
+        while self._waiting.is_due(room):
+            with self._environment.writing() as txn:
+                log = self._take_in(txn, {}, room)
+            self._log, self._is_ahead = log, False
 
     def _take_in(self, txn: "lmdb.Transaction[bytes]", rows: Writes, room: int) -> Log:
         """Log rows, and put those into their tables for which there is no room any more.
@@ -183,14 +191,8 @@ class LmdbStateStore:
         return Log(last, last if is_turn_over else self._log.turn)
 
     def settle(self) -> None:
-        """Put all that waits into the tables, for programs that know no log; raises StoreError.
-
-        A part at a time, because LMDB holds changed pages in memory until they are written.
-        """
-        while self._waiting.size:
-            with self._environment.writing() as txn:
-                log = self._take_in(txn, {}, max(0, self._waiting.size - SETTLED_BYTES))
-            self._log, self._is_ahead = log, False
+        """Put all that waits into the tables, for programs that know no log; raises StoreError."""
+        self._make_room(0)
 
     def install(self, pieces: Iterable[StateFlush], gone: Height) -> None:
         """Have the state of a later height, which all of these name; raises StoreError, and the store is torn then."""

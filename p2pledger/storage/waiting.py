@@ -21,6 +21,9 @@ SHARD = 4
 """First bytes that rows have in common which leave together."""
 TURN = 64
 """Every row is put into the tables after so many flushes or few more, or the log would grow for ever."""
+LEAVING_MAX = 2_048
+"""Rows that leave at once, and the rest of their last shard. In a large table each changes a page of its own, and LMDB
+never gives back the memory in which it has held changed pages."""
 
 Rows = OrderedMap[bytes | None]
 
@@ -37,12 +40,18 @@ class WaitingRows:
         self.shards: OrderedMap[Rows] = OrderedMap()
         self._turn: list[bytes] = []
         """Shards that are still to leave, the last one first."""
+        self._owed = 0
+        """Shards that the last flush must still let go."""
         self._put(rows, {})
+
+    def is_due(self, room: int) -> bool:
+        """Whether more must leave before the next flush."""
+        return bool(len(self.shards)) and (self._owed > 0 or self.size > room)
 
     def follow(self, writes: Writes, room: int) -> tuple[dict[bytes, bytes | None], bool]:
         """A new version with these; (what leaves it for the tables, whether all have left that the turn began with).
 
-        At least a share of the rows leaves, and so many that the others have room.
+        A share of the rows is to leave, and so many that the others have room: call it without writes while `is_due`.
         """
         leaving: dict[bytes, bytes | None] = {}
         with self.lock:
@@ -50,8 +59,10 @@ class WaitingRows:
             before.next, before.undo = self.newest, OrderedMap()
             undo = before.undo.values
             self._put(writes, undo)
-            count, is_over = -(-len(self.shards) // TURN), False
-            while len(self.shards) and (count > 0 or self.size > room):
+            if writes or not self.is_due(room):
+                self._owed = -(-len(self.shards) // TURN)
+            is_over = False
+            while self.is_due(room) and len(leaving) < LEAVING_MAX:
                 if not self._turn:
                     self._turn = sorted(self.shards.values, reverse=True)
                 rows = self.shards.values[self._turn[-1]].values
@@ -60,7 +71,7 @@ class WaitingRows:
                     self.size -= ROW_BYTES + len(key) + len(value or b"")
                 leaving.update(rows)
                 self.shards.discard(self._turn.pop())
-                count -= 1
+                self._owed -= 1
                 is_over = is_over or not self._turn
         return leaving, is_over
 

@@ -56,14 +56,27 @@ def test_a_view_without_a_memory_is_always_asked() -> None:
 def test_memory_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     """Beyond the bound everything is forgotten, and read again."""
     monkeypatch.setattr(memory, "REMEMBERED_MAX", 10)
+    monkeypatch.setattr(memory, "DERIVED_MAX", 10)
     state = Overlay(NOTHING)
     state.apply({b"a": b"a"})
     for number in range(25):
         state.get(b"%d" % number)
         remembered_pointed_at(b"%d" % number, state)
     assert len(state.memory.values) <= memory.REMEMBERED_MAX
-    assert len(state.memory.derived) <= memory.REMEMBERED_MAX
+    assert len(state.memory.derived) <= memory.DERIVED_MAX
     assert remembered_pointed_at(b"a", state) == (b"a", b"a")
+
+
+def test_forgotten_results_leave_no_trail_without_end(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each is forgotten at once, as that of a stranger who registers; it has read another key, which stays as it is."""
+    monkeypatch.setattr(memory, "DERIVED_MAX", 10)
+    state = Overlay(NOTHING)
+    for number in range(100):
+        key = b"%d" % number
+        state.apply({key: b"elsewhere " + key})
+        remembered_pointed_at(key, state)
+        state.apply({key: None})
+    assert len(state.memory._depending) <= memory.DERIVED_MAX
 
 
 class Memories(RuleBasedStateMachine):

@@ -14,7 +14,7 @@ from p2pledger.state.view import Writes
 from p2pledger.storage.audit import audit_state
 from p2pledger.storage.environment import Environment
 from p2pledger.storage.state_store import LOG, STATE, LmdbStateStore
-from p2pledger.storage.waiting import ABSENT, ROW_BYTES, TURN, WaitingRows
+from p2pledger.storage.waiting import ABSENT, LEAVING_MAX, ROW_BYTES, TURN, WaitingRows
 from tests.interfaces.chains import CHAIN
 
 RECORDED_ROOT = bytes.fromhex("f5f16e6e98059ef4d2fb313e787e102c0ff443737ac71efd2281798e610d2d4f")
@@ -54,6 +54,37 @@ def test_neighbours_leave_together_when_there_is_no_room() -> None:
     assert leaving[b"0003a"] == b"new"
     leaving, is_over = waiting.follow({}, 0)
     assert ({*leaving}, is_over, waiting.size) == ({b"0000c", b"0004a", b"0004b", b"0005a", b"0005b"}, True, 0)
+
+
+def test_many_leave_a_part_at_a_time() -> None:
+    """What one transaction of LMDB has changed stays a node's memory for good."""
+    rows = {number.to_bytes(4, "big"): b"" for number in range(2 * LEAVING_MAX + 5)}
+    waiting = WaitingRows({})
+    parts = [waiting.follow(rows, 0)[0]]
+    while waiting.is_due(0):
+        parts.append(waiting.follow({}, 0)[0])
+    assert [len(part) for part in parts] == [LEAVING_MAX, LEAVING_MAX, 5]
+    assert parts[0] | parts[1] | parts[2] == rows
+
+
+def test_a_crash_between_the_parts_of_a_flush_loses_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first part makes the flush durable, and a snapshot of before shows none of it."""
+    old, new = ({number.to_bytes(2, "little"): value for number in range(3 * LEAVING_MAX)} for value in (b"o", b"n"))
+    store = LmdbStateStore(tmp_path, CHAIN, room=0)
+    flush(store, 0, old)
+    with store.snapshot() as before:
+        monkeypatch.setattr(store, "_make_room", lambda room: None)
+        flush(store, 1, new)
+        assert dict(before.scan(b"")) == old
+    store.close()
+    assert set(table(tmp_path, STATE).values()) == {b"o", b"n"}
+    store = LmdbStateStore(tmp_path, CHAIN, room=0)
+    with store.snapshot() as now:
+        assert (now.height, dict(now.scan(b""))) == (1, new)
+        store.settle()
+        assert dict(now.scan(b"")) == new
+    store.close()
+    assert table(tmp_path, STATE) == new
 
 
 def test_a_version_keeps_what_later_ones_change() -> None:
