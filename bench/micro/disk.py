@@ -4,10 +4,12 @@ The chain is made offline, as for a prefilled stage, in one validator's home. Wi
 grow: by 64 bytes per block and member of a quorum.
 
 With --keep-mib the validator lets old blocks go while the chain grows, as its node would with `retention.mib_max`. A
-line for each tenth says what it holds; the last one is for ten million transactions.
+line for each tenth says what it holds; the last one is for ten million transactions. With --budget-gb the status
+is 1 if stores and archives together take more.
 """
 
 import argparse
+import gc
 import tempfile
 import time
 from collections.abc import Iterator, Sequence
@@ -17,6 +19,7 @@ from pathlib import Path
 from bench.history import BLOCK, History
 from bench.scenario import Workload
 from bench.town import Town
+from p2pledger.cli.start import GC_YOUNG
 from p2pledger.demo.cluster import Cluster
 from p2pledger.engine.retention import Retention
 from p2pledger.node.home import Home
@@ -65,8 +68,10 @@ def main(given: Sequence[str] | None = None) -> None:
     parser.add_argument("--transactions", type=int, default=100_000)
     parser.add_argument("--block", type=int, default=BLOCK, help="Transactions of a block.")
     parser.add_argument("--keep-mib", type=int)
+    parser.add_argument("--budget-gb", type=float)
     parser.add_argument("--out", type=Path, help="Where to make the chain. [default: the temporary folder]")
     arguments = parser.parse_args(given)
+    gc.set_threshold(GC_YOUNG, 20, 100)  # as in a node
     began_s, rows = time.monotonic(), list[dict[str, float]]()
     with tempfile.TemporaryDirectory(dir=arguments.out) as folder:
         for row in grow(Path(folder), arguments.workload, arguments.transactions, arguments.block, arguments.keep_mib):
@@ -79,3 +84,7 @@ def main(given: Sequence[str] | None = None) -> None:
         each = (last[part] - first[part]) / grown
         at_goal = last[part] + each * max(0, GOAL - last["transactions"])
         print(f"{part:8} {each / 1000:6.2f} GB per million transactions, {at_goal / 1e9:6.1f} GB at {GOAL:,}")
+    most_gb = max(sum(row[part] for part in PARTS) for row in rows) / 1e9
+    print(f"together {most_gb:6.2f} GB at most")
+    if arguments.budget_gb is not None and most_gb > arguments.budget_gb:
+        raise SystemExit(f"{most_gb:.2f} GB are more than the budget of {arguments.budget_gb:g} GB")
