@@ -180,7 +180,8 @@ class LmdbStateStore:
             cursor.putmulti(_pieces(last, rows), append=True)
         leaving, is_turn_over = self._waiting.follow(rows, room)
         # Before it is durable, because a snapshot may see it from that moment on.
-        self._known = {self._log.last: before, last: self._waiting.newest}
+        recent = {number: rows for number, rows in self._known.items() if before in (rows, rows.next)}
+        self._known = recent | {self._log.last: before, last: self._waiting.newest}
         for name, mark in ((STATE, _STATE_ROW), (TREE, _TREE_ROW)):
             _put(txn, table[name], {key[len(mark) :]: row for key, row in leaving.items() if key.startswith(mark)})
         if is_turn_over:

@@ -52,11 +52,13 @@ class WaitingRows:
         """A new version with these; (what leaves it for the tables, whether all have left that the turn began with).
 
         A share of the rows is to leave, and so many that the others have room: call it without writes while `is_due`.
+        Those calls share one version, since a reader of an old one looks through all later ones.
         """
         leaving: dict[bytes, bytes | None] = {}
         with self.lock:
-            before, self.newest = self.newest, RowsAsOf(self)
-            before.next, before.undo = self.newest, OrderedMap()
+            before = self.newest
+            if before.undo is None:
+                before.undo = OrderedMap()
             undo = before.undo.values
             self._put(writes, undo)
             if writes or not self.is_due(room):
@@ -73,6 +75,8 @@ class WaitingRows:
                 self.shards.discard(self._turn.pop())
                 self._owed -= 1
                 is_over = is_over or not self._turn
+            if writes or not self.is_due(room):
+                before.next = self.newest = RowsAsOf(self)
         return leaving, is_over
 
     def get(self, key: bytes) -> bytes | None:
@@ -87,7 +91,8 @@ class WaitingRows:
             shard = shards.get(key[:SHARD])
             if shard is None:
                 shard = shards[key[:SHARD]] = OrderedMap()
-            before = undo[key] = shard.values.get(key, ABSENT)
+            before = shard.values.get(key, ABSENT)
+            undo.setdefault(key, before)
             shard.values[key] = value
             size += len(value or b"")
             size += ROW_BYTES + len(key) if before is ABSENT else -len(before or b"")
@@ -102,7 +107,7 @@ class RowsAsOf:
     def __init__(self, waiting: WaitingRows) -> None:
         self._waiting = waiting
         self.undo: Rows | None = None
-        """What the next flush has changed, as it was."""
+        """What has left since, and what the next flush has changed, as it was."""
         self.next: RowsAsOf | None = None
 
     def get(self, key: bytes) -> bytes | None:

@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule, run_state_machine_as_test
@@ -11,6 +12,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 from p2pledger.chain.receipt import Executed
 from p2pledger.engine.ports import StateFlush, StateSnapshot
 from p2pledger.primitives.ids import Height
+from p2pledger.storage import waiting
 from p2pledger.storage.memory import MemoryStateStore
 from p2pledger.storage.state_store import LmdbStateStore
 from p2pledger.storage.waiting import ROW_BYTES
@@ -107,8 +109,9 @@ class StateStores(RuleBasedStateMachine):
             self.folder.cleanup()
 
 
-def test_stores_and_model_agree() -> None:
+def test_stores_and_model_agree(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whatever is flushed, both stores show exactly that, and old snapshots do not move."""
+    monkeypatch.setattr(waiting, "LEAVING_MAX", 3)  # so that flushes have parts
     run_state_machine_as_test(
         StateStores,
         settings=settings(

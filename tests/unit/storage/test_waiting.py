@@ -61,10 +61,14 @@ def test_many_leave_a_part_at_a_time() -> None:
     rows = {number.to_bytes(4, "big"): b"" for number in range(2 * LEAVING_MAX + 5)}
     waiting = WaitingRows({})
     parts = [waiting.follow(rows, 0)[0]]
+    flushed = waiting.newest
     while waiting.is_due(0):
         parts.append(waiting.follow({}, 0)[0])
     assert [len(part) for part in parts] == [LEAVING_MAX, LEAVING_MAX, 5]
     assert parts[0] | parts[1] | parts[2] == rows
+    assert flushed.next is waiting.newest, "readers of old versions look through one for all parts"
+    assert dict(flushed.range(b"", b"")) == parts[1] | parts[2]
+    assert waiting.newest.range(b"", b"") == []
 
 
 def test_a_crash_between_the_parts_of_a_flush_loses_nothing(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
