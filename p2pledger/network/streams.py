@@ -2,7 +2,7 @@
 
 Trio's own streams take three turns or more for either, which is half of what a node does under light load. OpenSSL
 still does all of TLS, through `ssl.SSLObject`. These streams differ from trio's in one way: a write that need not wait
-is no checkpoint. Whoever writes without end must let others run.
+lets no other task run. Whoever writes without end needs a checkpoint of its own.
 """
 
 import errno
@@ -141,6 +141,7 @@ class TlsOver(trio.abc.Stream):
         return bool(self._unsent)
 
     async def send_all(self, data: Data) -> None:
+        await trio.lowlevel.checkpoint_if_cancelled()
         self._demand_usable()
         if self._is_sending:
             raise trio.BusyResourceError("another task is writing to this stream")

@@ -381,11 +381,8 @@ class Driver:
                 log.info("link_failed", **self._who(event.node), reason=event.reason)
 
     async def room(self) -> None:
-        """Return once it has caught up with its news, so that whoever brings more is not read any faster.
-
-        All who wait go on together: who brings much must not take the room again before the others have had it.
-        """
-        if len(self._inbox) >= INBOX_HIGH:
+        """Return once it has caught up with its news, so that whoever brings more is not read any faster."""
+        while len(self._inbox) >= INBOX_HIGH:
             if self._room.is_set():
                 self._room = trio.Event()
             await self._room.wait()
@@ -438,16 +435,17 @@ class Driver:
 
 @dataclass(frozen=True, slots=True)
 class _FromLinks:
-    """What links report to: while the driver is behind with its news, they wait and read nothing."""
+    """What links report to: while the driver is behind with its news, they wait in a line and read nothing."""
 
     driver: Driver
+    line: trio.StrictFIFOLock = field(default_factory=trio.StrictFIFOLock)
 
     def send_nowait(self, event: link_event.LinkEvent) -> None:
-        if self.driver.news_waiting >= INBOX_HIGH:
+        if self.driver.news_waiting >= INBOX_HIGH or self.line.locked():
             raise trio.WouldBlock
         self.driver.hear(event)
 
     async def send(self, event: link_event.LinkEvent) -> None:
-        await trio.lowlevel.checkpoint()
-        await self.driver.room()
-        self.driver.hear(event)
+        async with self.line:
+            await self.driver.room()
+            self.driver.hear(event)

@@ -97,10 +97,16 @@ async def test_a_forged_record_breaks_the_stream_for_good(pair: Pair) -> None:
 
 
 async def test_a_write_that_was_cut_off_is_the_last_one(pair: Pair) -> None:
-    """A part of its record may be out."""
-    ours, _ = pair
+    """A part of its record may be out. One that is cancelled before it begins sends nothing, and does no harm."""
+    ours, theirs = pair
     with trio.move_on_after(0):
-        await ours.send_all(bytes(100_000))
+        await ours.send_all(b"too late")
+    await ours.send_all(b"in time")
+    assert await theirs.receive_some() == b"in time"
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(ours.send_all, bytes(100_000))
+        await wait_all_tasks_blocked()
+        nursery.cancel_scope.cancel()
     with pytest.raises(trio.BrokenResourceError):
         await ours.send_all(b"more")
 
