@@ -29,7 +29,9 @@ pages.add_command(notices)
 
 @pages.command("serve")
 @click.option("--listen", default="127.0.0.1:7428", show_default=True, help="Where the browser finds them.")
-@click.option("--names", "files", type=FILE, multiple=True, help="A file from 'pages sign-names'; repeat.")
+@click.option(
+    "--names", "files", type=FILE, multiple=True, help="A file from 'pages sign-names' or 'staff names'; repeat."
+)
 @click.option("--operator", is_flag=True, help="Also serve the operator's console, at a secret address.")
 @click.option("--proxied", is_flag=True, help="All come through one proxy, which adds X-Forwarded-For.")
 @click.option("--vault", "vaults", multiple=True, metavar="HOST:PORT=NAME", help="Where patients fetch their records.")

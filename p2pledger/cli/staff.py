@@ -35,7 +35,9 @@ def staff() -> None:
 @click.option("--operator", "operators", multiple=True, metavar="SUBJECT", help="Who approves devices; repeat.")
 @click.option("--vault", "vaults", multiple=True, metavar="HOST:PORT=NAME", help="A vault to read from; repeat.")
 @click.option("--people", default="", metavar="SYSTEM", help="Of patients' numbers, as in 'people import'.")
-@click.option("--names", "files", type=FILE, multiple=True, help="A file from 'pages sign-names'; repeat.")
+@click.option(
+    "--names", "files", type=FILE, multiple=True, help="A file from 'pages sign-names' or 'staff names'; repeat."
+)
 @click.option("--proxied", is_flag=True, help="All come through one proxy, which adds X-Forwarded-For.")
 @CERTIFICATES
 @with_connection

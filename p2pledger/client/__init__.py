@@ -17,6 +17,7 @@ This prints who asked for a patient's records, every request since the first:
 
     trio.run(main, *sys.argv[1:])
 
+`await ledger.submit(operation)` writes (`submitting.py`); the operations are in `p2pledger.health`.
 `wallet/` has people's keys, `records/` what a house keeps of them sealed, `audit/` the log as tables and papers.
 With `epochs=Epochs(founding, file)`, `open_ledger` remembers which members may sign, and learns it once.
 """

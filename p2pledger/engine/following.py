@@ -1,8 +1,8 @@
 """Which validators wait in the next view, and when it is time to join them there (P10b).
 
-A validator that left a view alone cannot come back to it, so the others come: one view change, and it votes again. Who
-waits says so in its Status and its VIEW-CHANGE. Each seat has an allowance, so that a liar buys a dozen view changes in
-the first hour and six in each later one.
+A validator that left a view alone cannot come back to it, because a NEW-VIEW may quote the claim of its VIEW-CHANGE. So
+the others come: one view change, and it votes again. Who waits says so in its Status and its VIEW-CHANGE. Each seat has
+an allowance, so that a liar buys a dozen view changes in the first hour and six in each later one.
 """
 
 from collections.abc import Callable, Iterator

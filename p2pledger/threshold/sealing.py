@@ -1,5 +1,7 @@
 """Sealing to an X25519 key for one purpose: what is opened in another place than it was sealed for does not open.
 
+This is for shares and keys; `client/sealing.py` encrypts the content of records.
+
 1. An ephemeral pair (e, E) is made; S = X25519(e, reader).
 2. key = BLAKE2b(E ‖ reader ‖ context, keyed by S), 32 bytes.
 3. sealed = E ‖ XChaCha20-Poly1305(key, nonce 0, data): each key is used once. 48 bytes more than the data.
