@@ -41,4 +41,5 @@ def test_the_manuals_lines_end_a_consent(town, patient, doctor):
     done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=60)
     assert (done.returncode, done.stderr) == (0, "")
     assert int(done.stdout) > 0
-    assert "revoked" in run("consent", "show", consent, *as_patient).stdout
+    shown = json.loads(run("consent", "show", *as_patient, "--output", "json").stdout)
+    assert [row["state"].startswith("revoked") for row in shown if row["consent"] == consent] == [True]
