@@ -10,7 +10,7 @@ are chosen that together take every way through the code that any of them takes,
 
 import lzma
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from types import FrameType
 from typing import Any
@@ -20,7 +20,7 @@ import pytest
 
 TARGET = Path(__file__).with_name("one.xz").resolve()
 TESTS = ("tests/unit/health", "tests/unit/execution")
-TRACED = ("p2pledger/health/", "p2pledger/execution/")
+TRACED = ("p2pledger/health/", "p2pledger/execution/", "p2pledger/rules/")
 
 Block = tuple[int, int, bytes, bytes]
 """Height, time, its one batch, root of its effects."""
@@ -166,19 +166,19 @@ def ways(work: Callable[[], object]) -> set[tuple[str, int, int]]:
     return taken
 
 
-def choose(chains: list[Chain]) -> list[Chain]:
-    """Few bytes that take every way: always the chain that brings most new ones for its size."""
-    from p2pledger.state.overlay import Overlay
-    from p2pledger.state.view import NOTHING
+def choose(chains: list[Any], again: Callable[[Any], Iterable[bool]], kept: Sequence[Any] = ()) -> list[Any]:
+    """Few bytes that take every way which `kept` do not: always the chain that brings most new ones for its size.
 
+    `again` replays a chain, and says for each block whether it comes to its root.
+    """
     found = []
     for chain in chains:
         outcome: list[bool] = []
-        taken = ways(lambda chain=chain, outcome=outcome: outcome.extend(replay(chain, Overlay(NOTHING))))
+        taken = ways(lambda chain=chain, outcome=outcome: outcome.extend(again(chain)))
         if all(outcome):
             found.append((chain, taken, sum(len(block[2]) for block in chain[1])))
     print(f"{len(found)} of {len(chains)} chains come to the same roots again")
-    chosen, covered = [], set[tuple[str, int, int]]()
+    chosen, covered = [], ways(lambda: [list(again(chain)) for chain in kept])
     while True:
         chain, taken, _ = max(found, key=lambda one: len(one[1] - covered) / one[2])
         if taken <= covered:
@@ -187,15 +187,24 @@ def choose(chains: list[Chain]) -> list[Chain]:
         covered |= taken
 
 
+def write(target: Path, chains: Sequence[Any]) -> None:
+    """These chains, each with the root of its state, as `replay.py` reads them."""
+    target.write_bytes(lzma.compress(msgspec.msgpack.encode(chains), preset=9 | lzma.PRESET_EXTREME))
+    print(f"{len(chains)} chains with {sum(len(chain[1]) for chain in chains)} blocks, {target.stat().st_size} bytes")
+
+
 def main(checkout: str) -> None:
     sys.path.insert(0, checkout)
     recorder = Recorder()
     recorder.install()
     pytest.main(["-q", "-p", "no:cacheprovider", "--rootdir", checkout, *(f"{checkout}/{path}" for path in TESTS)])
     more()
-    chosen = [(*chain, state_root(chain)) for chain in choose(list(recorder.chains.values()))]
-    TARGET.write_bytes(lzma.compress(msgspec.msgpack.encode(chosen), preset=9 | lzma.PRESET_EXTREME))
-    print(f"{len(chosen)} chains with {sum(len(chain[1]) for chain in chosen)} blocks, {TARGET.stat().st_size} bytes")
+
+    from p2pledger.state.overlay import Overlay
+    from p2pledger.state.view import NOTHING
+
+    chosen = choose(list(recorder.chains.values()), lambda chain: replay(chain, Overlay(NOTHING)))
+    write(TARGET, [(*chain, state_root(chain)) for chain in chosen])
 
 
 if __name__ == "__main__":

@@ -1,6 +1,7 @@
-"""The chains that `record.py` has taken from the release, executed by this program."""
+"""The chains that `record.py` and `record_two.py` have taken, executed by this program."""
 
 import lzma
+from collections import Counter
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
@@ -10,24 +11,38 @@ import msgspec
 from msgspec.structs import replace
 
 from p2pledger.chain.batch import parse_batch
+from p2pledger.chain.block import Header
+from p2pledger.chain.charter import Charter, NextCharter, Opening
 from p2pledger.chain.genesis import Founding, parse_genesis
 from p2pledger.chain.transaction import Transaction, parse
 from p2pledger.execution import seats
-from p2pledger.execution.contract import Application
+from p2pledger.execution.contract import Rulebook
 from p2pledger.execution.execute import BlockEffects, execute_block
+from p2pledger.health.access import AccessDecided
+from p2pledger.health.catalogue import decode_event
+from p2pledger.primitives import limits
+from p2pledger.primitives.codec import decode
+from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Height, Millis
+from p2pledger.rules import one, two
 from p2pledger.state import tree
 from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import NOTHING
 
+RULES: Rulebook = {1: one.RULES, 2: two.RULES}
+"""Not `rules.KNOWN`: other tests put rules with shorter periods there."""
+
 
 class Block(NamedTuple):
-    """Its one batch, and the root of what the release made of it."""
+    """Its one batch, and the root of what the recording program made of it."""
 
     height: int
     time_ms: int
     batch: bytes
+    """Empty for a block without one."""
     root: bytes
+    opening: tuple[bytes, bytes] | None = None
+    """Of an epoch's first block: its `NextCharter`, and the last header of the epoch before."""
 
 
 class Chain(NamedTuple):
@@ -44,15 +59,56 @@ def recorded(name: str) -> list[Chain]:
     return msgspec.msgpack.decode(data, type=list[Chain])
 
 
-def replay(chain: Chain, application: Application) -> Iterator[tuple[Block, list[Transaction], BlockEffects]]:
-    """Each block with its transactions and what it does now; in the end the state has the root that it had."""
-    founding, state = Founding(parse_genesis(chain.genesis)), Overlay(NOTHING)
-    state.apply(seats.genesis_writes(application, founding))
+def replay(chain: Chain, state: Overlay) -> Iterator[tuple[Block, Header, list[Transaction], BlockEffects]]:
+    """Each block with its transactions and what it does now, by the rules of its epoch; `state` begins empty."""
+    founding = Founding(parse_genesis(chain.genesis))
+    header = founding.header
+    state.apply(seats.genesis_writes(RULES[header.version], founding))
     for block in chain.blocks:
-        batch = parse_batch(block.batch)
-        transactions = [parse(data) for data in batch.transactions]
-        header = replace(founding.header, height=Height(block.height), time_ms=Millis(block.time_ms))
-        effects = execute_block(application, founding.chain, header, [(batch, transactions)], state)
+        opening = None
+        if block.opening is not None:
+            charter = _charter(*block.opening)
+            opening = Opening(charter, charter.rules != header.version)
+            header = replace(header, version=charter.rules, epoch=charter.epoch)
+        header = replace(header, height=Height(block.height), time_ms=Millis(block.time_ms))
+        batch = parse_batch(block.batch) if block.batch else None
+        transactions = [parse(data) for data in batch.transactions] if batch else []
+        bodies = [(batch, transactions)] if batch else []
+        effects = execute_block(RULES[header.version], founding.chain, header, bodies, state, opening)
         state.apply(effects.writes, effects.memory)
-        yield block, transactions, effects
-    assert tree.update(lambda key: None, state.freeze())[0] == chain.state_root
+        yield block, header, transactions, effects
+
+
+def _charter(adopted: bytes, boundary: bytes) -> Charter:
+    size = limits.STATE_VALUE_BYTES_MAX
+    return decode(NextCharter, adopted, size).after(decode(Header, boundary, size))
+
+
+def state_root(state: Overlay) -> bytes:
+    """That of the authenticated tree."""
+    return tree.update(lambda key: None, state.freeze())[0]
+
+
+@cache
+def reached(name: str, rules: int) -> Counter[type | Code]:
+    """How often blocks of these rules carry out each operation, and give each code; all roots must be as recorded."""
+    found: Counter[type | Code] = Counter()
+    for number, chain in enumerate(recorded(name)):
+        state = Overlay(NOTHING)
+        for block, header, transactions, effects in replay(chain, state):
+            assert effects.root == block.root, f"height {block.height} of chain {number} in {name}.xz"
+            if header.version == rules:
+                found.update(_outcomes(transactions, effects, rules))
+        assert state_root(state) == chain.state_root, f"the state of chain {number} in {name}.xz"
+    return found
+
+
+def _outcomes(transactions: list[Transaction], effects: BlockEffects, rules: int) -> Iterator[type | Code]:
+    sent = {transaction.id: transaction for transaction in transactions}
+    for executed in effects.receipts:
+        code = Code(executed.receipt.code)
+        yield code
+        if code == Code.OK:
+            yield from map(type, sent[executed.receipt.transaction].operations_by(RULES[rules].decode))
+        events = map(decode_event, executed.events)
+        yield from (Code(event.decision) for event in events if isinstance(event, AccessDecided))

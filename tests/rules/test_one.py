@@ -1,16 +1,12 @@
 """Rules 1 decide what release 0.1.0 decided: its recorded chains come to the same roots, block by block."""
 
-from collections import Counter
-from functools import cache
 from typing import get_args
 
-from p2pledger.chain.transaction import Transaction
 from p2pledger.execution.evidence import ValidatorEvidence
-from p2pledger.health.access import AccessDecided
-from p2pledger.health.catalogue import AnyOperation, decode_event
+from p2pledger.health.catalogue import AnyOperation
 from p2pledger.primitives.errors import Code
 from p2pledger.rules import one, two
-from tests.rules.replay import recorded, replay
+from tests.rules.replay import reached
 
 RELEASED = {*range(13), *range(20, 28), *range(40, 56), 58, *range(60, 64), 67, 70, 80, *range(85, 90), *range(96, 103)}
 """The codes of release 0.1.0."""
@@ -34,42 +30,20 @@ NOT_OF_CONTRACTS = {
 """Refusals that no receipt has, and no decision about an access."""
 
 
-@cache
-def reached() -> Counter[type | Code]:
-    """How often the recorded chains carry out each operation, and give each code."""
-    found: Counter[type | Code] = Counter()
-    for chain in recorded("one"):
-        for block, transactions, effects in replay(chain, one.RULES):
-            assert effects.root == block.root, f"height {block.height} of chain {chain.genesis[-8:].hex()}"
-            sent = {transaction.id: transaction for transaction in transactions}
-            for executed in effects.receipts:
-                code = Code(executed.receipt.code)
-                found[code] += 1
-                if code == Code.OK:
-                    found.update(map(type, operations_of(sent[executed.receipt.transaction])))
-                events = map(decode_event, executed.events)
-                found.update(Code(event.decision) for event in events if isinstance(event, AccessDecided))
-    return found
-
-
-def operations_of(transaction: Transaction) -> tuple[object, ...]:
-    return tuple(transaction.operations_by(one.RULES.decode))
-
-
 def test_every_block_of_the_release_comes_to_the_same_root() -> None:
     """The root is over all receipts, events and changes of the state."""
-    assert reached().total() > 1_000
+    assert reached("one", 1).total() > 1_000
 
 
 def test_the_chains_carry_out_every_operation_of_rules_1() -> None:
     """A new one belongs to rules 2 (`rules/two.py`): here it would change what nodes of the release make of a block."""
-    done = {kind for kind in reached() if isinstance(kind, type)}
+    done = {kind for kind in reached("one", 1) if isinstance(kind, type)}
     assert done == {*one.CONTRACTS, ValidatorEvidence}
 
 
 def test_the_chains_give_every_code_that_contracts_have() -> None:
     """So a decision that changes shows as another root."""
-    codes = {code for code in reached() if isinstance(code, Code)}
+    codes = {code for code in reached("one", 1) if isinstance(code, Code)}
     assert codes == RELEASED - set().union(*NOT_OF_CONTRACTS.values())
 
 

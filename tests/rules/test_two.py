@@ -1,0 +1,34 @@
+"""Rules 2 decide what they decided when their chains were recorded: these come to the same roots, block by block."""
+
+from p2pledger.execution.evidence import ValidatorEvidence
+from p2pledger.primitives.errors import Code
+from p2pledger.rules import two
+from tests.rules.replay import reached, recorded
+from tests.rules.test_one import NOT_OF_CONTRACTS
+
+NEW_NOT_OF_CONTRACTS = {Code.E_SUPERSEDED}
+"""Said by validators before they release a share."""
+NOW_OF_CONTRACTS = {Code.E_ERASED, Code.E_NO_SHARE}
+"""Codes of the release that no contract of rules 1 gives."""
+
+
+def test_every_block_comes_to_the_same_root() -> None:
+    """The root is over all receipts, events and changes of the state; each chain ends in the same state, too."""
+    assert reached("two", 2).total() > 1_000
+
+
+def test_the_chains_carry_out_every_operation_of_rules_2() -> None:
+    """Also those of rules 1, whose rows could be replaced. `record_two.py` adds chains for a new one."""
+    done = {kind for kind in reached("two", 2) if isinstance(kind, type)}
+    assert done == {*two.CONTRACTS, ValidatorEvidence}
+
+
+def test_the_chains_give_every_code_that_contracts_have() -> None:
+    """Those of the release, and all that have come since."""
+    codes = {code for code in reached("two", 2) if isinstance(code, Code)}
+    assert codes == set(Code).difference(NEW_NOT_OF_CONTRACTS, *NOT_OF_CONTRACTS.values()) | NOW_OF_CONTRACTS
+
+
+def test_the_chains_open_epochs() -> None:
+    """What an epoch's first block writes is part of the rules."""
+    assert any(block.opening for chain in recorded("two") for block in chain.blocks)
