@@ -43,7 +43,7 @@ class ShareFiles:
         self._node = node
 
     def load(self) -> dict[SecretName, bytes]:
-        """All secrets. What a crash left half written is erased.
+        """All secrets. What a crash left half written, or overwritten but not removed, is erased.
 
         Raises StoreError for a damaged or foreign one, ConfigError for one that others can read.
         """
@@ -52,7 +52,11 @@ class ShareFiles:
             if path.name.startswith("."):
                 erase_private(path)
             elif (name := _named(path.name)) is not None:
-                found[name] = self._read(path, name)
+                data = read_private(path, _FILE_BYTES_MAX)
+                if data and not any(data):
+                    erase_private(path)
+                else:
+                    found[name] = self._secret(path, name, data)
         return found
 
     def write(self, name: SecretName, secret: bytes) -> None:
@@ -70,9 +74,9 @@ class ShareFiles:
         """Of the secrets that lie here; nothing is read or changed, so a node may run meanwhile."""
         return [name for path in sorted(self.folder.iterdir()) if (name := _named(path.name)) is not None]
 
-    def _read(self, path: Path, name: SecretName) -> bytes:
+    def _secret(self, path: Path, name: SecretName, data: bytes) -> bytes:
         try:
-            kept = decode(_Kept, unseal(read_private(path, _FILE_BYTES_MAX), str(path)), _FILE_BYTES_MAX)
+            kept = decode(_Kept, unseal(data, str(path)), _FILE_BYTES_MAX)
         except InvalidInput as error:
             raise UnusableStore(f"{path} is damaged: {error}") from error
         if (kept.chain, kept.node, kept.name) != (self._chain, self._node, name):

@@ -68,6 +68,20 @@ def test_what_a_crash_left_half_written_is_erased_at_the_start(shares: ShareFile
     assert witness.read_bytes() == bytes(13)
 
 
+def test_an_erasure_that_a_crash_cut_short_is_finished_at_the_start(
+    shares: ShareFiles, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The file was overwritten and is still there: that is no damage, and must not keep the node from starting."""
+    shares.write(SEED, b"s" * 32)
+    shares.write(SHARE, b"x" * 32)
+    with monkeypatch.context() as crash:
+        crash.setattr(Path, "unlink", lambda path: None)
+        shares.erase(SEED)
+    assert shares.names() == [SEED, SHARE]
+    assert shares.load() == {SHARE: b"x" * 32}
+    assert shares.names() == [SHARE]
+
+
 @pytest.mark.parametrize("at", [0, 40, -1])
 def test_a_damaged_secret_is_noticed(shares: ShareFiles, at: int) -> None:
     shares.write(SHARE, b"x" * 32)
