@@ -16,7 +16,6 @@ from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as replica_event
 from p2pledger.consensus.bounds import is_wanted
 from p2pledger.consensus.journal import BlockRecord, CommittedRecord, EvidenceRecord, HaltRecord
-from p2pledger.consensus.messages import Signed
 from p2pledger.consensus.recovery import restore
 from p2pledger.consensus.replica import Replica
 from p2pledger.engine import events as on
@@ -123,7 +122,7 @@ class Engine:
             replica, executor, self._batches, timers, self._tell, catchup.known_header, self.pulse
         )
         self._inquiries = Inquiries(self.charters, replica, (self._life + charter.epoch) % 2**64)
-        self._speech = Speech(replica, router, self._inquiries)
+        self.speech = Speech(replica, router, self._inquiries, lambda: self._stopped)
         for part in (self._account, self._batches, self.evidence, router):
             part.follow(charter)
         self.admission.has_seat = self.me in self._batches.origins
@@ -195,7 +194,7 @@ class Engine:
                 self._batches.on_verified(event, self._proposing.wanted_headers())
                 return self._proposing.try_again()
             case on.OwnSigned():
-                return self._on_own(event.signed, event.is_sent)
+                return self._on_own(event)
             case on.Submitted():
                 return iter((self.admission.answer(event, now),))
             case on.DutiesOwed():
@@ -257,7 +256,7 @@ class Engine:
             case do.Broadcast():
                 yield SignMessage(effect.message)
             case do.SendSigned() | do.SendCertificate() | do.SendStatus() | do.SendInquiry():
-                yield from self._speech.say(effect)
+                yield from self.speech.say(effect)
             case do.SetTimer():
                 self._timers.after(effect.timer, effect.delay_ms)
                 self._generations[effect.timer] = effect.generation
@@ -302,18 +301,10 @@ class Engine:
         self._watch.view_changed()
         self._following.start_anew()
 
-    def directly(self, signed: Signed) -> on.Transmit | None:
-        """What takes our statement to all members, if that needs no relay: a relay's serial must be durable first."""
-        if self._stopped or not self.router.links or not self.router.members <= self.router.links:
-            return None
-        [transmission] = self.router.broadcast(wire.Agreement(signed))
-        return on.Transmit(transmission)
-
-    def _on_own(self, signed: Signed, is_sent: bool) -> Iterator[EngineEffect]:
-        self.pulse.hears(self.me, wire.Agreement(signed))
-        if not is_sent:
-            yield from transmit(self.router.broadcast(wire.Agreement(signed)))
-        yield from self._tell(replica_event.Received(replica_event.Verified(signed)))
+    def _on_own(self, event: on.OwnSigned) -> Iterator[EngineEffect]:
+        self.pulse.hears(self.me, wire.Agreement(event.signed))
+        yield from self.speech.own(event)
+        yield from self._tell(replica_event.Received(replica_event.Verified(event.signed)))
 
     # Epochs
 
@@ -337,14 +328,14 @@ class Engine:
         yield Note("epoch_entered", (("epoch", charter.epoch), ("height", charter.boundary.height + 1)))
         yield from self._perform(self.replica.start())
         for node in sorted(self.router.links):
-            yield from self._speech.greet(node)
+            yield from self.speech.greet(node)
         self._catchup.certificates.look_later()
 
     # Peers
 
     def _on_link_up(self, node: NodeId) -> Iterator[EngineEffect]:
         yield from transmit(self.router.link_up(node))
-        yield from self._speech.greet(node)
+        yield from self.speech.greet(node)
         yield from self._batches.announce([node])
 
     def _on_body(self, link: NodeId, origin: NodeId, body: bytes) -> Iterator[EngineEffect]:

@@ -88,7 +88,7 @@ class OwnSigned(Value, frozen=True):
 
     signed: Signed
     is_sent: bool = False
-    """Whether the driver has sent it already, as `Engine.directly` said."""
+    """Whether the driver has sent it already, as `Speech.directly` said."""
 
 
 class Submitted(Value, frozen=True):

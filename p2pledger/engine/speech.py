@@ -1,14 +1,15 @@
 """How the replica's words reach other nodes: which message carries them, and to whom."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import TypeAlias, assert_never
 
 from p2pledger.consensus import effects as do
+from p2pledger.consensus.messages import Signed
 from p2pledger.consensus.repetition import awaited, standing
 from p2pledger.consensus.replica import Replica
 from p2pledger.engine.dissemination import transmit
-from p2pledger.engine.events import EngineEffect
+from p2pledger.engine.events import EngineEffect, OwnSigned, Transmit
 from p2pledger.engine.inquiries import Inquiries
 from p2pledger.gossip import Router
 from p2pledger.messages import AWAITED, Agreement, Certified, HeaderRequest, PeerMessage, Status
@@ -24,6 +25,7 @@ class Speech:
     replica: Replica
     router: Router
     inquiries: Inquiries
+    is_stopped: Callable[[], bool]
 
     def say(self, effect: Spoken) -> Iterator[EngineEffect]:
         """To one validator, or to all."""
@@ -38,6 +40,18 @@ class Speech:
                 return self._send(None, self.inquiries.own)
             case _:
                 assert_never(effect)
+
+    def directly(self, signed: Signed) -> Transmit | None:
+        """What takes our statement to all members, if that needs no relay: a relay's serial must be durable first."""
+        router = self.router
+        if self.is_stopped() or not router.links or not router.members <= router.links:
+            return None
+        [transmission] = router.broadcast(Agreement(signed))
+        return Transmit(transmission)
+
+    def own(self, event: OwnSigned) -> Iterator[EngineEffect]:
+        """Our statement to all, unless it has gone `directly`."""
+        return iter(()) if event.is_sent else self._pass(None, Agreement(event.signed))
 
     def greet(self, node: NodeId) -> Iterator[EngineEffect]:
         """A new neighbour hears where we stand, and then what we ask everybody: it shows us first what it has (P20)."""

@@ -349,7 +349,7 @@ class Driver:
 
     def _say(self, signed: Signed) -> list[EngineEffect]:
         """Others get a vote before it is counted here: it may decide a block, which takes long to execute and write."""
-        sent = self.engine.directly(signed)
+        sent = self.engine.speech.directly(signed)
         if sent is not None:
             self._perform_one(sent)
         return self._handle((OwnSigned(signed, is_sent=sent is not None),))
