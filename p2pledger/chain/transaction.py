@@ -7,7 +7,7 @@ verify. The signed bytes are the truth; they are never re-encoded to be verified
 
 from collections.abc import Callable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
-from itertools import pairwise
+from itertools import compress, pairwise
 from typing import Literal, TypeAlias
 
 from msgspec.structs import force_setattr
@@ -148,20 +148,25 @@ def refusals(
 
     Proofs are judged along with them, and those that hold are noted for the contracts.
     """
-    found = [(one, _signers(one), proofs_in(one)) for one in transactions]
-    verdicts = iter(judge([check for one, signers, proofs in found for check in (*_checks(one, signers), *proofs)]))
-    for one, signers, proofs in found:
-        wrong = [signer for signer in signers if not next(verdicts)]
+    found = [(one, _checks(one), proofs_in(one)) for one in transactions]
+    verdicts = iter(judge([check for _, checks, proofs in found for check in (*checks, *proofs)]))
+    for one, checks, proofs in found:
+        wrong = None
+        for signer, _, _ in checks:
+            if not next(verdicts) and wrong is None:
+                wrong = signer
         if proofs:
-            force_setattr(one, "proofs", frozenset([proof for proof in proofs if next(verdicts)]))
+            force_setattr(one, "proofs", frozenset(compress(proofs, verdicts)))
             force_setattr(one, "judged_by", judge)
-        yield Rejected(Code.E_SIG, f"signature of key {wrong[0].hex()} does not verify") if wrong else None
+        yield None if wrong is None else Rejected(Code.E_SIG, f"signature of key {wrong.hex()} does not verify")
 
 
-def _checks(transaction: Transaction, signers: Sequence[AccountKey]) -> list[Check]:
+def _checks(transaction: Transaction) -> Sequence[Check]:
     """Of the signatures over its body."""
     body, signatures = transaction.envelope.body, transaction.envelope.signatures
-    return [(signer, body, signature) for signer, signature in zip(signers, signatures, strict=True)]
+    if len(signatures) == 1 and not transaction.body.cosigners:
+        return ((transaction.body.sender, body, signatures[0]),)
+    return [(signer, body, signature) for signer, signature in zip(_signers(transaction), signatures, strict=True)]
 
 
 def _signers(transaction: Transaction) -> tuple[AccountKey, ...]:

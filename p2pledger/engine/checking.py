@@ -32,7 +32,7 @@ class Checker:
 
     def batch(self, job: VerifyBatch) -> BatchVerified | MessageBad:
         """Every signature of a batch."""
-        key, charter = batch_id(job.data), self._charters.newest
+        key, charter = job.id or batch_id(job.data), self._charters.newest
         try:
             batch = parse_batch(job.data)
             transactions = self._checked(batch, charter.rules)

@@ -173,7 +173,7 @@ class Dissemination:
         is_open = self.window_of(batch.origin).use(batch.sequence) is not None
         if key in self._needed or (is_open and self._has_room(batch.origin)):
             self._verifying[key] = (batch.origin, len(data))
-            yield VerifyBatch(link, data)
+            yield VerifyBatch(link, data, key)
 
     def _is_known(self, origin: NodeId) -> bool:
         """Whether it has or had a seat, or was to get one: a block may still name a batch of it.

@@ -166,6 +166,8 @@ class VerifyBatch(Value, frozen=True):
 
     node: NodeId
     data: bytes
+    id: BatchId | None = None
+    """Of `data`, where that was hashed already."""
 
 
 class Transmit(Value, frozen=True):

@@ -268,10 +268,9 @@ class Executor:
         self._tree_nodes().learn(self._read_tree)
 
     def _read_tree(self, key: bytes) -> bytes | None:
-        for layer in (self._tree, self._tree_frozen):
-            if key in layer:
-                return layer[key]
-        return self._snapshot.tree(key)
+        if key in self._tree:
+            return self._tree[key]
+        return self._tree_frozen[key] if key in self._tree_frozen else self._snapshot.tree(key)
 
     def _forget_below(self, height: Height) -> None:
         """Roots that every header to come has behind it."""

@@ -233,12 +233,9 @@ class _Run:
 
 
 def _check_writes(writes: Writes) -> None:
+    key_max, value_max, first = limits.STATE_KEY_BYTES_MAX, limits.STATE_VALUE_BYTES_MAX, keys.APPLICATION_FIRST
     for key, value in writes.items():
-        if (
-            not 0 < len(key) <= limits.STATE_KEY_BYTES_MAX
-            or key[0] < keys.APPLICATION_FIRST
-            or (value is not None and len(value) > limits.STATE_VALUE_BYTES_MAX)
-        ):
+        if not 0 < len(key) <= key_max or key[0] < first or (value is not None and len(value) > value_max):
             _check_write(key, value)
 
 

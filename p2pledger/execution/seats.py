@@ -84,15 +84,21 @@ def validator_of(account: AccountKey, state: StateView) -> ValidatorId | None:
 
 def speakers(state: StateView) -> frozenset[NodeId]:
     """The nodes that may send duties: those of all who vote, and of candidates once enough members agree."""
-    return frozenset(NodeId(key[len(keys.SPEAKER) :]) for key, _ in state.scan(keys.SPEAKER))
+    return frozenset(NodeId(key[len(keys.SPEAKER) :]) for key, _ in _rows(keys.SPEAKER, state))
 
 
 def passes(state: StateView) -> dict[NodeId, Pass]:
     """By what the nodes are known that are not in the genesis, also of those whose seats have ended."""
     return {
         NodeId(key[len(keys.PASS) :]): decode(Pass, data, limits.STATE_VALUE_BYTES_MAX)
-        for key, data in state.scan(keys.PASS)
+        for key, data in _rows(keys.PASS, state)
     }
+
+
+@remembered
+def _rows(prefix: bytes, state: StateView) -> tuple[tuple[bytes, bytes], ...]:
+    """Asked for after every block, and a scan would sort all keys that the block has written."""
+    return tuple(state.scan(prefix))
 
 
 def seat_of(validator: ValidatorId, state: StateView) -> Seat | None:
@@ -107,7 +113,7 @@ def members(state: StateView) -> tuple[ValidatorId, ...]:
 
 
 def _seats(state: StateView) -> list[tuple[ValidatorId, Seat]]:
-    found = state.scan(keys.SEAT)
+    found = _rows(keys.SEAT, state)
     return [(ValidatorId(key[len(keys.SEAT) :]), decode(Seat, data, _SEAT_BYTES_MAX)) for key, data in found]
 
 

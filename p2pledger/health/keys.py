@@ -197,7 +197,7 @@ def consents(pid: bytes) -> bytes:
 
 
 def consent(pid: bytes, identifier: bytes) -> bytes:
-    return consents(pid) + identifier
+    return CONSENT + pid + identifier
 
 
 def consent_pid(identifier: bytes) -> bytes:
@@ -263,7 +263,7 @@ def log_lines(pid: bytes) -> bytes:
 
 
 def log_line(pid: bytes, sequence: int) -> bytes:
-    return log_lines(pid) + log_sequence(sequence)
+    return LOG_LINE + pid + log_sequence(sequence)
 
 
 def release_lines(pid: bytes) -> bytes:

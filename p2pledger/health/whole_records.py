@@ -65,8 +65,9 @@ def evaluate(
 
 def _with_meaning(request: AccessRequest, state: StateView) -> StateView:
     """The state as if each consent named all labels that it means."""
-    found = access.consents_for(request, state) if request.labels else ()
-    told = [(held, meaning(held, request.labels)) for held in found]
+    if not request.labels:
+        return state
+    told = [(held, meaning(held, request.labels)) for held in access.consents_for(request, state)]
     changed = {keys.consent(request.pid, one.terms.consent_id): encode(one) for held, one in told if one is not held}
     if not changed:
         return state

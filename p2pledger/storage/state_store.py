@@ -24,7 +24,7 @@ twelve bytes per row. `flush` belongs to one writer thread; snapshots may be tak
 
 import shutil
 import struct
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import TYPE_CHECKING, NamedTuple
@@ -62,6 +62,10 @@ _ROOT = b"r"
 _STATE_ROW, _TREE_ROW = b"s:", b"t"
 """Before the keys of rows that wait; their first bytes decide which of them leave together (`waiting.SHARD`)."""
 _PIECE = struct.Struct(">QI")
+_place: Callable[[int, int], bytes] = struct.Struct(">QI").pack
+"""The key of a receipt, from height and index."""
+_index_key: Callable[[int, int], bytes] = struct.Struct(">IQ").pack
+"""From account and nonce."""
 _LAST = b"log"
 _ROWS = dict[bytes, bytes | None]
 _HEIGHT = b"height"
@@ -458,14 +462,6 @@ def _receipt_rows(
         if account:  # senders without an account have no number, and no index row
             index.setdefault(_index_key(account, nonce), place)
     return index, receipts
-
-
-def _place(height: int, index: int) -> bytes:
-    return height.to_bytes(8, "big") + index.to_bytes(4, "big")
-
-
-def _index_key(account: int, nonce: int) -> bytes:
-    return account.to_bytes(4, "big") + nonce.to_bytes(8, "big")
 
 
 def _executed(place: bytes, value: bytes) -> Executed:
