@@ -38,6 +38,7 @@ def run(arguments: argparse.Namespace) -> int:
     out = Path(arguments.out) if arguments.out else RESULTS / f"{scenario.name}-{time.strftime('%Y%m%d-%H%M%S')}"
     if out.exists():
         raise InvalidInput(f"{out} exists already; results are never mixed")
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background jobs ignore it
     signal.signal(signal.SIGTERM, _interrupt)  # ends as Ctrl-C does: everything that was started is stopped
     results = start(scenario, out, Show(), tuple(shlex.split(arguments.external or "")), arguments.minutes)
     report = write_report(out)

@@ -7,6 +7,7 @@ from p2pledger.chain.block import Header
 from p2pledger.chain.charter import Charter
 from p2pledger.chain.genesis import Founding
 from p2pledger.chain.transaction import Transaction
+from p2pledger.consensus.messages import Message, Prepare
 from p2pledger.engine.events import BatchVerified, EngineEffect, Transmit, VerifyBatch, Write
 from p2pledger.engine.executor import Executor, parse_bodies
 from p2pledger.engine.origin_quota import OriginQuota
@@ -66,6 +67,7 @@ class Dissemination:
         self._timers = timers
         self._sequence = 0
         self._own_unordered: set[BatchId] = set()
+        self._is_cued = False
         self._requested: dict[BatchId, int] = {}
         self._needed: dict[BatchId, None] = {}
         """Of the requested ones those that a block names: for them there is always room."""
@@ -119,23 +121,22 @@ class Dissemination:
 
     # Sealing
 
-    @property
-    def gather_ms(self) -> int:
-        """How long to wait for company: what is sent, checked and ordered costs as much for one as for many.
-
-        A quarter of what the last transactions took: those who wait notice little, and under load it grows with it.
-        """
-        return min(self.waited_ms // 4, limits.GATHER_MS_MAX)
+    def note_own(self, message: Message) -> None:
+        """What is sealed with a backup's PREPARE reaches the primary just in time for the next block."""
+        self._is_cued |= isinstance(message, Prepare)
 
     def seal_due(self) -> Iterator[EngineEffect]:
-        """Seal what waits: at once when nothing of ours is under way, else at 200 transactions, or after a while."""
-        mempool = self._mempool
+        """Seal what waits: at once when nothing of ours is under way, else once a block, at 200, or after a while.
+
+        A small batch costs nearly as much as a large one, and would wait for the next block all the same.
+        """
+        mempool, is_cued, self._is_cued = self._mempool, self._is_cued, False
         while len(mempool) and self._me in self.origins and not self.pool.is_full(self._me):
             waited = self._timers.monotonic_ms - mempool.oldest_ms
             is_idle = len(self._own_unordered) <= BATCHES_IN_FLIGHT_IDLE
-            patience_ms = max(limits.BATCH_SEAL_MS, self.gather_ms)
-            if not (is_idle or len(mempool) >= limits.BATCH_SEAL_TRANSACTIONS or waited >= patience_ms):
-                self._timers.at("seal", mempool.oldest_ms + patience_ms)
+            is_ripe = len(mempool) >= limits.BATCH_SEAL_TRANSACTIONS or waited >= limits.BATCH_SEAL_MS
+            if not (is_idle or is_cued or is_ripe):
+                self._timers.at("seal", mempool.oldest_ms + limits.BATCH_SEAL_MS)
                 return
             if len(self._own_unordered) >= limits.ORIGIN_WINDOW // 2:
                 return

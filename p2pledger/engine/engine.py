@@ -254,6 +254,8 @@ class Engine:
                     yield from self._batches.keep(effect.record.header)
                 yield Write(PutJournal(effect.record))
             case do.Broadcast():
+                if not self.replica.is_primary:
+                    self._batches.note_own(effect.message)
                 yield SignMessage(effect.message)
             case do.SendSigned() | do.SendCertificate() | do.SendStatus() | do.SendInquiry():
                 yield from self.speech.say(effect)

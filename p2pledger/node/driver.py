@@ -59,6 +59,8 @@ from p2pledger.primitives.errors import Divergence, P2PLedgerError, Rejected, St
 from p2pledger.primitives.ids import ChainId, NodeId, Signature
 from p2pledger.storage.sign_floor import SignFloor
 
+RIDE_ALONG_MS = 25
+"""The longest that a client's transactions wait for a turn."""
 EVENTS_AT_ONCE = 256
 """Twice in a turn: before the verifier's look, and after it."""
 INBOX_HIGH = 4_096
@@ -166,9 +168,17 @@ class Driver:
         self._wake.set()
 
     def submit(self, job: Submission) -> None:
-        """Check a client's signatures, then call its `done`."""
+        """Check a client's signatures, then call its `done`.
+
+        While a block is under way it gets no turn of its own: votes bring one soon, and it would wait for them anyway.
+        """
         self.verifier.ask_submission(job)
-        self._wake.set()
+        latest_ms = self.now.monotonic_ms + RIDE_ALONG_MS
+        if not len(self.engine.pool):
+            self._wake.set()
+        elif self._alarm_ms is None or latest_ms < self._alarm_ms:
+            self._alarm_ms = latest_ms
+            self._alarm.set(trio.current_time() + RIDE_ALONG_MS / 1000)
 
     def hand_in(self, transactions: Sequence[Transaction], answered: Answered) -> None:
         """Give checked transactions to the engine; `answered` is called with what it says of each."""

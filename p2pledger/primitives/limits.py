@@ -22,9 +22,8 @@ EXPIRY_AHEAD_MS_MAX = 24 * 3600 * 1000
 BATCH_TRANSACTIONS_MAX = 500
 BATCH_BYTES_MAX = 1024 * 1024
 BATCH_SEAL_TRANSACTIONS = 200
-BATCH_SEAL_MS = 10
-GATHER_MS_MAX = 100
-"""The longest that transactions wait for others to share a batch or a block with."""
+BATCH_SEAL_MS = 100
+"""The longest that transactions wait for a batch, where an earlier one of their node is not ordered yet."""
 BLOCK_TRANSACTIONS_MAX = 5_000
 BLOCK_TRANSACTIONS_TARGET = 1_000
 BLOCK_TRANSACTIONS_LEAST = 200
@@ -32,7 +31,8 @@ BLOCK_TRANSACTIONS_LEAST = 200
 BLOCK_BYTES_MAX = 2 * 1024 * 1024
 BLOCK_BATCHES_MAX = 1_000
 """32 KB of batch ids in a header at most."""
-BLOCK_DELAY_MS = 50
+BLOCK_DELAY_MS = 100
+"""The longest that batches wait for the block before theirs to be executed."""
 QUIET_MS = 50
 """Without transactions after a block that had some, before an empty one seals its roots; longer under load."""
 ORIGIN_WINDOW = 1024
