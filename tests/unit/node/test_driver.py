@@ -4,7 +4,9 @@ from pathlib import Path
 from typing import Any, cast
 
 import pytest
+import trio
 from structlog.testing import capture_logs
+from trio.testing import MockClock
 
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.transaction import parse, sign
@@ -18,9 +20,10 @@ from p2pledger.engine.ports import AppendBlock, PutBody
 from p2pledger.execution.contract import Application, Call, Outcome
 from p2pledger.messages import Agreement, InquiryAnswer, Relay, parse_message
 from p2pledger.network.peers import PeerLinks
-from p2pledger.node.driver import FLOOR_EVERY_HEIGHTS, ConsensusSigner, Driver
+from p2pledger.node.driver import FLOOR_EVERY_HEIGHTS, RIDE_ALONG_MS, ConsensusSigner, Driver
 from p2pledger.node.metrics import make_metrics
 from p2pledger.node.surroundings import Surroundings
+from p2pledger.node.verifier import Submission
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.ids import BlockHash, Epoch, Height, Millis, NodeId, Nonce, Signature, View
 from p2pledger.sim.application import Put, RegisterApplication
@@ -194,3 +197,23 @@ async def test_a_vote_that_decides_a_block_leaves_before_the_block_is_written(tm
     assert [one for one in ears.heard if one[0] == "Commit"] == [
         ("Commit", False, 0) if links == 3 else ("Commit", True, 1)
     ]
+
+
+@pytest.mark.parametrize("is_busy", [False, True])
+async def test_a_submission_gets_its_turn_though_no_vote_comes(
+    tmp_path: Path, mock_clock: MockClock, is_busy: bool
+) -> None:
+    """At once on a resting chain; else it would ride along with the next vote."""
+    driver, _, consortium = driver_of(tmp_path, RegisterApplication(), n=4)
+    await driver._perform(driver.engine.start())
+    expires = Millis(driver.now.wall_ms + 60_000)
+    transaction = parse(sign(driver.engine.chain, consortium.accounts[0], Nonce(1), expires, [Put(b"k", b"v")]))
+    if is_busy:
+        await driver._perform(driver.engine.handle(Submitted(1, (transaction,)), driver.now))
+    mock_clock.autojump_threshold = 0
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(driver._ring)
+        driver.submit(Submission((transaction,), lambda _: None))
+        await driver._wake.wait()
+        nursery.cancel_scope.cancel()
+    assert trio.current_time() == (RIDE_ALONG_MS / 1000 if is_busy else 0)

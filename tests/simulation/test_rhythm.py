@@ -1,0 +1,63 @@
+"""When batches are sealed and blocks proposed, in a world where only messages take time."""
+
+from functools import partial
+from statistics import median
+
+import pytest
+
+from p2pledger.chain.genesis import Parameters
+from p2pledger.engine.events import BlockExecuted
+from p2pledger.primitives import limits
+from p2pledger.sim.faults import Faults
+from p2pledger.sim.node import SimNode
+from p2pledger.sim.world import World
+
+START_MS = 1_000
+
+
+class Timed(World):
+    """Four nodes, and how long each transaction took at the node that it was given to."""
+
+    def __init__(self, hop_ms: int) -> None:
+        self.given: dict[tuple[int, bytes], int] = {}
+        self.took_ms: list[int] = []
+        self.batches: dict[int, int] = {}
+        super().__init__(1, 4, Faults(delay_ms=(hop_ms, hop_ms)), parameters=Parameters())
+
+    def give(self, index: int) -> None:
+        self.given[index, self.submit(index)] = self.now
+
+    def executed(self, node: SimNode, effect: BlockExecuted) -> None:
+        super().executed(node, effect)
+        if effect.receipts:
+            self.batches[effect.height] = len(node.engine.executor.last.batches)
+        keys = [(node.index, done.receipt.transaction) for done in effect.receipts]
+        self.took_ms += [self.now - self.given.pop(key) for key in keys if key in self.given]
+
+
+def loaded(hop_ms: int, every_ms: int, count: int) -> Timed:
+    world = Timed(hop_ms)
+    for number in range(count):
+        world.at(START_MS + number * every_ms, partial(world.give, number % 4))
+    world.run_until(START_MS + count * every_ms + 20 * hop_ms + 500)
+    assert len(world.took_ms) == count
+    return world
+
+
+def test_on_a_resting_chain_nothing_waits() -> None:
+    """To the primary, PRE-PREPARE, PREPARE, COMMIT; the primary spares the first."""
+    assert sorted(loaded(10, 1_000, 4).took_ms) == [30, 40, 40, 40]
+
+
+def test_under_load_each_node_has_one_batch_in_each_block() -> None:
+    """A transaction waits for its node's next PREPARE, for the rest of that block, and for its own."""
+    world = loaded(10, 2, 300)
+    assert median(world.batches.values()) == 4
+    assert len(world.batches) <= 2 + 300 * 2 // 30
+    assert max(world.took_ms) <= 30 + 20 + 30
+
+
+@pytest.mark.parametrize("hop_ms", [60, 150])
+def test_far_apart_blocks_do_not_wait_for_each_other(hop_ms: int) -> None:
+    world = loaded(hop_ms, 10, 150)
+    assert max(world.took_ms) <= limits.BATCH_SEAL_MS + limits.BLOCK_DELAY_MS + 4 * hop_ms
