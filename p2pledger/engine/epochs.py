@@ -12,7 +12,7 @@ from p2pledger.consensus.messages import Certificate
 from p2pledger.consensus.replica import Replica
 from p2pledger.engine.events import EngineEffect, Write
 from p2pledger.engine.executor import Executor
-from p2pledger.engine.ports import KeepCharter, LedgerStore, PutJournal
+from p2pledger.engine.ports import KeepCharter, LedgerStore, LedgerWrite, PutJournal
 from p2pledger.engine.proposing import Tell
 from p2pledger.primitives.errors import InvalidInput, UnusableStore
 from p2pledger.primitives.ids import Epoch, Height, View
@@ -68,13 +68,18 @@ class Ending:
     def _end(self, following: NextCharter, last: Header) -> Iterator[EngineEffect]:
         self._entered = following.after(last)
         self._charters.add(self._entered)
-        yield Write(KeepCharter(following))
-        yield Write(PutJournal(ViewRecord(following.epoch, View(0), True, *self._entered.base, None)))
+        yield from map(Write, entering(following, last))
 
     def take(self) -> Charter | None:
         """The charter of an epoch that begins now; once."""
         entered, self._entered = self._entered, None
         return entered
+
+
+def entering(following: NextCharter, last: Header) -> list[LedgerWrite]:
+    """What is written with the last block of an epoch, however that came: the journal must never lag behind it."""
+    view = ViewRecord(following.epoch, View(0), True, *following.after(last).base, None)
+    return [KeepCharter(following), PutJournal(view)]
 
 
 def end_of(epoch: Epoch, charters: Charters, ledger: LedgerStore) -> Certificate | None:

@@ -23,6 +23,8 @@ PER_GROWTH = 2
 """Bytes that each node may draw in addition for every byte of new blocks."""
 ANSWERS_AHEAD_MS = 1_000
 """Drawn beyond that, before further questions go unanswered."""
+SAVING_MS = 2_000
+"""Who went unanswered asks again a second later, and keeps for so long what it could have drawn meanwhile."""
 
 
 class RateLimit:
@@ -34,6 +36,7 @@ class RateLimit:
         """Until when the answers of each kind count that a node has had: `ASK_MS` each."""
         self._drawn_ms: dict[NodeId, int] = {}
         """Until when the bytes count that a node has had, by a clock that new blocks put forward."""
+        self._saves_ms: dict[NodeId, int] = {}
         self.grown = 0
         """Bytes of blocks since the start."""
 
@@ -54,8 +57,11 @@ class RateLimit:
     def paid(self, node: NodeId, answer: Iterator[EngineEffect]) -> Iterator[EngineEffect]:
         """An answer with blocks or batches, unless the node has drawn too many lately: then it is not even made."""
         now = self._timers.monotonic_ms + self.grown * PER_GROWTH // ANSWER_BYTES_PER_MS
-        drawn_ms = max(now, self._drawn_ms.get(node, now))
+        drawn_ms = self._drawn_ms.get(node, now)
+        if self._timers.monotonic_ms >= self._saves_ms.get(node, 0):
+            drawn_ms = max(now, drawn_ms)
         if drawn_ms > now + ANSWERS_AHEAD_MS:
+            self._saves_ms[node] = self._timers.monotonic_ms + SAVING_MS
             return
         for effect in answer:
             if isinstance(effect, Transmit):

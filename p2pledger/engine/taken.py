@@ -20,11 +20,11 @@ from p2pledger.chain.charter import NextCharter
 from p2pledger.chain.pruned import AnyBatch
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.consensus.messages import Certificate
+from p2pledger.engine.epochs import entering
 from p2pledger.engine.held_state import ROW, bucket_key, buckets_on, place_in
 from p2pledger.engine.history import receipt_keys
 from p2pledger.engine.ports import (
     AppendBlock,
-    KeepCharter,
     LedgerStore,
     LedgerWrite,
     LetGo,
@@ -127,7 +127,7 @@ def _append(shelf: Shelf, ledger: LedgerStore, last: Height, bare: Height) -> No
         proof = None if certificate is None else decode(Certificate, certificate, limits.FRAME_BYTES_MAX)
         writes.append(AppendBlock(CommittedRecord(block.header, proof)))
         if charter is not None:
-            writes.append(KeepCharter(decode(NextCharter, charter, limits.FRAME_BYTES_MAX)))
+            writes += entering(decode(NextCharter, charter, limits.FRAME_BYTES_MAX), block.header)
         if charter is not None or height == last or height % BLOCKS_EACH == 0 or size > BYTES_EACH:
             ledger.apply(writes)
             writes, size = [], 0

@@ -23,6 +23,7 @@ from p2pledger.engine.held_state import HeldState
 from p2pledger.engine.history import check_past
 from p2pledger.engine.ports import LedgerStore, Shelf
 from p2pledger.engine.rate_limit import ANSWER_BYTES_PER_MS
+from p2pledger.engine.showing import IDLE_MS
 from p2pledger.engine.taken import BARE, BLOCK, ROOT, TARGET, at, shelved
 from p2pledger.engine.timers import Timers
 from p2pledger.engine.wanted_state import WantedState
@@ -216,16 +217,14 @@ class StateTaker:
         if self._wanted is not None and any(peer.shown == self._wanted.target for peer in peers):
             return
         if self._wanted is not None:
-            for peer in peers:
+            for peer in self._peers.values():  # also of those whose link is down just now
                 self._release(peer)
             self._wanted = None
+        self._forget_useless(peers)
         if any(peer.shown is None and not peer.was_silent for peer in peers):
             return
         goal = self._goal(peers)
         root = self._roots.get(goal)
-        # An executor goes on from what the last blocks came to.
-        if self._bare and self._bare + 2 * limits.WINDOW_MAX >= goal:
-            return
         if self._tip.height < goal or (root is None and self._tip.height <= goal + 2 * limits.WINDOW_MAX):
             return
         for node, peer in zip(links, peers, strict=True):
@@ -236,6 +235,17 @@ class StateTaker:
             elif self._wanted is None:
                 own = part_hashes(next(self._executor.checkpoints()).tree)
                 self._wanted = WantedState.beyond(peer.shown, own, self._held)
+
+    def _forget_useless(self, peers: list[_Peer]) -> None:
+        """An executor goes on from what the last blocks came to, so a checkpoint must lie well above bare headers.
+
+        A peer shows a newer one only after it was left alone for a while.
+        """
+        for peer in peers:
+            if self._bare and peer.shown is not None and peer.shown.checkpoint <= self._bare + 2 * limits.WINDOW_MAX:
+                self._release(peer)
+                peer.shown, peer.was_silent = None, True
+                peer.until_ms = self._timers.monotonic_ms + IDLE_MS + PAUSE_MS
 
     def _goal(self, peers: list[_Peer]) -> Height:
         """The checkpoint in the middle of those that are shown, which f liars cannot move beyond honest ones."""

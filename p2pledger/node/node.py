@@ -470,7 +470,7 @@ async def serve(node: MemberNode) -> bool:
     try:
         with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
             async with trio.open_nursery() as nursery:
-                await nursery.start(node.run)
+                nursery.start_soon(node.run)  # a copy that waits for its signer has not started, and must stop too
                 async for number in signals:
                     log.info("node_stopping", signal=int(number))
                     tell("STOPPING=1")

@@ -26,11 +26,10 @@ from p2pledger.consensus.journal import CommittedRecord, HaltRecord, ViewRecord
 from p2pledger.consensus.passage import Passage, follow
 from p2pledger.consensus.recovery import restore
 from p2pledger.consensus.replica import Replica
-from p2pledger.engine.epochs import charters_of
+from p2pledger.engine.epochs import charters_of, entering
 from p2pledger.engine.ports import (
     AppendBlock,
     KeepCertificate,
-    KeepCharter,
     LedgerStore,
     LedgerWrite,
     LetGo,
@@ -432,7 +431,7 @@ def _append(ledger: LmdbLedgerStore, checked: Checked, source: BinaryIO) -> None
             continue
         record = block.record
         if record.header.height > ledger.tip():
-            charters = [KeepCharter(part.charter)] if isinstance(part, LastBlock) else []
+            charters = entering(part.charter, record.header) if isinstance(part, LastBlock) else []
             ledger.apply([*_writes(ledger, block), *charters])
         elif record.certificate is not None and _record(ledger, record.header.height).certificate is None:
             ledger.apply([KeepCertificate(record.certificate)])

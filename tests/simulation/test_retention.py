@@ -92,7 +92,7 @@ def test_who_comes_back_when_nobody_has_the_blocks_takes_headers_and_state() -> 
     assert min(world.nodes[index].ledger.gone() for index in (0, 1, 2)) > away.ledger.tip()
     world.restart(AWAY)
     lives(world, 180)
-    world.run_until(world.now + 30_000)
+    world.run_until(world.now + 2 * showing.IDLE_MS)  # the first checkpoint shown may be too near to what is gone
     world.observer.concluded(world.now)
     assert world.observer.reached["state taken"] == 1
     assert away.ledger.tip() >= max(world.heights()) - 1
