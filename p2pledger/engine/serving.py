@@ -9,6 +9,7 @@ from p2pledger.engine.rate_limit import RateLimit
 from p2pledger.engine.timers import Timers
 from p2pledger.gossip import Router, Transmission
 from p2pledger.messages import RangeReply
+from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Height, NodeId
 
@@ -37,8 +38,11 @@ class Serving:
         return iter(())
 
     def wait(self, node: NodeId, start: Height) -> None:
-        """There is nothing to tell yet from this block on. Members hear of new blocks by themselves."""
-        if node in self._router.served and 0 < start <= self._ledger.tip() + 1:
+        """There is nothing to tell yet from this block on. Members hear of new blocks by themselves.
+
+        Who asks may be a little ahead, by what another source gave it.
+        """
+        if node in self._router.served and 0 < start <= self._ledger.tip() + 1 + limits.WINDOW_MAX:
             self._waiting[node] = start
             self._router.served[node] = Height(start - 1)
 

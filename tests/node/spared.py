@@ -20,9 +20,10 @@ def spared(cluster: Cluster, name: str) -> Iterator[subprocess.Popen[bytes]]:
     """Take the key out of a stopped member's home, give the member a `SPARE`, and run their signer meanwhile."""
     first = cluster.member(name)
     signing, second = first.home.with_name("signer"), first.home.with_name("spare")
-    shutil.copytree(first.home, signing)
+    its_own = shutil.ignore_patterns("data", "sign_floor*", "shares")  # as docs/running.md has it
+    shutil.copytree(first.home, signing, ignore=its_own)
     first.layout.key("consensus").unlink()
-    shutil.copytree(first.home, second)
+    shutil.copytree(first.home, second, ignore=its_own)
     socket = f"unix:{signing}/socket"
     friends = [other for other in cluster.names if other != name]
     p2p, client, ops, *served = (Address("127.0.0.1", port) for port in free_ports(3 + len(friends)))

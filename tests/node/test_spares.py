@@ -27,6 +27,9 @@ async def test_a_spare_votes_when_its_node_dies_and_the_node_when_its_spare_stan
 
         await until(there, f"height {reached} at {standby!r}, which stands by", WITHIN_S)
 
+    await cluster.start()
+    await cluster.wait_ready()
+    await cluster.stop()  # a member that gets a spare has voted before
     with spared(cluster, name) as signer:
         await cluster.start(*friends, name)
         await cluster.wait_ready()
@@ -65,6 +68,22 @@ async def test_a_spare_votes_when_its_node_dies_and_the_node_when_its_spare_stan
             return "nobody signs this node's votes" in await cluster.ops(name, "/readyz?verbose")
 
         await until(says_so, "a word about the signer", WITHIN_S)
+
+
+async def test_a_copy_that_waits_for_its_signer_stops_when_it_is_told_to(consortium):
+    cluster = consortium(4)
+    name = cluster.names[0]
+    layout = cluster.member(name).layout
+    layout.key("consensus").unlink()
+    with layout.config.open("a") as config:
+        config.write(f'[signer]\nat = "unix:{cluster.member(name).home}/nobody"\n')
+    await cluster.start(name)
+
+    async def waits() -> bool:
+        return any(event["event"] == "standing_by" for event in cluster.events(name))
+
+    await until(waits, "a word about the signer", WITHIN_S)
+    await cluster.stop(name)
 
 
 async def relay(listening: Path, to: Path, scope: trio.CancelScope) -> None:

@@ -59,7 +59,14 @@ def demand_everything(node: SimNode) -> None:
 def test_blocks_go_into_archives_whatever_happens_in_between() -> None:
     """Nodes die between archive, state store and ledger; a member that keeps everything serves who comes back."""
     reached = Counter[str]()
-    for seed in range(2):
+
+    def has_died() -> tuple[int, int]:
+        before = reached["crash before an archive"]
+        return before, reached["crash after an archive"] + reached["crash between the stores"]
+
+    for seed in range(10):
+        if seed >= 2 and all(has_died()):
+            break
         world = World(seed, parameters=PARAMETERS, retentions=dict.fromkeys([0, 1, AWAY], HASTY), faults=Faults())
         lives(world, 30)
         world.crash(AWAY)
@@ -76,8 +83,7 @@ def test_blocks_go_into_archives_whatever_happens_in_between() -> None:
         for node in (world.nodes[index] for index in (0, 1, 2)):
             demand_everything(node)
         reached += world.observer.reached
-    assert reached["crash before an archive"] > 0
-    assert reached["crash after an archive"] + reached["crash between the stores"] > 0
+    assert all(has_died()), has_died()
     assert reached["archive"] > 20
 
 

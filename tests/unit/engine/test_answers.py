@@ -20,6 +20,7 @@ from p2pledger.primitives.ids import BatchId, Bytes32, Epoch, Height, NodeId, Vi
 from p2pledger.sim.founding import WALL_START_MS
 from p2pledger.sim.world import World
 from p2pledger.storage.memory import MemoryLedgerStore
+from p2pledger.sync import RETRY_MS
 from tests.attack import Without
 from tests.interfaces.chains import CHAIN, GENESIS, append, body, header
 
@@ -139,6 +140,23 @@ def test_who_is_behind_may_draw_faster_than_the_chain_grows() -> None:
         answer = iter([Transmit(Transmission((node,), bytes(2 * limits.BLOCK_BYTES_MAX)))])
         drawn += sum(len(effect.transmission.body) for effect in questions.paid(node, answer))
     assert drawn > 1.5 * grown
+
+
+def test_so_may_who_waits_a_second_after_each_question_that_is_not_answered() -> None:
+    """As block sync does with its only peer; and over time it gets no more than one that never stops asking."""
+    timers = Timers(Now(0, 0))
+    questions = RateLimit(timers)
+    node = NodeId(bytes(32))
+    grown = drawn = asks_ms = 0
+    for at_ms in range(0, 60_000, ASK_MS):
+        timers.now = Now(at_ms, at_ms)
+        questions.chain_grew(300_000)
+        grown += 300_000
+        if at_ms >= asks_ms:
+            answer = iter([Transmit(Transmission((node,), bytes(limits.SYNC_RANGE_BYTES_MAX)))])
+            size = sum(len(effect.transmission.body) for effect in questions.paid(node, answer))
+            drawn, asks_ms = drawn + size, at_ms if size else at_ms + RETRY_MS
+    assert 1.5 * grown < drawn <= 2 * grown + 62_000 * ANSWER_BYTES_PER_MS
 
 
 @pytest.mark.attack("T27")
