@@ -33,6 +33,7 @@ from p2pledger.engine.taken import take_in
 from p2pledger.messages import PeerMessage, parse_message
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Height, NodeId
+from p2pledger.sim.faults import Faults
 from p2pledger.sim.founding import WALL_START_MS
 from p2pledger.sim.world import World
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
@@ -45,8 +46,8 @@ Change: TypeAlias = Callable[[int, int, PeerMessage], PeerMessage | None]
 
 @cache
 def chain() -> World:
-    """Four validators who have decided `TIP` heights."""
-    world = World(1, n=4)
+    """Four validators who have decided `TIP` heights. No message overtakes another, so each block has a certificate."""
+    world = World(1, n=4, faults=Faults(delay_ms=(10, 10)))
     while min(world.heights()) < TIP:
         world.submit(world.now % 4)
         world.run_until(world.now + 30)

@@ -95,6 +95,8 @@ def test_a_member_that_seals_odd_signatures_while_rules_change_holds_up_nobody(s
     world = World(seed, parameters=Parameters(window=2, timeout_ms=300, timeout_cap_ms=2_400))
     liar, blamed = 1, set()
     world.accused = lambda node, other, reason: blamed.add(other)  # type: ignore[method-assign]
+    carry, behind = world.carry, 3  # it hears the liar sooner than the others
+    world.carry = lambda source, to, body, after=0: carry(source, to, body, 100 * (to == behind and source != liar))
     odd, sent = OddKey(world.consortium.accounts[liar].seed), set()
     adopt(world, (0, 1, 2, 3), by=0)
     for _ in range(30):
