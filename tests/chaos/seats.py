@@ -2,9 +2,12 @@
 
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from random import Random
+
+import trio
 
 from bench.town import Sender
 from p2pledger.chain.newcomer import Newcomer
@@ -55,6 +58,7 @@ class Seats:
     """Of all members, the later one, too."""
     changed: list[str] = field(default_factory=list)
     """What has come about."""
+    _seen: int = 0
 
     async def come_and_go(self, random: Random, is_over: Callable[[], bool]) -> None:
         """First the later member comes. Then somebody leaves or is suspended, and comes back with another key."""
@@ -86,7 +90,7 @@ class Seats:
         found = await self._found()
         first, *others = [one for one in self.voters if one is not about and found.seats_of(one.organisation)]
         receipt = await first.says(Propose(change))
-        assert receipt.code == Code.OK, f"{about.name}: {receipt.code.name}"
+        assert receipt.code == Code.OK, f"{about.name}: {Code(receipt.code).name}"
         (number,) = [event.number for event in events_of(receipt.executed) if isinstance(event, ProposalMade)]
         for voter in others:
             await voter.says(CastVote(number, True))  # too late where enough have agreed
@@ -99,8 +103,11 @@ class Seats:
         self.changed.append(f"{who.name} has {'a' if has_seat else 'no'} seat")
 
     async def _found(self) -> Membership:
+        """Never older than before: a node that is behind proves what was true once."""
         while True:
-            try:
-                return await membership(self.voters[0].ledger)
-            except Unavailable:
-                pass
+            with suppress(Unavailable):
+                found = await membership(self.voters[0].ledger)
+                if found.height >= self._seen:
+                    self._seen = found.height
+                    return found
+            await trio.sleep(0.1)
