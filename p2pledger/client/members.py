@@ -14,7 +14,7 @@ from p2pledger.execution.proposals import Change, Proposal, SeatsChange, followi
 from p2pledger.health import keys as health_keys
 from p2pledger.health import lost_shares, table_use
 from p2pledger.health.lost_shares import LostShares
-from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.primitives.ids import Bytes16, Height, Millis
 
 
@@ -61,16 +61,18 @@ class StillMissing:
 
 async def membership(ledger: LedgerClient) -> Membership:
     """Ask as a member. Raises InvalidInput on a chain whose rules know no such decisions."""
-    height, data = await ledger.state(keys.CHARTER)
+    _, data = await ledger.state(keys.CHARTER)
     if data is None:
         raise InvalidInput(
             "this chain still has rules 1, which fix its members and parameters: its members must adopt rules 2 first"
         )
     before, adopted = charters.decode_charter(data), None
-    _, data = await ledger.state(keys.ADOPTED)
+    height, data = await ledger.state(keys.ADOPTED)  # each answer may be of another checkpoint: this one decides
     if data is not None:
         adopted = charters.decode_charter(data)
     has_begun = adopted is not None and adopted.first <= height + 1
+    if adopted is not None and not has_begun and before.epoch + 1 != adopted.epoch:
+        raise Unavailable("the members are changing just now, and not all nodes have heard of it; ask again")
     present = adopted if adopted is not None and has_begun else before
     _, data = await ledger.state(keys.BOARD)
     found = []

@@ -63,9 +63,13 @@ class Seats:
     async def come_and_go(self, random: Random, is_over: Callable[[], bool]) -> None:
         """First the later member comes. Then somebody leaves or is suspended, and comes back with another key."""
         await self._admit(next(one for one in self.voters if one.name == LATER))
+        have_left: set[str] = set()  # a member changes its own seats once a day
         while not is_over():
             who = random.choice(self.voters)
-            await self._take_seat(who, leaves=random.random() < 0.5)
+            leaves = random.random() < 0.5 and who.name not in have_left
+            if leaves:
+                have_left.add(who.name)
+            await self._take_seat(who, leaves)
             async with self.machines.hands_on[who.name]:
                 home = Home.load(self.machines.homes[who.name], {})
                 await self.machines.restart(who.name, {}, partial(renew_consensus_key, home))
