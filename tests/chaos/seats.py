@@ -20,6 +20,7 @@ from p2pledger.execution.proposals import SeatsChange
 from p2pledger.node.home import Home, Layout, read_text
 from p2pledger.node.leaving import renew_consensus_key
 from p2pledger.node.papers import card_from_json
+from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import Code, Unavailable
 from p2pledger.primitives.ids import Millis
@@ -47,6 +48,10 @@ class Voter:
                 return await self.ledger.send(data)
             except Unavailable:
                 pass
+
+
+CHANGE_S = READY_S + 4 * limits.CEREMONY_PHASE_MS / 1000
+"""A change waits for new shares of the joint key, and each phase of that for whoever was killed amid it."""
 
 
 @dataclass
@@ -103,7 +108,7 @@ class Seats:
         async def holds() -> bool:
             return bool((await self._found()).seats_of(who.organisation)) == has_seat
 
-        await until(holds, f"{who.name} {'with' if has_seat else 'without'} a seat", READY_S)
+        await until(holds, f"{who.name} {'with' if has_seat else 'without'} a seat", CHANGE_S)
         self.changed.append(f"{who.name} has {'a' if has_seat else 'no'} seat")
 
     async def _found(self) -> Membership:
