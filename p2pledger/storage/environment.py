@@ -14,7 +14,7 @@ import os
 import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
@@ -145,6 +145,7 @@ class Environment:
         except lmdb.Error as error:
             raise _unopened(f"{data} cannot be opened", error) from error
         try:
+            self._page_bytes = self._env.stat()["psize"]
             self._check_flags()
             self._back_readers_by_disk()
             self._check_length(data)
@@ -172,10 +173,26 @@ class Environment:
 
     def _check_length(self, data: Path) -> None:
         """Reading a page that the file has lost would end the process by SIGBUS."""
-        wanted = (self._env.info()["last_pgno"] + 1) * self._env.stat()["psize"]
+        self._length = wanted = self._used_bytes()
         found = data.stat().st_size
         if found < wanted:
             raise UnusableStore(f"{data} was shortened: {found} bytes of {wanted}")
+
+    def _fill_length(self) -> None:
+        """LMDB counts a last page that a transaction has made and freed, but does not write it. That is no damage."""
+        wanted = self._used_bytes()
+        if wanted > self._length:
+            data = self.path / "data.mdb"
+            with suppress(OSError):  # the transaction is durable all the same, and the next one tries again
+                found = data.stat().st_size
+                if found < wanted:
+                    with data.open("r+b") as file:
+                        os.posix_fallocate(file.fileno(), found, wanted - found)
+                        os.fsync(file.fileno())
+                self._length = wanted
+
+    def _used_bytes(self) -> int:
+        return (self._env.info()["last_pgno"] + 1) * self._page_bytes
 
     def _open_tables(
         self, labels: Mapping[str, bytes | tuple[bytes, ...]], tables: Sequence[str], birthmarks: Mapping[str, bytes]
@@ -239,6 +256,7 @@ class Environment:
         except lmdb.Error as error:
             self._failure = str(error)
             raise failed(f"writing {self.path}", error) from error
+        self._fill_length()
 
     def meta(self, name: str) -> bytes | None:
         """A value of the meta table."""
@@ -253,9 +271,8 @@ class Environment:
 
     def room(self) -> int:
         """Bytes that can still be written: the smaller of what the map and the disk have left."""
-        used = (self._env.info()["last_pgno"] + 1) * self._env.stat()["psize"]
         disk = os.statvfs(self.path)
-        return min(self._env.info()["map_size"] - used, disk.f_bavail * disk.f_frsize)
+        return min(self._env.info()["map_size"] - self._used_bytes(), disk.f_bavail * disk.f_frsize)
 
     def close(self) -> None:
         """Close it; snapshots end with it. Twice does no harm."""

@@ -146,6 +146,27 @@ def test_an_emptied_store_of_a_node_that_has_signed_is_refused(tmp_path: Path, l
     assert (store.tip(), store.journal()) == (0, [])
 
 
+@pytest.mark.parametrize("rows", [5, 30])
+def test_a_page_that_lmdb_never_wrote_is_no_damage(tmp_path: Path, rows: int) -> None:
+    """A transaction that makes pages at the file's end and frees them again leaves the file shorter than it says."""
+    store = Environment(tmp_path, {"kind": b"test"}, ["rows"], {}, 1 << 26)
+    kept, table = {b"kept%d" % number: bytes(2_000) for number in range(3)}, store.tables["rows"]
+    with store.writing() as txn:
+        txn.cursor(db=table).putmulti(kept.items())
+    with store.writing() as txn:
+        txn.put(b"other", b"", db=store.tables["meta"])
+    with store.writing() as txn:
+        for number in range(rows):
+            txn.put(b"%d" % number, bytes(2_000), db=table)
+        for number in range(rows):
+            txn.delete(b"%d" % number, db=table)
+    store.close()
+    store = Environment(tmp_path, {"kind": b"test"}, ["rows"], {}, 1 << 26)
+    with store.reading() as txn:
+        assert dict(txn.cursor(db=store.tables["rows"])) == kept
+    store.close()
+
+
 def test_a_shortened_file_is_refused_before_it_is_read(tmp_path: Path) -> None:
     """Reading a lost page would be SIGBUS, with no chance to say why."""
     data = closed_store(tmp_path, 30)
