@@ -1,25 +1,26 @@
-"""`python -m bench.growth [--transactions N]`: what a checkpoint costs a state store that holds N transactions already.
+"""`python -m bench.growth [--transactions N]`: what checkpoints cost a state store that grows to N transactions.
 
 A store filled at random as the minimal workload fills it, two new keys a transaction, without contracts, receipts and
-agreement: it takes minutes. Figures are bytes in write calls and microseconds of processor time for each transaction of
-one flush; `stall` is how long the driver's thread brings the tree up to date, `held` the process's memory without the
-map afterwards: what LMDB has once used for changed pages it keeps.
+agreement: it takes minutes. Each line is for one turn of the rows that wait (`storage/waiting.py`), since a single
+checkpoint pays for others. Figures are bytes in write calls and microseconds of processor time for each transaction;
+`held` is the process's memory without the map: what LMDB has once used for changed pages it keeps. The last line has
+what a start after a crash and an orderly stop cost then.
 """
 
 import argparse
 import random
 import tempfile
 import time
-from itertools import pairwise
 from pathlib import Path
 
 from p2pledger.engine.ports import StateFlush
 from p2pledger.primitives import limits
 from p2pledger.primitives.ids import Bytes32, ChainId, Height
 from p2pledger.state.tree import inner_nodes
+from p2pledger.state.view import Writes
 from p2pledger.storage.state_store import LmdbStateStore
+from p2pledger.storage.waiting import TURN
 
-FLUSHES = (1_000, limits.CHECKPOINT_TRANSACTIONS, 5_000, 20_000)
 PATIENTS = 1_000
 VALUE_BYTES = 175
 """Of a record batch with one compartment."""
@@ -37,39 +38,48 @@ class Filled:
         self._nodes = inner_nodes(self._snapshot.tree)
         self.transactions = 0
 
-    def flush(self, transactions: int) -> str:
-        """One checkpoint with so many more; what it cost each."""
-        height = Height(self._store.height() + 1)
-        writes: dict[bytes, bytes | None] = {}
-        for _ in range(transactions):
-            batch = self._chance.randbytes(16)
-            writes[b"\x20" + batch] = self._chance.randbytes(VALUE_BYTES)
-            writes[b"\x21" + self._chance.choice(self._patients) + batch] = b""
-        written, moments = _written(), [time.thread_time()]
-        self._nodes.note(writes)
-        moments.append(time.thread_time())
-        _, records = self._nodes.settle(self._snapshot.tree)
-        moments.append(time.thread_time())
-        self._store.flush(StateFlush(height, writes, (), (), records, ()))
-        moments.append(time.thread_time())
-        note, settle, store = (1e6 * (after - before) / transactions for before, after in pairwise(moments))
-        self._snapshot.close()
-        self._snapshot = self._store.snapshot()
-        self.transactions += transactions
-        size, charged = ((after - before) / transactions for before, after in zip(written, _written(), strict=True))
-        stall_ms = settle * transactions / 1e3
+    def turn(self) -> str:
+        """As many checkpoints as every row needs to reach its table; what they cost each transaction."""
+        first, written, tree_s, store_s = self.transactions, _written(), 0.0, 0.0
+        for _ in range(TURN):
+            height, writes = Height(self._store.height() + 1), self._writes()
+            began = time.thread_time()
+            self._nodes.note(writes)
+            _, records = self._nodes.settle(self._snapshot.tree)
+            settled = time.thread_time()
+            self._store.flush(StateFlush(height, writes, (), (), records, ()))
+            tree_s, store_s = tree_s + settled - began, store_s + time.thread_time() - settled
+            self._snapshot.close()
+            self._snapshot = self._store.snapshot()
+        added = self.transactions - first
         return (
-            f"{self.transactions:9,} transactions, {transactions:6,} in the flush: {size:7,.0f} bytes "
-            f"({charged:,.0f} charged), "
-            f"tree {note + settle:5.1f}, flush {store:5.1f} us a transaction, stall {stall_ms:5.0f} ms, "
+            f"{self.transactions:10,} transactions: {(_written() - written) / added:6,.0f} bytes, "
+            f"tree {1e6 * tree_s / added:5.1f}, flush {1e6 * store_s / added:5.1f} us a transaction, "
             f"held {_held_mib()} MiB"
         )
 
+    def end(self) -> str:
+        """Read the log as after a crash, and empty it as at a stop; how long both took."""
+        began = time.monotonic()
+        self._snapshot.logged()
+        read = time.monotonic()
+        self._snapshot.close()
+        self._store.settle()
+        return f"the log is read in {read - began:.1f} s, and put into the tables in {time.monotonic() - read:.1f} s"
 
-def _written() -> tuple[int, int]:
-    """(bytes in write calls, what the kernel charges for them) of this process; `procfs.Usage` says how they differ."""
-    fields = dict(line.split(": ") for line in Path("/proc/self/io").read_text().splitlines())
-    return int(fields["wchar"]), int(fields["write_bytes"])
+    def _writes(self) -> Writes:
+        writes = {}
+        for _ in range(limits.CHECKPOINT_TRANSACTIONS):
+            batch = self._chance.randbytes(16)
+            writes[b"\x20" + batch] = self._chance.randbytes(VALUE_BYTES)
+            writes[b"\x21" + self._chance.choice(self._patients) + batch] = b""
+        self.transactions += limits.CHECKPOINT_TRANSACTIONS
+        return writes
+
+
+def _written() -> int:
+    """Bytes in write calls of this process."""
+    return int(dict(line.split(": ") for line in Path("/proc/self/io").read_text().splitlines())["wchar"])
 
 
 def _held_mib() -> int:
@@ -78,17 +88,15 @@ def _held_mib() -> int:
 
 
 def main() -> None:
-    """Fill, then measure flushes of several sizes."""
+    """Fill a store, and say what each turn has cost."""
     parser = argparse.ArgumentParser(prog="python -m bench.growth", description=__doc__)
     parser.add_argument("--transactions", type=int, default=1_000_000)
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as name:
         filled = Filled(Path(name) / "state")
         while filled.transactions < arguments.transactions:
-            filled.flush(min(limits.CHECKPOINT_TRANSACTIONS, arguments.transactions - filled.transactions))
-        for transactions in FLUSHES:
-            for _ in range(2):
-                print(filled.flush(transactions), flush=True)
+            print(filled.turn(), flush=True)
+        print(filled.end())
 
 
 if __name__ == "__main__":

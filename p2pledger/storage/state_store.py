@@ -5,7 +5,7 @@ settles the store: then it is one of release 0.1.0. Else it has another format, 
 
 | table      | key                       | value                                                              |
 |------------|---------------------------|--------------------------------------------------------------------|
-| `meta`     | `kind`, `format`, `chain` | `state`; 5, or 6 while rows wait in the log; chain id              |
+| `meta`     | `kind`, `format`, `chain` | `state`; 5, or 7 (earlier 6) while rows wait in the log; chain id  |
 |            | `height`                  | executed height; none in a new store                               |
 |            | `forgotten`               | last pruning begun, and the height up to which it is done          |
 |            | `log`                     | last entry of the log                                              |
@@ -16,7 +16,7 @@ settles the store: then it is one of release 0.1.0. Else it has another format, 
 | `receipts` | height (8), index (4)     | Executed: receipt and events, nil if pruned                        |
 | `index`    | account (4), nonce (8)    | key of the receipt; none for senders without an account            |
 | `effects`  | height (8)                | sealed leaf hashes of the effects tree                             |
-| `log`      | entry (8), piece (4)      | a piece of a sealed map: `s:` state key or `t` tree key to value   |
+| `log`      | entry (8), piece (4)      | `state_log.py`; its keys are `s:` state key and `t` tree key       |
 
 Receipts stand once, under (height, index), which only ever grows; what is looked up by account and nonce is an index of
 twelve bytes per row. `flush` belongs to one writer thread; snapshots may be taken and read in any thread.
@@ -30,7 +30,6 @@ from types import TracebackType
 from typing import TYPE_CHECKING, NamedTuple
 
 import lmdb
-import msgspec
 
 from p2pledger.chain.receipt import Executed
 from p2pledger.engine.ports import Forgetting, StateFlush
@@ -39,35 +38,34 @@ from p2pledger.primitives.errors import StoreError, UnusableStore
 from p2pledger.primitives.ids import ChainId, Height
 from p2pledger.state.overlay import merged
 from p2pledger.state.view import Writes
+from p2pledger.storage import state_log
 from p2pledger.storage.environment import MAP_SIZE, META, Environment, decoded, failed, seal, unseal
 from p2pledger.storage.files import sync_folder
+from p2pledger.storage.patches import PATCHED_MIN, Patch, patch_between
 from p2pledger.storage.rules import FORMAT, check_flush, check_let_go
-from p2pledger.storage.waiting import ABSENT, WaitingRows
+from p2pledger.storage.waiting import ABSENT, SHARD, WaitingRows
 
 if TYPE_CHECKING:
     from lmdb import _Database
 
 STATE, TREE, INDEX, RECEIPTS, EFFECTS, LOG = "state", "tree", "index", "receipts", "effects", "log"
 _TABLES = (STATE, TREE, INDEX, RECEIPTS, EFFECTS)
-WAITING_FORMAT = 6
-"""Of a store whose log has rows that its tables lack."""
-WAITING_BYTES_MAX = 48 * 1024**2
+WAITING_FORMAT = 7
+"""Of a store whose log has rows that its tables lack; in format 6 it had no patches."""
+WAITING_BYTES_MAX = 80 * 1024**2
 """Of memory: the more wait, the more go into one page."""
 SETTLED_BYTES = 8 * 1024**2
-"""So many more leave with a flush than come, after a crash: then more may wait than have room."""
-_PIECE_BYTES = 2_016
-"""Of the log: two of them fill a page, and a longer value would have pages of its own."""
+"""So many more leave with a flush than come, where a log of format 6 has brought back more than have room."""
 _ROOT = b"r"
 """Before the height of a checkpoint whose root stands in the tree's table."""
 _STATE_ROW, _TREE_ROW = b"s:", b"t"
 """Before the keys of rows that wait; their first bytes decide which of them leave together (`waiting.SHARD`)."""
-_PIECE = struct.Struct(">QI")
 _place: Callable[[int, int], bytes] = struct.Struct(">QI").pack
 """The key of a receipt, from height and index."""
 _index_key: Callable[[int, int], bytes] = struct.Struct(">IQ").pack
 """From account and nonce."""
 _LAST = b"log"
-_ROWS = dict[bytes, bytes | None]
+_Rows = dict[bytes, bytes | None]
 _HEIGHT = b"height"
 _FORGOTTEN = b"forgotten"
 _GONE, _TORN = b"gone", b"torn"
@@ -109,7 +107,7 @@ class LmdbStateStore:
 
         Raises ConfigError for a store of another chain or format, UnusableStore for damage.
         """
-        formats = (str(FORMAT).encode(), str(WAITING_FORMAT).encode())
+        formats = tuple(str(number).encode() for number in range(FORMAT, WAITING_FORMAT + 1))
         labels: dict[str, bytes | tuple[bytes, ...]] = {"kind": b"state", "format": formats, "chain": chain}
         self._environment = Environment(path, labels, _TABLES, {}, map_size, later=(LOG,))
         self._is_writer = self._is_ahead = False
@@ -117,7 +115,7 @@ class LmdbStateStore:
         try:
             self._done = self._load()
             with LmdbStateSnapshot(self._environment) as now:
-                self._waiting = WaitingRows(now.logged())
+                self._waiting = now.logged()
                 self._log = Log(now.log_number, now.log_number)
             self._known = {self._log.last: self._waiting.newest}
             """What waits, by the number of the last entry in the log."""
@@ -147,7 +145,6 @@ class LmdbStateStore:
         table = self._environment.tables
         index, receipts = _receipt_rows(flush.receipts, flush.receipt_keys)
         rows = {_STATE_ROW + key: value for key, value in flush.writes.items()}
-        rows |= {_TREE_ROW + key: value for key, value in flush.tree.items()}
         with self._environment.writing() as txn:
             with txn.cursor(db=table[RECEIPTS]) as cursor:
                 cursor.putmulti(sorted(receipts.items()), append=True)
@@ -160,19 +157,42 @@ class LmdbStateStore:
                 self._forget(txn, flush.forgetting)
             txn.put(_HEIGHT, flush.height.to_bytes(8, "big"), db=table[META])
             room = max(self._room, self._waiting.size - SETTLED_BYTES)
-            log = self._take_in(txn, rows, room)
+            entry = state_log.Entry(rows, {}, [])
+            patched = self._add_tree(txn, entry, flush.tree)
+            log = self._take_in(txn, entry, patched, room)
         self._done, self._log, self._is_ahead = flush.height, log, False
         self._make_room(room)
+
+    def _add_tree(self, txn: "lmdb.Transaction[bytes]", entry: state_log.Entry, records: Writes) -> _Rows:
+        """Put records of the tree into an entry, as patches where these are much shorter; what waits for those.
+
+        That is the whole record where it waits already, else all patches since its table has had it.
+        """
+        tree, patched = self._environment.tables[TREE], _Rows()
+        for key, record in records.items():
+            name = _TREE_ROW + key
+            if record is not None and len(record) >= PATCHED_MIN:
+                waits = self._waiting.get(name)
+                is_whole = waits is not ABSENT and not isinstance(waits, Patch)
+                earlier = waits if isinstance(waits, Patch) else Patch()
+                before = waits or b"" if is_whole else earlier.applied(txn.get(key, b"", db=tree))
+                patch = patch_between(before, record)
+                if patch is not None and 2 * (len(earlier) + len(patch)) <= len(record):
+                    entry.patches[name] = patch
+                    patched[name] = record if is_whole else Patch(earlier + patch)
+                    continue
+            entry.rows[name] = record
+        return patched
 
     def _make_room(self, room: int) -> None:
         """A part at a time, because LMDB holds changed pages in memory until they are written."""
         while self._waiting.is_due(room):
             with self._environment.writing() as txn:
-                log = self._take_in(txn, {}, room)
+                log = self._take_in(txn, state_log.Entry({}, {}, []), {}, room)
             self._log, self._is_ahead = log, False
 
-    def _take_in(self, txn: "lmdb.Transaction[bytes]", rows: Writes, room: int) -> Log:
-        """Log rows, and put those into their tables for which there is no room any more.
+    def _take_in(self, txn: "lmdb.Transaction[bytes]", entry: state_log.Entry, patched: Writes, room: int) -> Log:
+        """Log an entry, and put those rows into their tables for which there is no room any more.
 
         The last thing of a transaction: memory is ahead of the disk until that is durable, and stays so if it fails.
         """
@@ -180,16 +200,20 @@ class LmdbStateStore:
             raise StoreError(f"{self._environment.path} takes no more writes, since one failed")
         self._is_ahead = self._is_writer = True
         table, before, last = self._environment.tables, self._waiting.newest, self._log.last + 1
-        with txn.cursor(db=table[LOG]) as cursor:
-            cursor.putmulti(_pieces(last, rows), append=True)
-        leaving, is_turn_over = self._waiting.follow(rows, room)
+        leaving, left, is_turn_over = self._waiting.follow({**entry.rows, **patched}, room)
+        if self._waiting.size:  # else the log is emptied
+            state_log.append(txn, table[LOG], last, entry._replace(left=left))
         # Before it is durable, because a snapshot may see it from that moment on.
+        before.left.update(dict.fromkeys(left, last))
         recent = {number: rows for number, rows in self._known.items() if before in (rows, rows.next)}
         self._known = recent | {self._log.last: before, last: self._waiting.newest}
         for name, mark in ((STATE, _STATE_ROW), (TREE, _TREE_ROW)):
-            _put(txn, table[name], {key[len(mark) :]: row for key, row in leaving.items() if key.startswith(mark)})
+            own = {key[len(mark) :]: row for key, row in leaving.items() if key.startswith(mark)}
+            patches = [(key, row) for key, row in own.items() if isinstance(row, Patch)]
+            own.update((key, patch.applied(txn.get(key, b"", db=table[name]))) for key, patch in patches)
+            _put(txn, table[name], own)
         if is_turn_over:
-            _shorten(txn, table[LOG], self._log.turn if self._waiting.size else last)
+            state_log.shorten(txn, table[LOG], self._log.turn if self._waiting.size else last)
         waits = WAITING_FORMAT if self._waiting.size else FORMAT
         txn.put(b"format", str(waits).encode(), db=table[META])
         txn.put(_LAST, last.to_bytes(8, "big"), db=table[META])
@@ -289,7 +313,7 @@ class LmdbStateStore:
         known = self._known.get(snapshot.log_number)
         if known is None:  # another process writes
             try:
-                known = WaitingRows(snapshot.logged()).newest
+                known = snapshot.logged().newest
             except BaseException:
                 snapshot.close()
                 raise
@@ -347,18 +371,17 @@ class LmdbStateSnapshot:
 
     def tree(self, key: bytes) -> bytes | None:
         """A record of the authenticated tree."""
-        value = self.waiting.get(_TREE_ROW + key)
-        return self._get(TREE, key) if value is ABSENT else value
+        name = _TREE_ROW + key
+        value = self.waiting.get(name)
+        if not isinstance(value, Patch):
+            return self._get(TREE, key) if value is ABSENT else value
+        stored = self._get(TREE, key) or b""
+        has_it = self.waiting.left.get(name[:SHARD], self.log_number + 1) <= self.log_number
+        return stored if has_it else value.applied(stored)
 
-    def logged(self) -> Writes:
+    def logged(self) -> WaitingRows:
         """What waits, from the log."""
-        entries: dict[int, bytearray] = {}
-        for key, piece in self._rows(LOG, b"", b""):
-            entries.setdefault(_PIECE.unpack(key)[0], bytearray()).extend(piece)
-        rows: dict[bytes, bytes | None] = {}
-        for number, data in entries.items():
-            rows.update(msgspec.msgpack.decode(unseal(bytes(data), f"entry {number} of the log"), type=_ROWS))
-        return rows
+        return state_log.replayed(self._rows(LOG, b"", b""))
 
     def receipt(self, account: int, nonce: int) -> Executed | None:
         """The receipt of a sender's transaction."""
@@ -433,21 +456,6 @@ def _put(txn: "lmdb.Transaction[bytes]", table: "_Database", rows: Writes) -> No
         cursor.putmulti(sorted((key, value) for key, value in rows.items() if value is not None))
     for key in sorted(key for key, value in rows.items() if value is None):
         txn.delete(key, db=table)
-
-
-def _pieces(number: int, rows: Writes) -> list[tuple[bytes, bytes]]:
-    """An entry of the log."""
-    data = seal(encode(rows)) if rows else b""
-    starts = range(0, len(data), _PIECE_BYTES)
-    return [(_PIECE.pack(number, place), data[start : start + _PIECE_BYTES]) for place, start in enumerate(starts)]
-
-
-def _shorten(txn: "lmdb.Transaction[bytes]", log: "_Database", upto: int) -> None:
-    """Take entries out of the log, up to and including this one."""
-    with txn.cursor(db=log) as cursor:
-        cursor.first()
-        while (key := cursor.key()) and _PIECE.unpack(key)[0] <= upto:
-            cursor.delete()
 
 
 def _receipt_rows(

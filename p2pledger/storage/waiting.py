@@ -7,15 +7,16 @@ has them all again.
 Rows change in place, since there are many. Each flush leaves behind what it has changed, for snapshots of before.
 """
 
+from collections.abc import Iterable
 from threading import Lock
-from typing import Any
+from typing import Any, NamedTuple
 
 from p2pledger.state.ordered import OrderedMap
 from p2pledger.state.view import Writes
 
 ABSENT: Any = object()
 """Not among the rows; None is a row that is gone."""
-ROW_BYTES = 180
+ROW_BYTES = 130
 """Of memory for each row beside its own bytes."""
 SHARD = 4
 """First bytes that rows have in common which leave together."""
@@ -26,6 +27,15 @@ LEAVING_MAX = 2_048
 never gives back the memory in which it has held changed pages."""
 
 Rows = OrderedMap[bytes | None]
+
+
+class Leaving(NamedTuple):
+    """What goes into the tables at once."""
+
+    rows: dict[bytes, bytes | None]
+    shards: list[bytes]
+    ends_turn: bool
+    """Whether all have left now that the turn began with."""
 
 
 class WaitingRows:
@@ -48,13 +58,14 @@ class WaitingRows:
         """Whether more must leave before the next flush."""
         return bool(len(self.shards)) and (self._owed > 0 or self.size > room)
 
-    def follow(self, writes: Writes, room: int) -> tuple[dict[bytes, bytes | None], bool]:
-        """A new version with these; (what leaves it for the tables, whether all have left that the turn began with).
+    def follow(self, writes: Writes, room: int) -> Leaving:
+        """A new version with these, and what leaves it for the tables.
 
         A share of the rows is to leave, and so many that the others have room: call it without writes while `is_due`.
         Those calls share one version, since a reader of an old one looks through all later ones.
         """
         leaving: dict[bytes, bytes | None] = {}
+        shards: list[bytes] = []
         with self.lock:
             before = self.newest
             if before.undo is None:
@@ -66,18 +77,22 @@ class WaitingRows:
             is_over = False
             while self.is_due(room) and len(leaving) < LEAVING_MAX:
                 if not self._turn:
-                    self._turn = sorted(self.shards.values, reverse=True)
-                rows = self.shards.values[self._turn[-1]].values
-                for key, value in rows.items():
-                    undo.setdefault(key, value)
-                    self.size -= ROW_BYTES + len(key) + len(value or b"")
-                leaving.update(rows)
-                self.shards.discard(self._turn.pop())
+                    # By their last byte first: kinds of rows cost differently, and each flush gets some of each.
+                    self._turn = sorted(self.shards.values, key=lambda shard: (shard[-1], shard), reverse=True)
+                shards.append(self._turn.pop())
+                leaving.update(self._take_out(shards[-1], undo))
                 self._owed -= 1
                 is_over = is_over or not self._turn
             if writes or not self.is_due(room):
                 before.next = self.newest = RowsAsOf(self)
-        return leaving, is_over
+        return Leaving(leaving, shards, is_over)
+
+    def repeat(self, writes: Writes, left: Iterable[bytes]) -> None:
+        """Do again what `follow` has done, before anybody reads."""
+        self._put(writes, {})
+        for shard in left:
+            if shard in self.shards:  # else its rows are older than the log
+                self._take_out(shard, {})
 
     def get(self, key: bytes) -> bytes | None:
         """The newest value, or ABSENT."""
@@ -98,16 +113,26 @@ class WaitingRows:
             size += ROW_BYTES + len(key) if before is ABSENT else -len(before or b"")
         self.size = size
 
+    def _take_out(self, shard: bytes, undo: dict[bytes, bytes | None]) -> Writes:
+        rows = self.shards.values[shard].values
+        for key, value in rows.items():
+            undo.setdefault(key, value)
+            self.size -= ROW_BYTES + len(key) + len(value or b"")
+        self.shards.discard(shard)
+        return rows
+
 
 class RowsAsOf:
     """The rows as one flush has left them."""
 
-    __slots__ = ("_waiting", "next", "undo")
+    __slots__ = ("_waiting", "left", "next", "undo")
 
     def __init__(self, waiting: WaitingRows) -> None:
         self._waiting = waiting
         self.undo: Rows | None = None
         """What has left since, and what the next flush has changed, as it was."""
+        self.left: dict[bytes, int] = {}
+        """For shards that have left since: from which entry of the log on the tables have them."""
         self.next: RowsAsOf | None = None
 
     def get(self, key: bytes) -> bytes | None:

@@ -45,15 +45,21 @@ def table(path: Path, name: str) -> dict[bytes, bytes]:
 
 
 def test_neighbours_leave_together_when_there_is_no_room() -> None:
-    """In the order of their first bytes; the next ones go on where the last ones ended."""
+    """The next ones go on where the last ones ended."""
     names = [b"%04d" % number for number in range(6)]
     waiting = WaitingRows({name + end: b"" for name in names for end in (b"a", b"b")})
-    assert waiting.follow({}, waiting.size) == ({b"0000a": b"", b"0000b": b""}, False)  # the least that leaves
-    leaving, is_over = waiting.follow({b"0000c": b"", b"0003a": b"new"}, waiting.size - 4 * (ROW_BYTES + 5))
+    assert waiting.follow({}, waiting.size) == ({b"0000a": b"", b"0000b": b""}, [b"0000"], False)  # the least
+    leaving, _, is_over = waiting.follow({b"0000c": b"", b"0003a": b"new"}, waiting.size - 4 * (ROW_BYTES + 5))
     assert ({*leaving}, is_over) == ({b"0001a", b"0001b", b"0002a", b"0002b", b"0003a", b"0003b"}, False)
     assert leaving[b"0003a"] == b"new"
-    leaving, is_over = waiting.follow({}, 0)
+    leaving, _, is_over = waiting.follow({}, 0)
     assert ({*leaving}, is_over, waiting.size) == ({b"0000c", b"0004a", b"0004b", b"0005a", b"0005b"}, True, 0)
+
+
+def test_kinds_of_rows_take_turns() -> None:
+    """One kind after the other would make some flushes three times as dear as others."""
+    waiting = WaitingRows({kind + place: b"" for kind in (b"s:a", b"s:b", b"tb0") for place in (b"1", b"2")})
+    assert waiting.follow({}, 0).shards == [b"s:a1", b"s:b1", b"tb01", b"s:a2", b"s:b2", b"tb02"]
 
 
 def test_many_leave_a_part_at_a_time() -> None:
@@ -121,7 +127,7 @@ def test_a_settled_store_is_one_of_0_1_0(tmp_path: Path) -> None:
     flush(store, 0, {b"a": b"1", b"b": b"2"})
     flush(store, 1, {b"a": None, b"c": b"3"})
     store.close()
-    assert table(tmp_path, "meta")[b"format"] == b"6"
+    assert table(tmp_path, "meta")[b"format"] == b"7"
     store = LmdbStateStore(tmp_path, CHAIN)
     flush(store, 2, {b"d": b"4"})
     store.settle()
@@ -131,9 +137,9 @@ def test_a_settled_store_is_one_of_0_1_0(tmp_path: Path) -> None:
     assert table(tmp_path, LOG) == {}
 
 
-@pytest.mark.parametrize("recorded", ["state-5.xz", "state-6.xz"])
+@pytest.mark.parametrize("recorded", ["state-5.xz", "state-6.xz", "state-7.xz"])
 def test_stores_written_before_open_whole(tmp_path: Path, recorded: str) -> None:
-    """By 0.1.0, and by a process that was killed later: every value is under the root that both had."""
+    """By 0.1.0, and by later programs that were killed: every value is under the root that all had."""
     (tmp_path / "data.mdb").write_bytes(lzma.decompress(Path(__file__).with_name(recorded).read_bytes()))
     store = LmdbStateStore(tmp_path, CHAIN)
     with store.snapshot() as now:
