@@ -7,16 +7,18 @@ are joined as bytes.
 
 import struct
 from bisect import bisect_left
-from collections.abc import Iterator
+from functools import lru_cache
 from itertools import compress, count
 from operator import ne
 
 CELL = 32
 PATCHED_MIN = 8 * CELL
 """Bytes of a row; for a shorter one it does not pay to look what it was before."""
-_PATCHED_MAX = 0xFFFF * CELL
+_PATCHED_MAX = 2_048 * CELL
+"""Ten times a bucket at ten million transactions."""
 _SPLICE = struct.Struct(">HHH")
-_CELLS = struct.Struct(f"{CELL}s")
+_ONE = struct.Struct(f">HHH{CELL}s")
+"""A splice that writes over one cell."""
 
 
 class Patch(bytes):
@@ -36,20 +38,27 @@ class Patch(bytes):
 
 
 def patch_between(old: bytes, new: bytes) -> bytes | None:
-    """What makes `new` of `old`; None for rows that are not made of cells, or too long."""
+    """What makes `new` of `old`; None for rows that are not made of cells, or too long.
+
+    The length changes where the rows differ first; what differs then is written over.
+    """
     if len(old) % CELL or len(new) % CELL or max(len(old), len(new)) > _PATCHED_MAX:
         return None
-    return b"".join(_splices(old, new))
-
-
-def _splices(old: bytes, new: bytes) -> Iterator[bytes]:
-    """The length changes where the rows differ first; what differs then is written over."""
+    first = b""
     if len(old) != len(new):
         ends = range(CELL, min(len(old), len(new)) + 1, CELL)
         place = bisect_left(ends, True, key=lambda end: old[:end] != new[:end])
         start, going, coming = place * CELL, max(0, len(old) - len(new)), max(0, len(new) - len(old))
-        yield _SPLICE.pack(place, going // CELL, coming // CELL) + new[start : start + coming]
+        first = _SPLICE.pack(place, going // CELL, coming // CELL) + new[start : start + coming]
         old = new[: start + coming] + old[start + going :]
-    if old != new:
-        for place in compress(count(), map(ne, _CELLS.iter_unpack(old), _CELLS.iter_unpack(new))):
-            yield _SPLICE.pack(place, 1, 1) + new[place * CELL : (place + 1) * CELL]
+    if old == new:
+        return first
+    cut = _cutter(len(new) // CELL)
+    cells = cut.unpack(new)
+    others = compress(count(), map(ne, cut.unpack(old), cells))
+    return first + b"".join([_ONE.pack(place, 1, 1, cells[place]) for place in others])
+
+
+@lru_cache(32)
+def _cutter(cells: int) -> struct.Struct:
+    return struct.Struct(f"{CELL}s" * cells)

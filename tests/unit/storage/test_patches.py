@@ -47,7 +47,7 @@ def test_a_patch_has_only_what_changed():
     assert patch_between(old, old) == b""
 
 
-@pytest.mark.parametrize("row", [bytes(CELL + 1), bytes(0x10000 * CELL)], ids=["no cells", "too long"])
+@pytest.mark.parametrize("row", [bytes(CELL + 1), bytes(2_049 * CELL)], ids=["no cells", "too long"])
 def test_other_rows_have_no_patch(row):
     assert patch_between(row, bytes(CELL)) is None
     assert patch_between(bytes(CELL), row) is None
