@@ -175,7 +175,7 @@ $(VENV)/.bench: $(VENV)/.runtime $(VENV)/.native requirements/bench.txt
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/bench.txt
 	@touch $@
 
-bench: $(VENV)/.bench  ## every goal in one run, about 20 minutes on a quiet machine (SCENARIO=health: another one)
+bench: $(VENV)/.bench  ## every goal in one run, 20 to 30 minutes on a quiet machine (SCENARIO=health: another one)
 	$(PY) -m bench run $(SCENARIO) $(BENCH_ARGS)
 
 bench-pairs: $(VENV)/.bench  ## beside CometBFT (needs Go) and release 0.1.0, three times in turn, 15 minutes
