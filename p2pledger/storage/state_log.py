@@ -1,6 +1,6 @@
 """The log of a state store: it has again, after a crash or for another process, the rows that wait (`waiting.py`).
 
-An entry is cut into pieces, each under the entry's number (8) and its own (4). Together they are a sealed `Entry`, or,
+An entry is cut into pieces, each under the entry's number (8) and its own (4). Together they are a sealed `Logged`, or,
 from a store of format 6, only its `rows`.
 """
 
@@ -25,7 +25,7 @@ _PIECE_BYTES = 2_016
 _PIECE = struct.Struct(">QI")
 
 
-class Entry(NamedTuple):
+class Logged(NamedTuple):
     """What one transaction of the store has done to the rows that wait."""
 
     rows: dict[bytes, bytes | None]
@@ -35,7 +35,7 @@ class Entry(NamedTuple):
     """Shards that went into the tables afterwards."""
 
 
-def append(txn: "lmdb.Transaction[bytes]", log: "_Database", number: int, entry: Entry) -> None:
+def append(txn: "lmdb.Transaction[bytes]", log: "_Database", number: int, entry: Logged) -> None:
     """Write an entry after all others."""
     data = seal(encode(tuple(entry))) if any(entry) else b""
     starts = range(0, len(data), _PIECE_BYTES)
@@ -60,8 +60,8 @@ def replayed(pieces: Iterable[tuple[bytes, bytes]]) -> WaitingRows:
     waiting = WaitingRows({})
     for number, own in groupby(pieces, lambda piece: _PIECE.unpack(piece[0])[0]):
         data = unseal(b"".join([piece for _, piece in own]), f"entry {number} of the log")
-        found = msgspec.msgpack.decode(data, type=Entry | dict[bytes, bytes | None])
-        rows, patches, left = found if isinstance(found, Entry) else Entry(found, {}, [])
+        found = msgspec.msgpack.decode(data, type=Logged | dict[bytes, bytes | None])
+        rows, patches, left = found if isinstance(found, Logged) else Logged(found, {}, [])
         for key, patch in patches.items():
             before = waiting.get(key)
             if before is ABSENT:

@@ -157,13 +157,13 @@ class LmdbStateStore:
                 self._forget(txn, flush.forgetting)
             txn.put(_HEIGHT, flush.height.to_bytes(8, "big"), db=table[META])
             room = max(self._room, self._waiting.size - SETTLED_BYTES)
-            entry = state_log.Entry(rows, {}, [])
+            entry = state_log.Logged(rows, {}, [])
             patched = self._add_tree(txn, entry, flush.tree)
             log = self._take_in(txn, entry, patched, room)
         self._done, self._log, self._is_ahead = flush.height, log, False
         self._make_room(room)
 
-    def _add_tree(self, txn: "lmdb.Transaction[bytes]", entry: state_log.Entry, records: Writes) -> _Rows:
+    def _add_tree(self, txn: "lmdb.Transaction[bytes]", entry: state_log.Logged, records: Writes) -> _Rows:
         """Put records of the tree into an entry, as patches where these are much shorter; what waits for those.
 
         That is the whole record where it waits already, else all patches since its table has had it.
@@ -188,10 +188,10 @@ class LmdbStateStore:
         """A part at a time, because LMDB holds changed pages in memory until they are written."""
         while self._waiting.is_due(room):
             with self._environment.writing() as txn:
-                log = self._take_in(txn, state_log.Entry({}, {}, []), {}, room)
+                log = self._take_in(txn, state_log.Logged({}, {}, []), {}, room)
             self._log, self._is_ahead = log, False
 
-    def _take_in(self, txn: "lmdb.Transaction[bytes]", entry: state_log.Entry, patched: Writes, room: int) -> Log:
+    def _take_in(self, txn: "lmdb.Transaction[bytes]", entry: state_log.Logged, patched: Writes, room: int) -> Log:
         """Log an entry, and put those rows into their tables for which there is no room any more.
 
         The last thing of a transaction: memory is ahead of the disk until that is durable, and stays so if it fails.
