@@ -98,7 +98,11 @@ async def relay(listening: Path, to: Path, scope: trio.CancelScope) -> None:
         await sink.aclose()
 
     async def serve(caller: trio.SocketStream) -> None:
-        async with await trio.open_unix_socket(to) as signer, trio.open_nursery() as nursery:
+        try:
+            signer = await trio.open_unix_socket(to)
+        except (FileNotFoundError, ConnectionRefusedError):  # the node may be up before its signer; it calls again
+            return
+        async with signer, trio.open_nursery() as nursery:
             nursery.start_soon(copy, caller, signer)
             nursery.start_soon(copy, signer, caller)
 
