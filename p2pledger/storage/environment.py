@@ -179,7 +179,10 @@ class Environment:
             raise UnusableStore(f"{data} was shortened: {found} bytes of {wanted}")
 
     def _fill_length(self) -> None:
-        """LMDB counts a last page that a transaction has made and freed, but does not write it. That is no damage."""
+        """LMDB counts a last page that a transaction has made and freed, but does not write it. That is no damage.
+
+        After a crash between the commit and this, the file still looks shortened.
+        """
         wanted = self._used_bytes()
         if wanted > self._length:
             data = self.path / "data.mdb"

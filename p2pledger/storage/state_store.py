@@ -175,7 +175,7 @@ class LmdbStateStore:
                 waits = self._waiting.get(name)
                 is_whole = waits is not ABSENT and not isinstance(waits, Patch)
                 earlier = waits if isinstance(waits, Patch) else Patch()
-                before = waits or b"" if is_whole else earlier.applied(txn.get(key, b"", db=tree))
+                before = (waits or b"") if is_whole else earlier.applied(txn.get(key, b"", db=tree))
                 patch = patch_between(before, record)
                 if patch is not None and 2 * (len(earlier) + len(patch)) <= len(record):
                     entry.patches[name] = patch
