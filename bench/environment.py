@@ -33,12 +33,17 @@ def describe(folder: Path, seed: int) -> dict[str, Any]:
         "libsodium": f"the one built into PyNaCl {_version('pynacl')}, which does not export its number",
         "lmdb": ".".join(map(str, lmdb.version())),
         "rules": PROTOCOL_VERSION,
-        "native_code": USES_NATIVE and _version("p2pledger-native") is not None,
+        "native_code": has_native_code(),
         "packages": {name: found for name in PACKAGES if (found := _version(name))},
         "commit": _git("rev-parse", "HEAD"),
         "commit_is_clean": _git("status", "--porcelain") == "",
         "seed": seed,
     }
+
+
+def has_native_code() -> bool:
+    """Whether validators that are started from here use it."""
+    return USES_NATIVE and _version("p2pledger-native") is not None
 
 
 def _cpu_model() -> str:

@@ -90,7 +90,7 @@ def _peaks(points: Points, workload: str = "minimal", n: int = N, operations: in
 def at_load(points: Points, load: float) -> PointResult | None:
     """The first open loop without faults and delays at this multiple of the peak, four validators, minimal workload."""
     fitting = [one for one in points if one.load == load and one.n == N and one.workload == "minimal"]
-    return next((one for one in fitting if not (one.faults or one.one_way_ms)), None)
+    return next((one for one in fitting if not (one.faults or one.one_way_ms or one.release)), None)
 
 
 def floor_of(point: PointResult | None) -> Floor | None:
@@ -229,15 +229,28 @@ def _tx_per_cpu_s(point: PointResult) -> float | None:
     return ratio(1e6, point.servers_us_per_tx if each is None else each * point.n)
 
 
-def _p50_by_cometbft(points: Points) -> float | None:
+def _quarter_p50_by(points: Points, theirs: Points) -> float | None:
     ours = [one for one in points if one.load == 0.25 and one.n == N and one.workload == "minimal" and is_plain(one)]
-    return _in_turn(ours, _cometbft(points, "quarter"), lambda one: one.latency.p50_s if one.latency else None)
+    return _in_turn(ours, theirs, lambda one: one.latency.p50_s if one.latency else None)
+
+
+def _released(points: Points, name: str, workload: str = "minimal") -> Points:
+    return [one for one in points if one.release and (one.point, one.workload) == (name, workload)]
 
 
 def _by_release(what: str, workload: str = "minimal") -> Callable[[Points], float | None]:
     def figure(points: Points) -> float | None:
-        released = [one for one in points if one.release and one.workload == workload]
-        return _in_turn(_peaks(points, workload), released, lambda one: _mean(one, what))
+        return _in_turn(_peaks(points, workload), _released(points, "peak", workload), lambda one: _mean(one, what))
+
+    return figure
+
+
+def _health_cpu_by_release(lacks_native_code: bool) -> Callable[[Points], float | None]:
+    """Less is asked of a node without native code, so each of the two goals sees only its own runs."""
+
+    def figure(points: Points) -> float | None:
+        fitting = [one for one in points if one.release or one.lacks_native_code == lacks_native_code]
+        return _by_release("cpu_us_per_tx", "health")(fitting)
 
     return figure
 
@@ -283,9 +296,12 @@ FIGURES: dict[str, Callable[[Points], float | None]] = {
     "primary_gap_s": _primary_gap,
     "by_cometbft": lambda points: _in_turn(_peaks(points), _cometbft(points, "peak"), _throughput),
     "cpu_by_cometbft": lambda points: _in_turn(_peaks(points), _cometbft(points, "peak"), _tx_per_cpu_s),
-    "p50_by_cometbft": _p50_by_cometbft,
+    "p50_by_cometbft": lambda points: _quarter_p50_by(points, _cometbft(points, "quarter")),
+    "by_release": lambda points: _in_turn(_peaks(points), _released(points, "peak"), _throughput),
+    "p50_by_release": lambda points: _quarter_p50_by(points, _released(points, "quarter")),
     "cpu_by_release": _by_release("cpu_us_per_tx"),
-    "cpu_health_by_release": _by_release("cpu_us_per_tx", "health"),
+    "cpu_health_by_release": _health_cpu_by_release(lacks_native_code=False),
+    "cpu_health_python_by_release": _health_cpu_by_release(lacks_native_code=True),
     "bytes_by_release": _by_release("written_bytes_per_tx"),
     "growth_bytes_by_release": lambda points: ratio(
         _mean(_grown(points, LATE), "written_bytes_per_tx"), RELEASED_GROWN_BYTES

@@ -49,8 +49,9 @@ def figures(results: Results, environment: Mapping[str, object]) -> str:
     notes = [f"- broken off: {text}" for text in results.failed] + [f"- left out: {text}" for text in results.missing]
     scale = environment.get("time_scale", 1)
     scaled = "" if scale == 1 else f" --time-scale {scale}"
+    switch = "P2PLEDGER_NATIVE=off " if environment.get("native_code") is False else ""
     blocks = (
-        f"    python -m bench run {results.scenario} --seed {environment['seed']}{scaled}",
+        f"    {switch}python -m bench run {results.scenario} --seed {environment['seed']}{scaled}",
         f"Started {environment['started']} at commit `{str(environment['commit'])[:12]}`{state}, on: {machine}.",
         "\n".join(notes),
         tables.markdown(tables.goals([one for one in judge_all(results.points) if one.value is not None])),

@@ -13,6 +13,7 @@ import trio
 
 from bench.arithmetic import arrivals, median
 from bench.book import NEVER, ClientPlan, LanePlan, Row
+from bench.environment import has_native_code
 from bench.faults import FaultLine
 from bench.floor import Floor, mean_floor
 from bench.floor import measure as measure_floor
@@ -143,6 +144,7 @@ class StageRun:
             distance=validators.distance,
             rss_idle_bytes=self._rss_idle,
             catch_up=catch_up,
+            lacks_native_code=not has_native_code(),
             **figures,  # type: ignore[arg-type]
         )
         self._done[point.name] = result.throughput

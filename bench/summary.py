@@ -115,6 +115,8 @@ class PointResult(msgspec.Struct, frozen=True, kw_only=True):
     """Of a baseline: processor time of all its servers."""
     release: str = ""
     """Of p2pledger, if it was not this source that ran."""
+    lacks_native_code: bool = False
+    """Whether this source ran without it."""
 
     @property
     def name(self) -> str:

@@ -18,11 +18,11 @@ CHECKOUT = Path(__file__).parents[2]
 
 
 async def run_release(scenario: Scenario, folder: Path, show: Show) -> list[PointResult]:
-    """The peak of each stage. Raises Unavailable where the commit is not there, or its bench fails."""
+    """The peak of each stage, and its quarter. Raises Unavailable where the commit is not there, or its bench fails."""
     await _unpack(folder)
     plan, out = folder / "plan.toml", folder / "out"
     plan.write_text(plan_for(scenario))
-    show.step(f"release {RELEASE}: a closed loop of {scenario.baseline_seconds:g} s per stage")
+    show.step(f"release {RELEASE}: the same stages, {scenario.baseline_seconds:g} s for each load")
     command = [sys.executable, "-m", "bench", "run", str(plan), "--out", str(out)]
     done = await trio.run_process(
         command, cwd=folder, env=_environment(folder), capture_stdout=True, capture_stderr=True, check=False
@@ -34,7 +34,7 @@ async def run_release(scenario: Scenario, folder: Path, show: Show) -> list[Poin
 
 
 def plan_for(scenario: Scenario) -> str:
-    """A scenario file with the peak of each stage, in words that the release knows."""
+    """A scenario file with the peak of each stage and its quarter, if any, in words that the release knows."""
     head = f'name = "release"\nseed = {scenario.seed}\nfloor_seconds = {scenario.floor_seconds}\n'
     return head + "".join(_stage(stage, scenario.baseline_seconds) for stage in scenario.stages)
 
@@ -62,6 +62,7 @@ def _environment(folder: Path) -> dict[str, str]:
 
 
 def _stage(stage: Stage, seconds: float) -> str:
+    quarter = f'[[stages.points]]\nname = "quarter"\nloop = "open"\nload = 0.25\nduration_s = {seconds}\n'
     return f"""
 [[stages]]
 name = "{stage.name}"
@@ -70,4 +71,4 @@ zipf = {stage.zipf}
 [[stages.points]]
 name = "peak"
 duration_s = {seconds}
-"""
+{quarter if any(point.load == 0.25 for point in stage.points) else ""}"""

@@ -83,6 +83,27 @@ def test_what_runs_in_turn_is_compared_round_by_round() -> None:
     assert (found["B1"], found["B1-cpu"]) == (1.5, pytest.approx(2.0))
     assert (found["B2"], found["B2-minimal"], found["B3"]) == (0.6, 0.5, pytest.approx(0.7))
     assert found["B8-bytes-new"] == 0.25
+    assert "B2-python" not in found
+
+
+def test_a_run_without_native_code_is_held_against_the_release_in_every_figure() -> None:
+    """The release runs first; its quarter is neither its peak nor ours."""
+    quarter = {"point": "quarter", "loop": "open", "load": 0.25}
+    old = point(point="peak", stage="0.1.0", release="0.1.0", throughput=2_000.0)
+    old = changed(old, validators=[validator(cpu_us_per_tx=200.0)] * 4)
+    ours = point(throughput=2_200.0, validators=[validator(cpu_us_per_tx=180.0)] * 4, lacks_native_code=True)
+    one_round = [
+        old,
+        changed(old, latency=latency_of([0.1]), validators=[validator(cpu_us_per_tx=20.0)] * 4, **quarter),
+        changed(old, workload="health"),
+        ours,
+        changed(ours, latency=latency_of([0.06]), **quarter),
+        changed(ours, workload="health", validators=[validator(cpu_us_per_tx=190.0)] * 4),
+    ]
+    found = values(*one_round, *one_round)
+    assert (found["B1-release"], found["B2-minimal"], found["B2-python"]) == (1.1, 0.9, 0.95)
+    assert (found["B3-release"], found["B5-25-p50-ms"]) == (pytest.approx(0.6), pytest.approx(60))
+    assert "B2" not in found
 
 
 def test_one_validator_that_checks_twice_misses_the_goal_of_once() -> None:

@@ -20,7 +20,7 @@ def run_in(folder: Path) -> Path:
     folder.mkdir()
     (folder / RESULTS).write_bytes(msgspec.json.encode(results))
     environment = {"cpu": "A processor", "commit": "c" * 40, "commit_is_clean": False, "seed": 7, "started": "today"}
-    environment["time_scale"] = 0.5
+    environment |= {"time_scale": 0.5, "native_code": False}
     (folder / ENVIRONMENT).write_text(json.dumps(environment))
     return folder
 
@@ -39,7 +39,7 @@ def test_a_run_replaces_the_one_before_and_keeps_the_rest_of_the_page(tmp_path: 
     assert text.endswith(f"\n{END}\nHow to read them.\n")
     assert "old figures" not in text
     for words in (
-        "python -m bench run steady --seed 7 --time-scale 0.5",
+        "P2PLEDGER_NATIVE=off python -m bench run steady --seed 7 --time-scale 0.5",
         "cccccccccccc",
         "not committed",
         "A processor",
@@ -62,5 +62,5 @@ def test_a_page_without_the_marks_is_left_alone(tmp_path: Path, page: str) -> No
 
 def test_the_manual_has_the_marks() -> None:
     text = (Path(__file__).parents[3] / PAGE).read_text()
-    for scenario in ("standard", "pairs"):
+    for scenario in ("standard", "pairs", "release"):
         assert END in text.partition(ANY_BEGIN.format(scenario))[2]

@@ -67,9 +67,11 @@ def test_validators_get_verify_threads_for_their_share(n: int, processors: int, 
     assert verify_threads(stage, n) == threads
 
 
-def test_an_earlier_release_gets_the_peaks_of_the_same_stages() -> None:
+def test_an_earlier_release_gets_the_peaks_and_quarters_of_the_same_stages() -> None:
     """It refuses keys that it does not know, so it gets a file of its own."""
     pairs = load(SCENARIOS / "pairs.toml")
     stages = parse(plan_for(pairs), "plan").stages
     assert [(one.name, one.workload) for one in stages] == [(one.name, one.workload) for one in pairs.stages]
-    assert [[point.duration_s for point in one.points] for one in stages] == [[pairs.baseline_seconds]] * 2
+    loads = [[(point.name, point.load) for point in one.points] for one in stages]
+    assert loads == [[("peak", None), ("quarter", 0.25)], [("peak", None)]]
+    assert {point.duration_s for one in stages for point in one.points} == {pairs.baseline_seconds}
