@@ -87,6 +87,11 @@ class Router:
         nodes = tuple(sorted(self.links))
         return [Transmission(nodes, encode(LiveLinks(nodes)))] if nodes else []
 
+    @property
+    def reaches_all(self) -> bool:
+        """Whether there is a link to each member, so that nothing is relayed: a relay's serial is durable first."""
+        return bool(self.links) and self.members <= self.links
+
     def broadcast(self, message: PeerMessage) -> list[Transmission]:
         """To all members, relayed where a link is missing."""
         if not self.links:

@@ -7,7 +7,7 @@ from p2pledger.chain.block import Header
 from p2pledger.chain.charter import Charter
 from p2pledger.chain.genesis import Founding
 from p2pledger.chain.transaction import Transaction
-from p2pledger.consensus.messages import Message, Prepare
+from p2pledger.consensus.messages import Commit, Message
 from p2pledger.engine.events import BatchVerified, EngineEffect, Transmit, VerifyBatch, Write
 from p2pledger.engine.executor import Executor, parse_bodies
 from p2pledger.engine.origin_quota import OriginQuota
@@ -122,8 +122,8 @@ class Dissemination:
     # Sealing
 
     def note_own(self, message: Message) -> None:
-        """What is sealed with a backup's PREPARE reaches the primary just in time for the next block."""
-        self._is_cued |= isinstance(message, Prepare)
+        """What is sealed with a backup's COMMIT travels while that is written, just in time for the next block."""
+        self._is_cued |= isinstance(message, Commit)
 
     def seal_due(self) -> Iterator[EngineEffect]:
         """Seal what waits: at once when nothing of ours is under way, else once a block, at 200, or after a while.
@@ -151,9 +151,15 @@ class Dissemination:
         self._own_unordered.add(key)
         now = self._timers.monotonic_ms
         self.pool.add(PooledBatch(key, parse_batch(data), transactions, data, now, is_own=True), is_wanted=True)
-        yield from transmit(self._router.broadcast(BatchPush(data)))
+        for transmission in self._router.broadcast(BatchPush(data)):
+            yield Transmit(transmission, is_ahead=self._router.reaches_all)
 
     # What comes
+
+    @property
+    def is_verifying(self) -> bool:
+        """Whether batches have come that are not in the pool yet."""
+        return bool(self._verifying)
 
     def _lacks(self, key: BatchId) -> bool:
         return key not in self.pool and key not in self._verifying and self._ledger.body(key) is None

@@ -1,8 +1,8 @@
 """A node's whole logic as one state machine: what the driver of a real node and the simulator both run.
 
 Events carry the moment at which they happen; effects are performed in order, all Writes of one turn first and
-durably. The engine owns the replica, the executor, the pools and the router; each decides its own matters,
-and the engine carries answers between them.
+durably; only own batches go ahead of them. The engine owns the replica, the executor, the pools and the router; each
+decides its own matters, and the engine carries answers between them.
 """
 
 from collections import deque

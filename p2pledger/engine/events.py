@@ -172,6 +172,8 @@ class VerifyBatch(Value, frozen=True):
 
 class Transmit(Value, frozen=True):
     transmission: Transmission
+    is_ahead: bool = False
+    """It promises nothing, so it leaves before the Writes of its turn."""
 
 
 class Disconnect(Value, frozen=True):
@@ -263,3 +265,8 @@ EngineEffect: TypeAlias = (
     | Note
     | Stop
 )
+
+
+def goes_ahead(effect: EngineEffect) -> bool:
+    """Whether it is performed before the Writes of its turn."""
+    return isinstance(effect, Transmit) and effect.is_ahead

@@ -202,7 +202,8 @@ class Proposing:
             return
         if chosen.batches:
             ripe_ms = chosen.batches[0].held_since_ms + limits.BLOCK_DELAY_MS
-            if parent.height != executed and chosen.transactions < self._pace.transactions and now_ms < ripe_ms:
+            is_early = parent.height != executed or self._batches.is_verifying
+            if is_early and chosen.transactions < self._pace.transactions and now_ms < ripe_ms:
                 self._timers.at("build", ripe_ms)
                 return
         elif self._executor.next_charter is not None:

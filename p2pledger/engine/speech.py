@@ -42,11 +42,10 @@ class Speech:
                 assert_never(effect)
 
     def directly(self, signed: Signed) -> Transmit | None:
-        """What takes our statement to all members, if that needs no relay: a relay's serial must be durable first."""
-        router = self.router
-        if self.is_stopped() or not router.links or not router.members <= router.links:
+        """What takes our statement to all members, if that needs no relay."""
+        if self.is_stopped() or not self.router.reaches_all:
             return None
-        [transmission] = router.broadcast(Agreement(signed))
+        [transmission] = self.router.broadcast(Agreement(signed))
         return Transmit(transmission)
 
     def own(self, event: OwnSigned) -> Iterator[EngineEffect]:

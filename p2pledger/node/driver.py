@@ -1,4 +1,4 @@
-"""Performs what the engine asks for and decides nothing: durable writes first, then signatures, then sends.
+"""Performs what the engine asks for and decides nothing: own batches, durable writes, signatures, other sends.
 
 One task owns the engine. Whoever has news calls `post`; the driver takes all news of a turn together, so that one
 durable write serves them all.
@@ -11,6 +11,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import filterfalse
 from typing import Protocol, TypeAlias
 
 import structlog
@@ -45,6 +46,7 @@ from p2pledger.engine.events import (
     VerifyMessage,
     Woke,
     Write,
+    goes_ahead,
 )
 from p2pledger.engine.ports import AppendBlock, LedgerStore, LedgerWrite, Shelf, StateStore
 from p2pledger.network import link as link_event
@@ -270,6 +272,8 @@ class Driver:
         """One turn: what the engine's own statements lead to belongs to it, until nothing more follows."""
         await self._note_silence()
         while effects:
+            for effect in filter(goes_ahead, effects):
+                self._perform_one(effect)
             writes = [effect.write for effect in effects if isinstance(effect, Write)]
             if writes:
                 await self._write(writes)
@@ -279,7 +283,7 @@ class Driver:
             if shelved and self.shelf is not None:
                 await self._disk("store", partial(self.shelf.put, shelved))
             follow: list[EngineEffect] = []
-            for effect in effects:
+            for effect in filterfalse(goes_ahead, effects):
                 follow += self._perform_one(effect)
             effects = follow
             await self._note_silence()

@@ -32,7 +32,7 @@ BLOCK_BYTES_MAX = 2 * 1024 * 1024
 BLOCK_BATCHES_MAX = 1_000
 """32 KB of batch ids in a header at most."""
 BLOCK_DELAY_MS = 100
-"""The longest that batches wait for the block before theirs to be executed."""
+"""The longest that batches wait for the block before theirs to be executed, and for others to be verified."""
 QUIET_MS = 50
 """Without transactions after a block that had some, before an empty one seals its roots; longer under load."""
 ORIGIN_WINDOW = 1024

@@ -34,6 +34,7 @@ from p2pledger.engine.events import (
     VerifyMessage,
     Woke,
     Write,
+    goes_ahead,
 )
 from p2pledger.engine.executor import genesis_flush
 from p2pledger.engine.ports import AppendBlock, KeepCharter, LedgerWrite, PutBody, PutJournal, StateFlush
@@ -327,7 +328,7 @@ class SimNode:
             self.stalled_until = max(self.stalled_until, self._world.now + self.busy_ms)
 
     def _perform(self, effects: list[EngineEffect]) -> None:
-        """As the driver does: all writes of the turn durably first, then the rest in order."""
+        """As the driver does: own batches, all writes of the turn durably, then the rest in order."""
         engine = self.engine
         assert engine is not None
         moment = self.moment()
@@ -337,11 +338,13 @@ class SimNode:
         while queue:
             turn = queue.popleft()
             self.memory = self.memory.noting(engine.replica)
+            for effect in filter(goes_ahead, turn):
+                self._perform_one(engine, effect)
             writes = [effect.write for effect in turn if isinstance(effect, Write)]
             if writes:
                 self._write(writes)
             for effect in turn:
-                if isinstance(effect, Write):
+                if isinstance(effect, Write) or goes_ahead(effect):
                     continue
                 self._maybe_crash(BOUNDARIES[type(effect)])
                 event = self._perform_one(engine, effect)

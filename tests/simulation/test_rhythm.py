@@ -50,11 +50,16 @@ def test_on_a_resting_chain_nothing_waits() -> None:
 
 
 def test_under_load_each_node_has_one_batch_in_each_block() -> None:
-    """A transaction waits for its node's next PREPARE, for the rest of that block, and for its own."""
+    """A transaction waits for its node's next COMMIT, for the rest of that block, and for its own.
+
+    Where writing takes no time, the batch of the backup whose COMMIT comes last is a block late.
+    """
     world = loaded(10, 2, 300)
     assert median(world.batches.values()) == 4
-    assert len(world.batches) <= 2 + 300 * 2 // 30
-    assert max(world.took_ms) <= 30 + 20 + 30
+    assert len(world.batches) <= 3 + 300 * 2 // 30
+    assert median(world.took_ms) < 2 * 30
+    assert sum(took > 30 + 10 + 30 for took in world.took_ms) <= 300 // 4
+    assert max(world.took_ms) <= 30 + 10 + 30 + 30
 
 
 @pytest.mark.parametrize("hop_ms", [60, 150])

@@ -8,17 +8,18 @@ import trio
 from structlog.testing import capture_logs
 from trio.testing import MockClock
 
+from p2pledger.chain.batch import batch_id
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.transaction import parse, sign
 from p2pledger.consensus.events import Verified
 from p2pledger.consensus.journal import BlockRecord, VoteRecord
 from p2pledger.consensus.messages import Commit, Message, Prepare, Signed, statement
 from p2pledger.engine.engine import Engine
-from p2pledger.engine.events import FromPeer, LinkUp, MessageVerified, Submitted
+from p2pledger.engine.events import FromPeer, LinkUp, MessageVerified, Submitted, Write
 from p2pledger.engine.executor import genesis_flush
 from p2pledger.engine.ports import AppendBlock, PutBody
 from p2pledger.execution.contract import Application, Call, Outcome
-from p2pledger.messages import Agreement, InquiryAnswer, Relay, parse_message
+from p2pledger.messages import Agreement, BatchPush, InquiryAnswer, Relay, parse_message
 from p2pledger.network.peers import PeerLinks
 from p2pledger.node.driver import FLOOR_EVERY_HEIGHTS, RIDE_ALONG_MS, ConsensusSigner, Driver
 from p2pledger.node.metrics import make_metrics
@@ -161,13 +162,17 @@ class Ears:
         self.ledger = ledger
         self.heard: list[tuple[str, bool, int]] = []
         """(kind, whether it was relayed, tip)."""
+        self.batches: list[bool] = []
+        """Whether each was stored when it came."""
 
     def send_many(self, nodes: object, body: bytes) -> None:
         message = parse_message(body)
         inner = parse_message(message.body) if isinstance(message, Relay) else message
+        assert not isinstance(message, Relay) or message.serial <= self.ledger.reserved_serial()
+        if isinstance(inner, BatchPush):
+            self.batches.append(self.ledger.has_body(batch_id(inner.data)))
         if isinstance(inner, Agreement):
             assert VoteRecord(inner.signed.message) in self.ledger.journal() or self.ledger.tip()
-            assert not isinstance(message, Relay) or message.serial <= self.ledger.reserved_serial()
             self.heard.append((type(inner.signed.message).__name__, inner is not message, self.ledger.tip()))
 
 
@@ -197,6 +202,24 @@ async def test_a_vote_that_decides_a_block_leaves_before_the_block_is_written(tm
     assert [one for one in ears.heard if one[0] == "Commit"] == [
         ("Commit", False, 0) if links == 3 else ("Commit", True, 1)
     ]
+
+
+@pytest.mark.parametrize("links", [3, 2])
+async def test_an_own_batch_leaves_before_the_writes_of_its_turn_unless_it_is_relayed(
+    tmp_path: Path, links: int
+) -> None:
+    """It promises nothing, but the serial of a relay does. Either way it is sent once."""
+    driver, witness, consortium = driver_of(tmp_path, RegisterApplication(), n=4)
+    ears = driver.links = cast(Any, Ears(witness.ledger))
+    await driver._perform(driver.engine.start())
+    for key in consortium.nodes[1 : 1 + links]:
+        await driver._perform(driver.engine.handle(LinkUp(NodeId(key.public)), driver.now))
+    expires = Millis(driver.now.wall_ms + 60_000)
+    transaction = parse(sign(driver.engine.chain, consortium.accounts[0], Nonce(1), expires, [Put(b"k", b"v")]))
+    effects = driver.engine.handle(Submitted(1, (transaction,)), driver.now)
+    [batch] = driver.engine.pool.batches.values()
+    await driver._perform([Write(PutBody(batch.id, batch.data)), *effects])
+    assert ears.batches == [links < 3]
 
 
 @pytest.mark.parametrize("is_busy", [False, True])
