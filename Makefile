@@ -178,7 +178,7 @@ $(VENV)/.bench: $(VENV)/.runtime $(VENV)/.native requirements/bench.txt
 bench: $(VENV)/.bench  ## every goal in one run, 20 to 30 minutes on a quiet machine (SCENARIO=health: another one)
 	$(PY) -m bench run $(SCENARIO) $(BENCH_ARGS)
 
-bench-pairs: $(VENV)/.bench  ## beside CometBFT (needs Go) and release 0.1.0, three times in turn, 15 minutes
+bench-pairs: $(VENV)/.bench  ## beside CometBFT (needs Go) and release 0.1.0, five times in turn, 20 minutes
 	$(PY) -m bench run pairs $(BENCH_ARGS)
 
 packages: $(VENV)/.dev  ## dist/: wheel, source, and where dpkg-deb is there a Debian package with systemd units

@@ -245,14 +245,13 @@ def _by_release(what: str, workload: str = "minimal") -> Callable[[Points], floa
     return figure
 
 
-def _health_cpu_by_release(lacks_native_code: bool) -> Callable[[Points], float | None]:
-    """Less is asked of a node without native code, so each of the two goals sees only its own runs."""
+def _p50_by_release(points: Points) -> float | None:
+    return _quarter_p50_by(points, _released(points, "quarter"))
 
-    def figure(points: Points) -> float | None:
-        fitting = [one for one in points if one.release or one.lacks_native_code == lacks_native_code]
-        return _by_release("cpu_us_per_tx", "health")(fitting)
 
-    return figure
+def _only(figure: Callable[[Points], float | None], *, is_native: bool) -> Callable[[Points], float | None]:
+    """Other things are asked of a node without native code than of one with it."""
+    return lambda points: figure([one for one in points if one.release or one.lacks_native_code != is_native])
 
 
 def _by_baseline(name: str) -> Callable[[Points], float | None]:
@@ -298,10 +297,10 @@ FIGURES: dict[str, Callable[[Points], float | None]] = {
     "cpu_by_cometbft": lambda points: _in_turn(_peaks(points), _cometbft(points, "peak"), _tx_per_cpu_s),
     "p50_by_cometbft": lambda points: _quarter_p50_by(points, _cometbft(points, "quarter")),
     "by_release": lambda points: _in_turn(_peaks(points), _released(points, "peak"), _throughput),
-    "p50_by_release": lambda points: _quarter_p50_by(points, _released(points, "quarter")),
+    "p50_python_by_release": _only(_p50_by_release, is_native=False),
     "cpu_by_release": _by_release("cpu_us_per_tx"),
-    "cpu_health_by_release": _health_cpu_by_release(lacks_native_code=False),
-    "cpu_health_python_by_release": _health_cpu_by_release(lacks_native_code=True),
+    "cpu_health_by_release": _only(_by_release("cpu_us_per_tx", "health"), is_native=True),
+    "cpu_health_python_by_release": _only(_by_release("cpu_us_per_tx", "health"), is_native=False),
     "bytes_by_release": _by_release("written_bytes_per_tx"),
     "growth_bytes_by_release": lambda points: ratio(
         _mean(_grown(points, LATE), "written_bytes_per_tx"), RELEASED_GROWN_BYTES

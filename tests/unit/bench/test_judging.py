@@ -102,7 +102,7 @@ def test_a_run_without_native_code_is_held_against_the_release_in_every_figure()
     ]
     found = values(*one_round, *one_round)
     assert (found["B1-release"], found["B2-minimal"], found["B2-python"]) == (1.1, 0.9, 0.95)
-    assert (found["B3-release"], found["B5-25-p50-ms"]) == (pytest.approx(0.6), pytest.approx(60))
+    assert (found["B3-python"], found["B5-25-p50-ms"]) == (pytest.approx(0.6), pytest.approx(60))
     assert "B2" not in found
 
 
