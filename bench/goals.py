@@ -131,8 +131,14 @@ def _worst_checks(points: Points) -> float | None:
 
 
 def _ten_operations(points: Points) -> float | None:
-    ten = peak(points, operations=10)
-    return None if ten is None else ratio(ten.operations_per_s, _throughput(peak(points)))
+    """It may follow the peak in its stage, and on a fast machine that is no early chain any more."""
+    single = peak(points)
+    if single is None:
+        return None
+    kind = (single.stage, single.workload, N, 10, "closed")
+    later = (one for one in points if (one.stage, one.workload, one.n, one.operations, one.loop) == kind)
+    ten = peak(points, operations=10) or next(filter(is_plain, later), None)
+    return None if ten is None else ratio(ten.operations_per_s, single.throughput)
 
 
 def _latency_ms(load: float, what: str, is_proof: bool = False) -> Callable[[Points], float | None]:

@@ -106,6 +106,13 @@ def test_a_run_without_native_code_is_held_against_the_release_in_every_figure()
     assert "B2" not in found
 
 
+def test_ten_operations_are_judged_however_many_transactions_the_peak_before_them_had() -> None:
+    peak = point(throughput=5_000.0)
+    ten = changed(peak, point="ten", operations=10, operations_per_s=15_000.0, executed_before=90_000)
+    assert values(peak, ten)["B4"] == 3.0
+    assert "B4" not in values(peak, changed(ten, stage="grown"))
+
+
 def test_one_validator_that_checks_twice_misses_the_goal_of_once() -> None:
     """The worst counts, not the mean."""
     assert values(point(validators=[validator()] * 3 + [validator(checks_per_signature=1.2)]))["B1-once"] == 1.2
