@@ -12,6 +12,7 @@ from collections import Counter
 from dataclasses import replace
 from pathlib import Path
 
+import msgspec
 import pytest
 
 from p2pledger.sim.adversaries import BY_NAME
@@ -28,7 +29,9 @@ CHUNKS = [(4, first, first + 25) for first in range(0, 1_000, 25)] + [
 ]
 DIRECTED = 10_000
 """From this seed on worlds aim at what happens too rarely to be met by chance: the start of a view by NEW-VIEW."""
-CHUNKS.append((4, DIRECTED, DIRECTED + 20))
+FLUSHING = DIRECTED + 20
+"""From this one on at the turns in which a block may lead to a flush."""
+CHUNKS += [(4, DIRECTED, FLUSHING), (4, FLUSHING, FLUSHING + 25)]
 HEIGHTS = 20
 TIMES_MIN = 10
 MESSAGES_MIN = 2_000_000
@@ -106,6 +109,10 @@ def test_no_seed_breaks_an_invariant(n: int, first: int, beyond: int, tallies: P
 
 def _directed(seed: int, n: int) -> Plan:
     plan = draw(seed, n, heights=HEIGHTS)
+    if seed >= FLUSHING:
+        parameters = msgspec.structs.replace(plan.parameters, checkpoint_interval=2)
+        faults = replace(plan.faults, crash_at="AppendBlock", crash_aimed=0.06)
+        return replace(plan, parameters=parameters, faults=faults)
     aimed = {"isolate_at": "NewView", "isolate": 0.3, "crash_at": "NewView", "crash_aimed": 0.03}
     return replace(plan, faults=replace(plan.faults, **aimed))
 
