@@ -1,5 +1,7 @@
 """Nodes killed with SIGKILL under load: what was acknowledged stays, and who comes back catches up."""
 
+import signal
+
 import pytest
 import trio
 
@@ -80,31 +82,41 @@ async def test_all_killed_at_once_keep_what_was_acknowledged(consortium):
 
 
 async def test_what_was_submitted_in_bulk_through_a_node_that_is_killed_is_decided_once(consortium):
-    """The node that took them in dies with hundreds undecided: another gets the identical bytes, each place has one
-    outcome, and what was told before is what is proven after."""
+    """The node that took them in dies with a request half answered: another gets the identical bytes, each place has
+    one outcome, and what was told before is what is proven after.
+
+    Two nodes stand still until it is dead, so that hundreds are undecided however fast the machine is.
+    """
     cluster = consortium(4)
     await cluster.start()
     await cluster.wait_ready()
     async with hospital(cluster) as at:
-        asked, outcomes, told, first = cluster.names[0], [], [], trio.Event()
+        asked, outcomes, told, early = cluster.names[0], [], [], 100
         signed = [await at.ledger.sign(at.operation()) for _ in range(600)]
-
-        def note(place: int, _: object) -> None:
-            told.append(place)
-            first.set()
+        await at.ledger.send_all(signed[:early])
+        still = [cluster.member(name).process for name in cluster.names[2:]]
 
         async def submit() -> None:
-            outcomes.extend(await at.ledger.send_all(signed, told=note))
+            outcomes.extend(await at.ledger.send_all(signed, told=lambda place, _: told.append(place)))
 
+        async def half_answered() -> bool:
+            return len(told) == early and await cluster.metric(asked, "p2pledger_mempool_batches") > 0
+
+        for process in still:
+            process.send_signal(signal.SIGSTOP)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(submit)
-            await first.wait()
+            await until(half_answered, "the receipts of the early ones, and a batch that waits")
             cluster.kill(asked)
+            for process in still:
+                process.send_signal(signal.SIGCONT)
         assert sorted(told) == list(range(len(signed)))
         assert [one.code for one in outcomes] == [Code.OK] * len(signed)
         ids = [parse(data).id for data in signed]
         assert [one.executed.receipt.transaction for one in outcomes] == ids
-        assert {one.node.key for one in outcomes if isinstance(one, Told)} > {cluster.address(asked).key}
+        assert all(isinstance(one, Told) for one in outcomes)
+        by_the_dead = [place for place, one in enumerate(outcomes) if one.node.key == cluster.address(asked).key]
+        assert by_the_dead == list(range(early))
         await cluster.start(asked)
         await cluster.wait_ready(asked)
         proven = await at.ledger.send_all(signed, prove=True)
