@@ -71,6 +71,9 @@ class LedgerLane:
         """Places to be sent when the turn is over, or when others have made room."""
         self._under_way: set[int] = set()
         """Places that were sent and have no answer."""
+        self._undecided: dict[int, int] = {}
+        """Places under way or waiting for a retry, the oldest first: how many others were sent before each."""
+        self._sent_count = 0
         self._requests: dict[int, list[int]] = {}
         """The places of each request of this session that is not answered for good."""
         self._request = 0
@@ -122,13 +125,17 @@ class LedgerLane:
                 self._proofs = sorted(self._proving)
                 self._wake.set()
                 self.connected.set()
-                async with trio.open_nursery() as nursery:
-                    nursery.start_soon(self._writer, stream, nursery.cancel_scope)
-                    nursery.start_soon(self._retry_when_due)
-                    await self._reader(stream)
-                    nursery.cancel_scope.cancel()
+                await self.exchange(stream)
             finally:
                 await trio.aclose_forcefully(stream)
+
+    async def exchange(self, stream: trio.abc.Stream) -> None:
+        """Send and read on a session that stands, until it ends."""
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._writer, stream, nursery.cancel_scope)
+            nursery.start_soon(self._retry_when_due)
+            await self._reader(stream)
+            nursery.cancel_scope.cancel()
 
     async def _say_hello(self, stream: trio.abc.Stream, server: NodeId) -> None:
         challenge = decode(Challenge, await receive_first(stream, Tag.HELLO), limits.HANDSHAKE_BYTES_MAX)
@@ -166,9 +173,13 @@ class LedgerLane:
         return frames
 
     def _next_places(self) -> list[int]:
-        """As many as are due, have room on the session, and fit into one request."""
+        """As many as are due, have room on the session, and fit into one request.
+
+        Nothing new is sent that could push the oldest undecided one out of its sender's window of nonces.
+        """
         book, now_s = self._book, self._clock()
         room = min(int(self._window) - len(self._under_way), limits.BATCH_TRANSACTIONS_MAX)
+        sent_count_max = next(iter(self._undecided.values()), self._sent_count) + limits.NONCE_WINDOW
         places: list[int] = []
         size = 0
         while self._queue and len(places) < room:
@@ -176,9 +187,13 @@ class LedgerLane:
             size += len(book.items[place].data) + 5
             if size > REQUEST_BYTES_MAX:
                 break
-            places.append(self._queue.popleft())
             if book.sent[place] == NEVER:
+                if self._sent_count >= sent_count_max:
+                    break
                 book.sent[place] = now_s
+                self._undecided[place] = self._sent_count
+                self._sent_count += 1
+            places.append(self._queue.popleft())
         self._under_way.update(places)
         return places
 
@@ -196,8 +211,12 @@ class LedgerLane:
                 self._has_retries = trio.Event()
                 await self._has_retries.wait()
             await trio.sleep(min(max(0.0, self._retries[0][0] - self._clock()), BUSY_FIRST_S))
+            due = []
             while self._retries and self._retries[0][0] <= self._clock():
-                self.put(heapq.heappop(self._retries)[1])
+                due.append(heapq.heappop(self._retries)[1])
+            if due:
+                self._queue.extendleft(sorted(due, reverse=True))  # before new ones, which may be waiting for them
+                self._wake.set()
 
     # Replies: [tag, id, ...]
 
@@ -233,6 +252,7 @@ class LedgerLane:
 
     def _finish(self, place: int, code: int, now_s: float) -> None:
         self._under_way.remove(place)
+        del self._undecided[place]
         self._window = min(self._window + WINDOW_GROWTH, UNDER_WAY_MAX)
         if self._book.finish(place, code, now_s):
             if code == 0 and self._wants_proof(place):

@@ -1,0 +1,60 @@
+"""A lane at a node that is busy: the load itself must not make transactions fail."""
+
+import pytest
+import trio
+import trio.testing
+
+from bench.book import Book, Item, LanePlan
+from bench.lanes import LedgerLane
+from p2pledger.execution.windows import EMPTY, WINDOW
+from p2pledger.network.api import SubmitMany
+from p2pledger.network.frame import FrameDecoder, encode_frame
+from p2pledger.primitives import limits
+from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.errors import Code
+
+OUTCOMES = 62
+BLOCK_S = 0.01
+
+
+async def node(stream: trio.abc.Stream, busy: dict[int, int]) -> None:
+    """Decides by the chain's window of nonces; a transaction is its nonce, `busy` says how often it finds no room."""
+    used, decoder = EMPTY, FrameDecoder(limits.CLIENT_FRAME_BYTES_MAX)
+    async for data in stream:
+        for body in decoder.feed(bytes(data)):
+            request, receipts, refusals = decode(SubmitMany, body, limits.CLIENT_FRAME_BYTES_MAX), [], []
+            for place, nonce in enumerate(map(int, request.transactions)):
+                if busy.get(nonce):
+                    busy[nonce] -= 1
+                    refusals.append((place, int(Code.E_BUSY), ""))
+                elif after := used.use(nonce):
+                    used = after
+                    receipts.append((place, ((0, 0, 0, int(Code.OK)), ())))
+                else:
+                    refusals.append((place, int(Code.E_NONCE), ""))
+            await trio.sleep(BLOCK_S)
+            await stream.send_all(encode_frame(encode((OUTCOMES, request.id, receipts, refusals, True))))
+
+
+@pytest.mark.parametrize("busy", [{1: 1}, {1: 8}, {7: 3, 900: 6, 2_000: 2}], ids=["once", "for long", "several"])
+async def test_what_found_a_node_busy_stays_in_the_window_of_nonces(busy, autojump_clock) -> None:
+    """However many of its sender are due behind it, and however long it waits."""
+    count, all_done = 4 * WINDOW, trio.Event()
+    book = Book([Item(place, 0, 0, b"", place + 1, b"%d" % (place + 1), 0.0) for place in range(count)])
+
+    def on_done() -> None:
+        if book.finished == count:
+            all_done.set()
+
+    lane = LedgerLane(LanePlan(0, bytes(32), ()), None, book, trio.current_time, on_done, lambda _: False)
+    for place in range(count):
+        lane.put(place)
+    ours, theirs = trio.testing.memory_stream_pair()
+    with trio.fail_after(60):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(node, theirs, dict(busy))
+            nursery.start_soon(lane.exchange, ours)
+            await all_done.wait()
+            nursery.cancel_scope.cancel()
+    assert set(book.code) == {Code.OK}
+    assert {place + 1: tried for place, tried in enumerate(book.retries) if tried} == busy
