@@ -39,7 +39,10 @@ async def test_a_signal_under_load_ends_a_node_with_status_0(consortium, number)
         cluster.member(leaving).process.send_signal(number)
         assert await cluster.wait_end(leaving) == 0
         await running.more(100)
-    assert {"event": "node_stopping", "signal": int(number)}.items() <= list(cluster.events(leaving))[-1].items()
+    said = list(cluster.events(leaving))
+    (stopping,) = [place for place, one in enumerate(said) if one["event"] == "node_stopping"]
+    assert said[stopping]["signal"] == number
+    assert not [one for one in said[stopping:] if one["level"] in ("error", "critical")], "a last write may follow"
     await agree(cluster, running.receipts)
 
 
