@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from bench.run import load_results
+from tests.node.processes import processes_of
 
 pytestmark = pytest.mark.process
 
@@ -21,17 +22,6 @@ print(json.dumps({"ready": True}), flush=True)
 for line in sys.stdin:
     print(json.dumps({"id": json.loads(line)["id"], "ok": True}), flush=True)
 """
-
-
-def processes_of(folder: Path) -> list[str]:
-    """Command lines that name this folder."""
-    lines = []
-    for path in Path("/proc").glob("[0-9]*/cmdline"):
-        try:
-            lines.append(path.read_bytes().replace(b"\0", b" ").decode())
-        except OSError:
-            continue
-    return [line for line in lines if str(folder) in line]
 
 
 def test_a_run_measures_reports_and_leaves_nothing_behind(tmp_path: Path) -> None:

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from p2pledger.demo.search import files_with, memory_has
+from tests.node.processes import processes_of
 
 pytestmark = pytest.mark.process
 
@@ -41,8 +42,7 @@ def test_the_demonstration_keeps_all_its_promises_and_cleans_up(tmp_path: Path) 
     for promise in KEPT:
         assert promise in done.stdout, promise
     assert list(tmp_path.iterdir()) == []
-    processes = [path.read_bytes() for path in Path("/proc").glob("[0-9]*/cmdline") if path.exists()]
-    assert not any(str(tmp_path).encode() in command for command in processes)
+    assert processes_of(tmp_path) == []
 
 
 @pytest.mark.parametrize(

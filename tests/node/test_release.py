@@ -12,7 +12,7 @@ from p2pledger.threshold.key_release import TooFewShares
 from tests.alerts import shows
 from tests.node.dying import CEREMONY, RELEASE, start_dying
 from tests.node.health import until
-from tests.node.readers import Chart, active_key, chart_of, reported, secret_files, sharing_comes
+from tests.node.readers import Chart, active_key, chart_of, only_these_stay, reported, secret_files, sharing_comes
 from tests.node.test_wallet import Terminal
 
 pytestmark = pytest.mark.process
@@ -47,7 +47,7 @@ async def test_validators_make_a_key_and_release_to_a_reader(
     status = await terminal.types("sharing", "status", *homes[cluster.names[0]])
     assert (status["key_epoch"], status["share_epoch"], status["this_home_holds_a_share"]) == (1, 0, True)
     assert status["shares_needed"] == "3 of 4"
-    assert [secret_files(cluster, name) for name in cluster.names] == [["share-1-0-0"]] * 4, "seeds are gone"
+    await only_these_stay(cluster, cluster.names, "share-1-0-0")
     chart = await chart_of(cluster)
     heard = await chart.hear()
     assert {reply.index for reply in heard.replies} == {1, 2, 3, 4}
@@ -140,7 +140,7 @@ async def test_old_shares_are_gone_and_open_nothing_with_new_ones(
     await cluster.start(late)
     await cluster.wait_ready(late)
     await sharing_comes(cluster, cluster.names, 1)
-    assert [secret_files(cluster, name) for name in cluster.names] == [["share-1-1-0"]] * 4
+    await only_these_stay(cluster, cluster.names, "share-1-1-0")
     key = await active_key(cluster, chart.wallet)
     assert key.key.public == old_key.key.public
     new = (await chart.hear()).replies
@@ -157,11 +157,7 @@ async def test_old_shares_are_gone_and_open_nothing_with_new_ones(
     shutil.copytree(backup, shares)
     await cluster.start(late)
     await cluster.wait_ready(late)
-
-    async def cleaned() -> bool:
-        return secret_files(cluster, late) == []
-
-    await until(cleaned, "the restored share erased")
+    await only_these_stay(cluster, [late])
     heard = await chart.hear([late])
     assert codes(heard.failures) == [Code.E_NO_SHARE], "a restored old share is of no use"
     assert shows(await cluster.ops(late, "/metrics"), "NoShare")
@@ -174,6 +170,7 @@ async def test_a_home_restored_from_before_a_refresh_releases_nothing_old(
     cluster = await sealed_to(consortium)
     terminal, restored = Terminal(cluster, tmp_path), cluster.names[3]
     home = cluster.member(restored).home
+    await only_these_stay(cluster, [restored], "share-1-0-0")
     await cluster.stop(restored)
     shutil.copytree(home, tmp_path / "yesterday")
     await cluster.start(restored)
@@ -221,4 +218,4 @@ async def test_an_operator_begins_and_a_further_key_stands_beside_the_first(
     for one in (chart, newer):
         heard = await one.hear()
         assert one.opened(heard.replies[:3]).content_key == one.content_keys[0]
-    assert [secret_files(cluster, name) for name in cluster.names] == [["share-1-0-0", "share-2-0-0"]] * 4
+    await only_these_stay(cluster, cluster.names, "share-1-0-0", "share-2-0-0")
