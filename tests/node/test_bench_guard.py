@@ -2,8 +2,12 @@
 
 The bounds are not the goals (`python -m bench goals`): they are what the source has measured and half as much again, so
 that only a change of the source crosses them. Whoever makes it faster, tightens them.
+
+The nodes run without native code. What a check costs is measured with libsodium; taken from the time of a node that
+checks faster, it leaves too little, and a ratio of two such rests is mostly noise.
 """
 
+import os
 import subprocess
 import sys
 from pathlib import Path
@@ -14,6 +18,7 @@ from bench.arithmetic import ratio
 from bench.goals import FIGURES, outside_us
 from bench.run import load_results
 from bench.summary import PointResult
+from p2pledger import NATIVE
 
 pytestmark = pytest.mark.process
 
@@ -45,7 +50,7 @@ def test_a_transaction_costs_no_more_than_it_did(tmp_path: Path) -> None:
 def measured(out: Path) -> list[PointResult]:
     """Both points of the scenario, after what no noise explains was checked."""
     command = [sys.executable, "-m", "bench", "run", "guard", "--out", str(out)]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    done = subprocess.run(command, env={**os.environ, NATIVE: "off"}, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
     points = load_results(out).points
     assert [point.fail for point in points] == [0, 0]
