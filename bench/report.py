@@ -37,7 +37,8 @@ def _text(results: Results, environment: dict[str, object], pictures: str) -> st
     parts += [f"- {one.name}: {one.caveat}" for one in points if one.caveat]
     dry = [one.name for one in points if one.ran_dry]
     if dry:
-        parts.append(f"- ran out of signed transactions, so the window is shorter: {', '.join(dry)}")
+        shorter = "so the window is shorter, and takes in the warm-up where that used nearly all"
+        parts.append(f"- ran out of signed transactions, {shorter}: {', '.join(dry)}")
     failed = [(one.name, one.fail_reasons) for one in points if one.fail_reasons]
     parts += [
         f"- failed at {name}: {', '.join(f'{n} {why}' for why, n in why_not.items())}" for name, why_not in failed

@@ -111,7 +111,7 @@ class StageRun:
         sent = {row.number for row in loaded.rows if row.sent_s != NEVER}
         self._town.take_back(one for number, one in enumerate(planned) if number not in sent)
         self._keep_raw(name, loaded.rows, samples, loaded.start)
-        window, ran_dry = window_of(point, loaded.reports)
+        window, ran_dry = window_of(point, loaded.reports, loaded.rows)
         operations = {place: one.operations for place, one in enumerate(planned)}
         figures = client_figures(loaded.rows, window, point.loop == "open", operations)
         done = [planned[row.number].signatures for row in loaded.rows if row.is_done]

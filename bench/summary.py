@@ -15,6 +15,8 @@ from p2pledger.primitives.errors import Code
 
 REST = "rest"
 """The phase of what no counter covers: TLS, framing, the client port, signing, the event loop."""
+WARM_SHARE_LEAST = 0.25
+"""Of what a closed loop sent until it ran dry, so much must lie after the warm-up to be measured by itself."""
 
 
 class Latency(msgspec.Struct, frozen=True):
@@ -156,13 +158,19 @@ class Window(msgspec.Struct, frozen=True):
         return self.start_s <= moment_s < self.end_s
 
 
-def window_of(point: Point, reports: Sequence[ClientReport]) -> tuple[Window, bool]:
-    """After the warm-up; shorter where a closed loop had nothing left to send, which the second value says."""
+def window_of(point: Point, reports: Sequence[ClientReport], rows: Sequence[Row] = ()) -> tuple[Window, bool]:
+    """After the warm-up; shorter where a closed loop had nothing left to send, which the second value says.
+
+    Where the warm-up has taken nearly all, it is measured too: answers come a block at a time, so that the moments
+    that are left would show none, or a block's worth within a millisecond.
+    """
     start, end = point.warm_up_s, point.warm_up_s + point.duration_s
     dry = min((report.ran_dry_s for report in reports if report.ran_dry_s != NEVER), default=None)
     if dry is None or dry >= end:
         return Window(start, end), False
-    return (Window(start, dry) if dry > start else Window(0.0, max(dry, 1e-3))), True
+    warm, whole = Window(start, dry), Window(0.0, max(dry, 1e-3))
+    sent_warm, sent = (sum(window.holds(row.sent_s) for row in rows) for window in (warm, whole))
+    return (warm if dry > start and sent_warm >= WARM_SHARE_LEAST * sent else whole), True
 
 
 def began(row: Row, is_open: bool) -> float:

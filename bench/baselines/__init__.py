@@ -193,7 +193,7 @@ class _Loading:
         with self.show.bar(f"{self.name}: {point.loop} loop, {seconds:g} s", len(planned)) as progress:
             loaded = await run_load(self.folder / "clients", self._shares(point, planned, dues), progress=progress)
         spent_s = self.servers.cpu_s() - before_s
-        window, ran_dry = window_of(point, loaded.reports)
+        window, ran_dry = window_of(point, loaded.reports, loaded.rows)
         done = sum(row.is_done for row in loaded.rows)
         cost = 1e6 * spent_s / done if spent_s and done else None
         stages = self.scenario.stages

@@ -50,6 +50,19 @@ def test_a_window_ends_where_there_was_nothing_left_to_send() -> None:
     full, dry = ClientReport(1.0, 0.0, NEVER), ClientReport(1.0, 0.0, 5.0)
     assert window_of(point, [full, full]) == (Window(2, 10), False)
     assert window_of(point, [full, dry]) == (Window(2, 5), True)
+    rows = [row(number, 0, number / 10, number / 10 + 0.1) for number in range(50)]
+    assert window_of(point, [full, dry], rows) == (Window(2, 5), True)
+
+
+@pytest.mark.parametrize("warm_up_s", [0.0, 0.5, 0.74, 0.76, 0.98, 0.995, 0.9999, 1.0, 1.5])
+def test_a_loop_that_runs_dry_as_its_warm_up_ends_shows_its_true_rate(warm_up_s: float) -> None:
+    """Blocks of 50 every 10 ms are 5,000 a second, wherever between two of them the warm-up ends."""
+    rows = [row(number, 0, number // 50 / 100, (number // 50 + 1) / 100) for number in range(5_000)]
+    window, ran_dry = window_of(Point(name="peak", warm_up_s=warm_up_s), [ClientReport(1.0, 0.0, 1.0001)], rows)
+    figures = client_figures(rows, window, False, {})
+    assert ran_dry
+    assert figures["succ"] >= 1_250  # type: ignore[operator]
+    assert figures["throughput"] == pytest.approx(5_000, rel=0.05)
 
 
 def counters(cpu_s: float, executed: int, signatures: dict[str, int], **changed: object) -> Counters:
