@@ -158,7 +158,7 @@ class Window(msgspec.Struct, frozen=True):
         return self.start_s <= moment_s < self.end_s
 
 
-def window_of(point: Point, reports: Sequence[ClientReport], rows: Sequence[Row] = ()) -> tuple[Window, bool]:
+def window_of(point: Point, reports: Sequence[ClientReport], rows: Sequence[Row]) -> tuple[Window, bool]:
     """After the warm-up; shorter where a closed loop had nothing left to send, which the second value says.
 
     Where the warm-up has taken nearly all, it is measured too: answers come a block at a time, so that the moments

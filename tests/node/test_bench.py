@@ -1,4 +1,4 @@
-"""The benchmark harness from end to end, for a second each: its figures mean nothing here, its promises do."""
+"""The benchmark harness from end to end, briefly: its figures mean nothing here, its promises do."""
 
 import gzip
 import json

@@ -48,9 +48,8 @@ def test_a_window_ends_where_there_was_nothing_left_to_send() -> None:
     """A closed loop that ran dry is measured up to there, and says so."""
     point = Point(name="peak", warm_up_s=2, duration_s=8)
     full, dry = ClientReport(1.0, 0.0, NEVER), ClientReport(1.0, 0.0, 5.0)
-    assert window_of(point, [full, full]) == (Window(2, 10), False)
-    assert window_of(point, [full, dry]) == (Window(2, 5), True)
     rows = [row(number, 0, number / 10, number / 10 + 0.1) for number in range(50)]
+    assert window_of(point, [full, full], rows) == (Window(2, 10), False)
     assert window_of(point, [full, dry], rows) == (Window(2, 5), True)
 
 
