@@ -54,16 +54,16 @@ $(VENV)/.pages: $(VENV)/.runtime requirements/pages.txt
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/pages.txt
 	@touch $@
 
-pages: $(VENV)/.pages  ## the patient's web pages, from pages/ into the package: needs no Node.js
-	$(PY) pages/build.py
+pages: $(VENV)/.pages  ## the patient's web pages, from web/ into the package: needs no Node.js
+	$(PY) web/build.py
 
 test-pages: $(VENV)/.pages $(VENV)/.dev build/peers/.npm  ## their types and tests, then Chromium and Firefox with real nodes
 	@(command -v chromium || command -v google-chrome) >/dev/null && (command -v firefox-esr || command -v firefox) >/dev/null || \
 		{ echo "install both browsers: apt-get install chromium firefox-esr" >&2; exit 1; }
-	$(PY) pages/build.py --with-tests
-	$(PY) pages/check.py
-	$(PY) -m pytest -q tests/pages -m pages
-	PAGES_BROWSER=firefox $(PY) -m pytest -q --timeout 900 tests/pages -k "$(IN_FIREFOX)"
+	$(PY) web/build.py --with-tests
+	$(PY) web/check.py
+	$(PY) -m pytest -q tests/browser -m pages
+	PAGES_BROWSER=firefox $(PY) -m pytest -q --timeout 900 tests/browser -k "$(IN_FIREFOX)"
 
 $(VENV)/.gateway: $(VENV)/.runtime requirements/gateway.txt
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/gateway.txt
@@ -87,7 +87,7 @@ imports: $(VENV)/.dev  ## the import floors of docs/architecture.md
 	$(BIN)/lint-imports
 
 unit: $(VENV)/.dev  ## unit, interface, scenario, vector and network tests
-	$(PY) -m pytest -n $(WORKERS) --dist loadfile -q tests -m "not process and not system" --ignore=tests/simulation --ignore=tests/pages
+	$(PY) -m pytest -n $(WORKERS) --dist loadfile -q tests -m "not process and not system" --ignore=tests/simulation --ignore=tests/browser
 
 consent-reference: $(VENV)/.dev  ## 100,000 random consents and requests, judged by the evaluator and by its reference
 	CONSENT_CASES=100000 $(PY) -m pytest -q tests/unit/health/test_evaluator.py::test_decide_agrees_with_the_reference

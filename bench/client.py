@@ -18,7 +18,7 @@ import trio
 from bench.arithmetic import quantile
 from bench.book import NEVER, Book, ClientPlan, ClientReport, Item, read_plan
 from bench.lanes import CommandLane, Lane, LedgerLane
-from p2pledger.node.home import Layout, load_founding
+from p2pledger.node.home.home import Layout, load_founding
 from p2pledger.primitives.errors import InvalidInput, P2PLedgerError, Unavailable
 
 PROGRESS_S = 0.25

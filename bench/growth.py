@@ -1,7 +1,7 @@
 """`python -m bench.growth [--transactions N]`: what checkpoints cost a state store that grows to N transactions.
 
 A store filled at random as the minimal workload fills it, two new keys a transaction, without contracts, receipts and
-agreement: it takes minutes. Each line is for one turn of the rows that wait (`storage/waiting.py`), since a single
+agreement: it takes minutes. Each line is for one turn of the rows that wait (`storage/write_buffer.py`), since a single
 checkpoint pays for others. Figures are bytes in write calls and microseconds of processor time for each transaction;
 `held` is the process's memory without the map: what LMDB has once used for changed pages it keeps. The last line has
 what a start after a crash and an orderly stop cost then.
@@ -19,7 +19,7 @@ from p2pledger.primitives.ids import Bytes32, ChainId, Height
 from p2pledger.state.tree import inner_nodes
 from p2pledger.state.view import Writes
 from p2pledger.storage.state_store import LmdbStateStore
-from p2pledger.storage.waiting import TURN
+from p2pledger.storage.write_buffer import TURN
 
 PATIENTS = 1_000
 VALUE_BYTES = 175

@@ -23,7 +23,7 @@ import trio
 
 from p2pledger.chain.batch import batch_id, parse_batch, seal
 from p2pledger.chain.block import Header
-from p2pledger.chain.charter import Charters, first_charter
+from p2pledger.chain.epoch_config import Charters, first_charter
 from p2pledger.chain.transaction import Transaction, parse
 from p2pledger.consensus.certificates import build_certificate
 from p2pledger.consensus.journal import CommittedRecord
@@ -35,8 +35,8 @@ from p2pledger.engine.proposals import Selection, build
 from p2pledger.engine.retention import LOOK_MS, LettingGo, Retention
 from p2pledger.engine.timers import Timers
 from p2pledger.gossip import PooledBatch
-from p2pledger.node.archiving import archive_at_once
-from p2pledger.node.home import Home
+from p2pledger.node.home.home import Home
+from p2pledger.node.maintenance.archiver import archive_at_once
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, P2PLedgerError, Unavailable
 from p2pledger.primitives.ids import View

@@ -18,13 +18,13 @@ import trio
 
 from bench.book import NEVER, TARGET_CODE, Book, LanePlan
 from bench.town import KINDS
-from p2pledger.chain.charter import Charters
+from p2pledger.chain.epoch_config import Charters
 from p2pledger.chain.genesis import Founding
 from p2pledger.consensus.anchor import Anchor, check_receipt
 from p2pledger.network.api import AwaitReceipt, Challenge, Failure, ReceiptReply, Reply, SubmitMany, Welcome
 from p2pledger.network.authentication import make_hello
 from p2pledger.network.frame import FrameDecoder, Tag, encode_frame
-from p2pledger.network.lobby import receive_first
+from p2pledger.network.pending_connections import receive_first
 from p2pledger.network.transport import TLS_OVER_TCP
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode

@@ -22,18 +22,18 @@ import trio
 from bench.procfs import map_bytes, usage
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.client.links import Node
-from p2pledger.client.wallet.keyring import Persona, Wallet
 from p2pledger.demo.cluster import Cluster
-from p2pledger.health.credentials import CredentialIssue
+from p2pledger.health.identity.credentials import CredentialIssue
 from p2pledger.network.api import Challenge, GetBlock
 from p2pledger.network.authentication import make_hello
 from p2pledger.network.frame import Tag, encode_frame
-from p2pledger.network.lobby import receive_first
+from p2pledger.network.pending_connections import receive_first
 from p2pledger.network.transport import TLS_OVER_TCP
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import Height, Millis, NodeId
+from p2pledger.wallet.keyring import Persona, Wallet
 
 AT_ONCE = 400
 """Transactions in one call; two calls are under way."""

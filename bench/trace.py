@@ -38,7 +38,7 @@ Moment = tuple[float, str, str]
 
 def trace_this_process() -> None:
     """Have a validator note moments, and write them down when it ends."""
-    from p2pledger.engine import proposing
+    from p2pledger.engine import proposer
     from p2pledger.engine.dissemination import Dissemination
     from p2pledger.engine.events import BlockExecuted, SignMessage
     from p2pledger.node.driver import Driver
@@ -69,7 +69,7 @@ def trace_this_process() -> None:
     before(Driver, "submit", lambda driver, job: of("port", job.transactions))
     before(Driver, "hand_in", lambda driver, transactions, answered: of("checked", transactions))
     before(Dissemination, "_seal", lambda batches, transactions: of("sealed", transactions))
-    before(proposing, "build", lambda parent, *rest: iter([("proposed", str(parent.height + 1))]))
+    before(proposer, "build", lambda parent, *rest: iter([("proposed", str(parent.height + 1))]))
     before(Driver, "_perform_one", performed)
     path = Path(os.environ[FOLDER], f"{os.getpid()}.json")
     atexit.register(lambda: path.write_text(json.dumps(moments)))

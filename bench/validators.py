@@ -19,11 +19,11 @@ import trio
 from bench.lanes import end
 from bench.procfs import Usage, confine, map_bytes, usage
 from bench.scenario import Stage
-from p2pledger.client.wallet.keyring import OrganisationWallet
 from p2pledger.demo.cluster import Cluster, Member
-from p2pledger.node.ceremony import render_config
 from p2pledger.node.config import ENV_PREFIX, Address
+from p2pledger.node.genesis.ceremony import render_config
 from p2pledger.primitives.errors import InvalidInput, Unavailable
+from p2pledger.wallet.keyring import OrganisationWallet
 
 NAMESPACE = "BENCH_NAMESPACE"
 """In the environment of a run that has a network namespace of its own."""

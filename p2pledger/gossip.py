@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from p2pledger.chain.batch import Batch
-from p2pledger.chain.charter import Charter
+from p2pledger.chain.epoch_config import Charter
 from p2pledger.chain.transaction import Transaction
 from p2pledger.messages import LiveLinks, PeerMessage, Relay
 from p2pledger.primitives import limits

@@ -7,8 +7,8 @@ from msgspec import Meta
 from p2pledger.chain.block import Header
 from p2pledger.chain.pruned import PrunedBatch
 from p2pledger.chain.receipt import Executed
+from p2pledger.consensus.epoch_change import Passage
 from p2pledger.consensus.messages import Certificate, Signed
-from p2pledger.consensus.passage import Passage
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape, decode
 from p2pledger.primitives.crypto import sha256

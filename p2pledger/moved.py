@@ -1,7 +1,8 @@
-"""Where the modules and names of release 0.1.0 are today: programs that import them there go on working.
+"""Keep the import paths of earlier releases working after a module or a name has moved.
 
-An old module is made when it is first imported. Each name that is asked of it comes from the module that has it now,
-with a DeprecationWarning that says which.
+The tables are in `moved_paths.py`. An old module is created when it is first imported. Each name that a program reads
+from it comes from the module that defines the name now, with a DeprecationWarning that gives the new path. A module
+that still exists, but has lost or renamed a name, ends with `__getattr__ = names_of(__name__)`.
 """
 
 import importlib
@@ -9,145 +10,87 @@ import sys
 import warnings
 from collections.abc import Callable
 from importlib.machinery import ModuleSpec
-from types import ModuleType
+from types import CodeType, ModuleType
 
-_EVENTS = (
-    "access",
-    "break_glass",
-    "consent",
-    "credentials",
-    "deposits",
-    "directory",
-    "emergency",
-    "erasure",
-    "guardians",
-)
-_MORE_EVENTS = ("integrity", "joint_key", "membership", "proxies", "pruning", "records", "recovery", "release_receipts")
-
-MODULES: dict[str, tuple[str, ...]] = {
-    "client.accounting": ("client.audit.accounting",),
-    "client.backup": ("client.records.backup",),
-    "client.balp": ("client.audit.balp",),
-    "client.chart_index": ("client.records.chart_index",),
-    "client.consent_documents": ("client.records.consent_documents", "client.records.names"),
-    "client.credentials": ("client.wallet.credentials",),
-    "client.custody": ("client.records.custody",),
-    "client.depositing": (
-        "client.records.depositing",
-        "client.joint_keys",
-    ),
-    "client.did_documents": ("client.wallet.did_documents",),
-    "client.disclosures": ("client.audit.disclosures",),
-    "client.emergency": ("client.records.emergency",),
-    "client.erasure": ("client.records.erasure",),
-    "client.guardian_cards": ("client.wallet.guardian_cards",),
-    "client.guardians": ("client.wallet.guardians",),
-    "client.health": (
-        "client.wallet.consents",
-        "client.records.manifest",
-    ),
-    "client.identities": ("client.wallet.identities",),
-    "client.ingest": ("client.records.ingest",),
-    "client.integrity": ("client.records.integrity",),
-    "client.keyfiles": ("client.wallet.keyfiles",),
-    "client.keyring": ("client.wallet.keyring",),
-    "client.openings": (
-        "client.records.openings",
-        "client.joint_keys",
-    ),
-    "client.passphrase": ("client.wallet.passphrase",),
-    "client.patient_export": ("client.records.patient_export",),
-    "client.phrase": ("client.wallet.phrase",),
-    "client.reading": ("client.records.reading",),
-    "client.records": (
-        "client.records.manifest",
-        "client.wallet.keyring",
-    ),
-    "client.recoveries": ("client.wallet.recoveries",),
-    "client.report": ("client.audit.report",),
-    "client.restoring": ("client.records.restoring",),
-    "client.sheet": ("client.audit.csv_table",),
-    "client.standalone_verify": ("client.records.standalone_verify",),
-    "client.tickets": ("client.records.tickets",),
-    "client.vault": ("client.records.vault",),
-    "client.vault_service": ("client.records.vault_service",),
-    "client.words": ("client.audit.words", "client.moments"),
-    "health.break_glass_operations": ("health.break_glass",),
-    "health.deposit_operations": ("health.deposits",),
-    "health.emergency_operations": ("health.emergency",),
-    "health.erasure_operations": ("health.erasure",),
-    "health.events": tuple(
-        f"health.{topic}" for topic in (*_EVENTS, *_MORE_EVENTS, "stolen_keys", "vocabulary", "catalogue")
-    ),
-    "health.guardian_operations": ("health.guardian_state",),
-    "health.identity_operations": ("health.membership", "health.stolen_keys"),
-    "health.integrity_operations": ("health.integrity",),
-    "health.joint_key_operations": ("health.joint_key",),
-    "health.operations": (
-        "health.catalogue",
-        "health.directory",
-        "health.credentials",
-        "health.consent",
-        "health.records",
-        "health.commitments",
-        "execution.evidence",
-    ),
-    "health.proxy_operations": ("health.proxies",),
-    "health.pruning_operations": ("health.pruning",),
-    "health.release_operations": ("health.release_receipts",),
-    "storage.home": ("storage.home_lock",),
-    "sim.keys": (),  # its simulated worlds are tests of p2pledger
-}
-"""Old module: those that have its names now, the likeliest first."""
-
-NAMES: dict[str, str] = {
-    "cli.values.moment": "client.moments.moment",
-    "client.words._moment": "client.moments.moment",
-    "client.sealing.BoxKey": "primitives.crypto.BoxKey",
-    "client.consent_documents.Patient": "client.records.consent_documents.ConsentingPatient",
-    "client.guardians.Named": "client.wallet.guardians.GuardianNaming",
-    "client.joint_keys.Standing": "client.joint_keys.KeysStanding",
-    "network.api.Equivocation": "network.status_api.Equivocation",
-    "network.api.ValidatorStatus": "network.status_api.ValidatorStatus",
-    "sim.core.Faults": "sim.core.world.CoreFaults",
-    "sim.core.Result": "sim.core.campaign.CoreResult",
-    "sim.twins.Outcome": "sim.twins.TwinsOutcome",
-    "sim.whole.Result": "sim.whole.nodes.WholeResult",
-}
-"""Old name with its module: the new one, where the name itself has changed or its module has stayed."""
+_ROOT = "p2pledger."
+_MISSING = object()
 
 
 def names_of(module: str) -> Callable[[str], object]:
-    """The `__getattr__` of a module of which names have moved."""
-    old = module.removeprefix("p2pledger.")
+    """Return a module-level `__getattr__` that forwards the names that have moved out of `module`."""
 
     def find(name: str) -> object:
-        new = NAMES.get(f"{old}.{name}")
-        places = [new] if new else [f"{place}.{name}" for place in MODULES.get(old, ())]
-        for place in () if name.startswith("__") else places:
-            home, _, now = place.rpartition(".")
-            value = getattr(importlib.import_module(f"p2pledger.{home}"), now, None)
-            if value is not None:
-                warnings.warn(f"{module}.{name} is now p2pledger.{place}", DeprecationWarning, stacklevel=2)
-                return value
+        if name == "__all__":
+            return _public_names(module)
+        if not name.startswith("__") and not _is_submodule(module, name):
+            for path in _candidates(module.removeprefix(_ROOT), name):
+                home, _, new_name = path.rpartition(".")
+                value = getattr(importlib.import_module(_ROOT + home), new_name, _MISSING)
+                if value is not _MISSING:
+                    warnings.warn(f"{module}.{name} is now {_ROOT}{path}", DeprecationWarning, stacklevel=2)
+                    return value
         raise AttributeError(f"module {module!r} has no attribute {name!r}", name=name, obj=sys.modules.get(module))
 
     return find
 
 
+def _candidates(old: str, name: str) -> list[str]:
+    """List the paths at which a name of the module `old` may be found today, the likeliest first."""
+    from p2pledger.moved_paths import MODULES, NAMES
+
+    if path := NAMES.get(f"{old}.{name}"):
+        return [path]
+    return [NAMES.get(f"{home}.{name}", f"{home}.{name}") for home in MODULES.get(old, ())]
+
+
+def _is_submodule(package: str, name: str) -> bool:
+    """Tell whether `from package import name` means a module, which the import system then loads by itself."""
+    from importlib.util import find_spec
+
+    is_package = "__path__" in vars(sys.modules[package])
+    return is_package and name.isidentifier() and find_spec(f"{package}.{name}") is not None
+
+
+def _public_names(module: str) -> list[str]:
+    """List what `from module import *` imports: the module's own public names, and those that it forwards."""
+    from p2pledger.moved_paths import MODULES, NAMES
+
+    old = module.removeprefix(_ROOT)
+    homes = MODULES.get(old, ())
+    names = set(vars(sys.modules[module]))
+    for home in homes:
+        defined = vars(importlib.import_module(_ROOT + home))
+        names.update(defined.get("__all__", defined))
+    names.update(name for where, _, name in (path.rpartition(".") for path in NAMES) if where in (old, *homes))
+    return sorted(name for name in names if not name.startswith("_") and not _is_submodule(module, name))
+
+
 class OldModules:
-    """Finds modules under the names that they had, after everything else has looked."""
+    """The finder and loader of old module paths. Python asks it only after every other finder has failed."""
 
     def find_spec(self, name: str) -> ModuleSpec | None:
-        """A module that hands out names from where they are now; nothing for any other name."""
-        old = name.removeprefix("p2pledger.")
+        """Return the spec of a forwarding module if `name` is an old path, and None otherwise."""
+        from p2pledger.moved_paths import MODULES
+
+        old = name.removeprefix(_ROOT)
         if old == name or old not in MODULES:
             return None
-        return ModuleSpec(name, self)  # type: ignore[arg-type]  # importlib.abc is slow to import
+        is_package = any(other.startswith(f"{old}.") for other in MODULES)
+        return ModuleSpec(name, self, is_package=is_package)  # type: ignore[arg-type]  # importlib.abc is slow to import
 
     def create_module(self, spec: ModuleSpec) -> ModuleType | None:
-        """An ordinary, empty one."""
+        """Let Python create an ordinary, empty module."""
 
     def exec_module(self, module: ModuleType) -> None:
-        """Nothing is run: names are looked for when they are asked for."""
+        """Install the forwarding `__getattr__`. Nothing is imported until a name is read."""
         vars(module)["__getattr__"] = names_of(module.__name__)
+
+    def get_code(self, name: str) -> CodeType:
+        """Return code that runs the new module as a script, so that `python -m OLD.PATH` keeps working."""
+        from p2pledger.moved_paths import MODULES
+
+        homes = MODULES[name.removeprefix(_ROOT)]
+        if not homes:
+            raise ImportError(f"{name} is no longer part of p2pledger", name=name)
+        source = f"import runpy; runpy.run_module({_ROOT + homes[0]!r}, run_name='__main__', alter_sys=True)"
+        return compile(source, f"<{name}>", "exec")

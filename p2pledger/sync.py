@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from p2pledger.chain.batch import batch_id
 from p2pledger.chain.block import Block, Header
-from p2pledger.chain.charter import Charters
+from p2pledger.chain.epoch_config import Charters
 from p2pledger.chain.pruned import decode_pruned
 from p2pledger.consensus.certificates import check_certificate
 from p2pledger.consensus.messages import Certificate

@@ -17,28 +17,28 @@ import trio
 from bench.gateway.programs import Program
 from p2pledger.chain.transaction import sign
 from p2pledger.client.bulk import Told
-from p2pledger.client.house_office import HouseOffice
 from p2pledger.client.ledger import LedgerClient, Receipt
-from p2pledger.client.wallet.consents import ConsentCard
-from p2pledger.client.wallet.keyring import Persona, Wallet
+from p2pledger.custodian.client import HouseOffice
+from p2pledger.custodian.service.consent_cards import TABLE as CARDS
+from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.gateway import free_port
 from p2pledger.demo.issuer import Issuer
+from p2pledger.demo.participants import PATIENCE_S
 from p2pledger.demo.r4_server import BASE, R4Server
-from p2pledger.demo.stage import PATIENCE_S
+from p2pledger.gateway.auth.staff_keys import GATEWAY, StaffKeys
 from p2pledger.gateway.config import FILE
 from p2pledger.gateway.folder import STAFF, Addresses, create
-from p2pledger.gateway.staff import GATEWAY, StaffKeys
 from p2pledger.node.config import ENV_PREFIX
-from p2pledger.office.cards import TABLE as CARDS
-from p2pledger.office.people import PeopleTable, Person
-from p2pledger.office.tables import Tables
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16, Nonce
 from p2pledger.vault.connection import VaultAddress
 from p2pledger.vault.links import VaultLinks
+from p2pledger.wallet.consents import ConsentCard
+from p2pledger.wallet.keyring import Persona, Wallet
 
 TOKEN_S = 6 * 3600
 _P2PLEDGER = (sys.executable, "-m", "p2pledger")

@@ -18,16 +18,16 @@ from bench.gateway.programs import Program
 from bench.procfs import usage
 from bench.show import Show
 from p2pledger.client.ledger import LedgerClient, open_ledger
-from p2pledger.client.records.chart_index import ChartIndex, IndexEntry
-from p2pledger.client.records.reading import ask_for
-from p2pledger.client.wallet.consents import ConsentCard, Scope, grant_consent
-from p2pledger.client.wallet.keyring import Persona
 from p2pledger.demo.cluster import Cluster
+from p2pledger.demo.participants import DAY_MS, MEMBERS
 from p2pledger.demo.r4_server import BASE
-from p2pledger.demo.stage import DAY_MS, MEMBERS
+from p2pledger.gateway.auth.staff_keys import StaffKeys
 from p2pledger.gateway.folder import STAFF
-from p2pledger.gateway.staff import StaffKeys
-from p2pledger.health.commitments import RecordRef
+from p2pledger.health.records.commitments import RecordRef
+from p2pledger.records.chart_index import ChartIndex, IndexEntry
+from p2pledger.records.reader import ask_for
+from p2pledger.wallet.consents import ConsentCard, Scope, grant_consent
+from p2pledger.wallet.keyring import Persona
 
 OVERLAY, VAULT = "overlay", "vault"
 MODES = (OVERLAY, OVERLAY, VAULT, VAULT)

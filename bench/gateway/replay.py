@@ -22,11 +22,11 @@ from bench.gateway.hospital import Hospital, made, small_server, standing
 from bench.gateway.programs import stop_in_order
 from bench.show import Show
 from p2pledger.client.ledger import LedgerClient, open_ledger
-from p2pledger.client.wallet.consents import ConsentCard, Scope, grant_consent, revoke_consent
 from p2pledger.demo.cluster import Cluster
-from p2pledger.demo.stage import DAY_MS, MEMBERS, PATIENCE_S
-from p2pledger.health.consent import role_handle
+from p2pledger.demo.participants import DAY_MS, MEMBERS, PATIENCE_S
+from p2pledger.health.consent.contracts import role_handle
 from p2pledger.primitives.codec import Record
+from p2pledger.wallet.consents import ConsentCard, Scope, grant_consent, revoke_consent
 
 RULES = {"checkpoint_interval": 10}
 _AGAIN_S = 0.3

@@ -18,22 +18,22 @@ from bench.scenario import Workload
 from bench.town import Planned, Town
 from p2pledger.chain.batch import batch_id, seal
 from p2pledger.chain.block import PROTOCOL_VERSION, Header, transaction_root, unsettled_after
-from p2pledger.chain.charter import Charters
+from p2pledger.chain.epoch_config import Charters
 from p2pledger.chain.genesis import Founding
 from p2pledger.chain.receipt import ChainReceipt
-from p2pledger.client.wallet.keyring import OrganisationWallet
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.demo.cluster import Cluster
-from p2pledger.engine.checking import Checker
 from p2pledger.engine.events import BatchVerified, VerifyBatch
 from p2pledger.engine.executor import Executor, genesis_flush
 from p2pledger.engine.ports import AppendBlock, LedgerWrite, PutBody
-from p2pledger.node.home import Layout, load_node_keys
+from p2pledger.engine.signature_checks import Checker
+from p2pledger.node.home.home import Layout, load_node_keys
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import Height, Millis, NodeId
 from p2pledger.rules import KNOWN
 from p2pledger.storage.ledger import LmdbLedgerStore
 from p2pledger.storage.state_store import LmdbStateStore
+from p2pledger.wallet.keyring import OrganisationWallet
 
 T = TypeVar("T")
 

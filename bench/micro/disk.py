@@ -19,10 +19,10 @@ from pathlib import Path
 from bench.history import BLOCK, History
 from bench.scenario import Workload
 from bench.town import Town
-from p2pledger.cli.start import GC_YOUNG
+from p2pledger.cli.node.start import GC_YOUNG
 from p2pledger.demo.cluster import Cluster
 from p2pledger.engine.retention import Retention
-from p2pledger.node.home import Home
+from p2pledger.node.home.home import Home
 
 LANES = 16
 TRANSACTIONS_PER_PATIENT = 50

@@ -5,16 +5,16 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from p2pledger.chain.charter import Charter, Charters, NextCharter, first_charter
+from p2pledger.chain.epoch_config import Charter, Charters, NextCharter, first_charter
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.validators import Validator
 from p2pledger.consensus.certificates import build_certificate
+from p2pledger.consensus.epoch_change import Passage, follow
 from p2pledger.consensus.messages import Certificate, ballot_statement
-from p2pledger.consensus.passage import Passage, follow
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.ids import Epoch, Height, ValidatorId, View
-from p2pledger.sim.founding import found
+from p2pledger.sim.consortium import found
 
 EPOCHS = 100
 ROUNDS = 5

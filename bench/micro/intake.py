@@ -20,9 +20,9 @@ from typing import Any, Literal, TypeAlias
 import trio
 
 from p2pledger.client.ledger import open_ledger
-from p2pledger.client.wallet.consents import register_identity
-from p2pledger.client.wallet.keyring import Wallet
 from p2pledger.demo.cluster import Cluster
+from p2pledger.wallet.consents import register_identity
+from p2pledger.wallet.keyring import Wallet
 
 Form: TypeAlias = Literal["bundle", "ndjson"]
 MEGABYTE = 1_000_000

@@ -22,13 +22,13 @@ import trio
 from bench.micro.blocks import Bench
 from p2pledger.chain.transaction import sign
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.client.medicines import PackageNames, Trader, check
 from p2pledger.demo.cluster import Cluster
-from p2pledger.epcis.gs1 import read_code
-from p2pledger.health import medicine_stock
-from p2pledger.health.medicines import ProductRegister, UnitsCommission
-from p2pledger.node.home import Layout, load_node_keys
-from p2pledger.node.profiles import BY_NAME
+from p2pledger.health.medicines import stock
+from p2pledger.health.medicines.contracts import ProductRegister, UnitsCommission
+from p2pledger.medicines.client import PackageNames, Trader, check
+from p2pledger.medicines.epcis.gs1 import read_code
+from p2pledger.node.genesis.profiles import BY_NAME
+from p2pledger.node.home.home import Layout, load_node_keys
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code
@@ -111,7 +111,7 @@ def ask(state: LmdbStateSnapshot, trader: Trader, units: int, checks: int) -> No
     print(f"a forged one: {trio.run(check_us, StoredValues(state), trader, forged, Code.E_UNKNOWN_UNIT)}")
     print(f"a genuine one, with state proofs: {trio.run(check_us, ProvenValues(state), trader, serials, Code.OK)}")
     began = time.thread_time()
-    held = [count for _, _, count in medicine_stock.holders(NAMES.lot(GTIN, "0"), state)]
+    held = [count for _, _, count in stock.holders(NAMES.lot(GTIN, "0"), state)]
     print(f"who holds a lot of {sum(held):,} in {len(held)} cases: {1e3 * (time.thread_time() - began):.1f} ms")
 
 

@@ -21,10 +21,10 @@ from bench.book import Book, Item, LanePlan
 from bench.floor import loop
 from bench.lanes import LedgerLane
 from bench.town import Planned, Town
-from p2pledger.cli.start import GC_YOUNG, SWITCH_S
+from p2pledger.cli.node.start import GC_YOUNG, SWITCH_S
 from p2pledger.demo.cluster import Cluster
-from p2pledger.node.home import Home
-from p2pledger.node.logs import configure_logs
+from p2pledger.node.home.home import Home
+from p2pledger.node.monitoring.logs import configure_logs
 from p2pledger.node.node import MemberNode, opened
 
 UNDER_WAY = 900

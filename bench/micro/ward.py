@@ -18,16 +18,16 @@ import trio
 from bench.arithmetic import median
 from bench.procfs import usage
 from p2pledger.client.ledger import LedgerClient, open_ledger
-from p2pledger.client.records.chart_index import ChartIndex
-from p2pledger.client.records.custody import capsules_of, keep_and_commit
-from p2pledger.client.records.ingest import Origin, prepare_bundle
-from p2pledger.client.records.reading import OwnVault, ask_for, read_records
-from p2pledger.client.records.tickets import Ticket
-from p2pledger.client.records.vault import Vault
-from p2pledger.client.wallet.consents import ConsentCard, grant_consent, issue_credential, register_identity
-from p2pledger.client.wallet.keyring import OrganisationWallet, Persona, Wallet
+from p2pledger.custodian.ingest.commit import capsules_of, keep_and_commit
+from p2pledger.custodian.ingest.seal import Origin, prepare_bundle
 from p2pledger.demo.cluster import Cluster
-from p2pledger.health.release import RecordOpening, ReleaseRequest
+from p2pledger.health.key_release.policy import RecordOpening, ReleaseRequest
+from p2pledger.records.chart_index import ChartIndex
+from p2pledger.records.reader import OwnVault, ask_for, read_records
+from p2pledger.records.tickets import Ticket
+from p2pledger.records.vault import Vault
+from p2pledger.wallet.consents import ConsentCard, grant_consent, issue_credential, register_identity
+from p2pledger.wallet.keyring import OrganisationWallet, Persona, Wallet
 
 T = TypeVar("T")
 N = 4

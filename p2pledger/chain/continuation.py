@@ -11,8 +11,8 @@ from typing import Annotated, Literal
 from msgspec import Meta
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.charter import NextCharter
-from p2pledger.chain.closing import Closing, check_closing
+from p2pledger.chain.closing_statement import Closing, check_closing
+from p2pledger.chain.epoch_config import NextCharter
 from p2pledger.chain.genesis import Genesis, PublicName, SignedGenesis
 from p2pledger.chain.statement import BlockStatement, signing_bytes
 from p2pledger.chain.validators import Validator, ValidatorSet
@@ -53,7 +53,7 @@ class Continuation(Record, frozen=True):
     voters: Validators
     """Of the last block's epoch."""
     history: bytes
-    """The passages that lead to it from the old genesis (`consensus/refounding.py`)."""
+    """The passages that lead to it from the old genesis (`consensus/chain_recovery.py`)."""
     following: NextCharter | None
     """Where the last block ends its epoch: the charter that it names."""
     members: Annotated[tuple[FormerMember, ...], Meta(max_length=limits.VALIDATORS_MAX)]

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import click
 
-from p2pledger.node.profiles import PROFILES, ProfileName
+from p2pledger.node.genesis.profiles import PROFILES, ProfileName
 
 
 @click.command()
@@ -35,11 +35,11 @@ def demo(profile: ProfileName, keep: bool, folder: Path | None, pages: bool) -> 
         console = Console(width=140)  # for a file: lines long enough for whole sentences
     # Only at checkpoints: in the midst of starting a process, Ctrl-C would leave it behind, unknown.
     if pages:
-        from p2pledger.pages.built import require_pages
+        from p2pledger.portal.assets_path import require_pages
 
         require_pages()  # first: only the pages need a web server
 
-        from p2pledger.demo.pages import show_pages
+        from p2pledger.demo.portal import show_pages
 
         trio.run(show_pages, console, folder, restrict_keyboard_interrupt_to_checkpoints=True)
     elif profile == "full":

@@ -4,8 +4,8 @@ from typing import Any
 
 import click
 
-from p2pledger.cli.output import CommandContext, with_session
-from p2pledger.cli.statuses import ADVICE
+from p2pledger.cli.common.exit_statuses import ADVICE
+from p2pledger.cli.common.output import CommandContext, with_session
 from p2pledger.primitives.errors import Code, InvalidInput, Refused
 
 

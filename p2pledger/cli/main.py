@@ -12,8 +12,7 @@ from io import TextIOWrapper
 import click
 from click.shell_completion import CompletionItem
 
-from p2pledger.cli.output import FORMS, HOME, ORGANISATION_KEYS, CommandContext
-from p2pledger.cli.statuses import (
+from p2pledger.cli.common.exit_statuses import (
     BAD_CONFIG,
     FAILURE,
     INTERRUPTED,
@@ -25,7 +24,8 @@ from p2pledger.cli.statuses import (
     UNREACHABLE,
     USAGE,
 )
-from p2pledger.cli.values import Instant
+from p2pledger.cli.common.output import FORMS, HOME, ORGANISATION_KEYS, CommandContext
+from p2pledger.cli.common.values import Instant
 from p2pledger.primitives.errors import (
     Code,
     ConfigError,
@@ -50,55 +50,84 @@ class Noun:
 
 NOUNS = {
     "demo": Noun("p2pledger.cli.demo:demo", "Run a four-member network here and watch it work."),
-    "consortium": Noun("p2pledger.cli.consortium:consortium", "Make all homes of a consortium, for demonstrations."),
-    "member": Noun("p2pledger.cli.member:member", "Make a member's home and card; suspend and resume members."),
-    "observer": Noun("p2pledger.cli.observer:observer", "Make a node that follows the chain without a vote."),
-    "members": Noun("p2pledger.cli.members:members", "Show who has a seat; propose members, parameters and rules."),
-    "proposals": Noun("p2pledger.cli.proposals:proposals", "Show what the members are to decide, and vote."),
-    "genesis": Noun("p2pledger.cli.genesis:genesis", "Assemble, sign, combine, show and install the genesis."),
-    "refound": Noun("p2pledger.cli.refound:refound", "Go on in a new chain after too many members were lost."),
-    "upgrade": Noun("p2pledger.cli.upgrade:upgrade", "Show whose node is ready for the next rules."),
-    "rules": Noun("p2pledger.cli.rules:rules", "Take a chain of release 0.1.0 to the next rules."),
-    "start": Noun("p2pledger.cli.start:start", "Run this member's node."),
-    "signer": Noun("p2pledger.cli.signer:signer", "Sign votes for several copies of this member's node."),
-    "reload": Noun("p2pledger.cli.reload:reload", "Have the running node take over its settings."),
-    "resync": Noun("p2pledger.cli.resync:resync", "Execute a stopped node's ledger again, and lift its halt."),
-    "status": Noun("p2pledger.cli.status:status", "Show where a node and its consortium are, and what is wrong."),
-    "top": Noun("p2pledger.cli.top:top", "Show all members' nodes and what is wrong, live."),
-    "doctor": Noun("p2pledger.cli.doctor:doctor", "Say why the chain does not move, and what to do."),
-    "wallet": Noun("p2pledger.cli.wallet:wallet", "Make, back up, restore, rotate and read a person's wallet."),
-    "identity": Noun("p2pledger.cli.identity:identity", "Register people and their roles."),
-    "people": Noun("p2pledger.cli.people:people", "Tell the house's gateways which identifiers patients have."),
-    "keys": Noun("p2pledger.cli.keys:keys", "Show, back up, restore and check the keys of a home."),
-    "guardian": Noun("p2pledger.cli.guardian:guardian", "Name guardians, guard somebody, freeze a stolen key."),
-    "recovery": Noun("p2pledger.cli.recovery:recovery", "Replace a lost wallet, or veto that."),
-    "tx": Noun("p2pledger.cli.tx:tx", "Submit transactions and follow their receipts."),
-    "block": Noun("p2pledger.cli.block:block", "Show committed blocks."),
-    "record": Noun("p2pledger.cli.record:record", "Seal, commit and open health records."),
-    "vault": Noun("p2pledger.cli.vault:vault", "Serve, copy, audit and repair the vault of sealed records."),
-    "medicine": Noun("p2pledger.cli.medicine:medicine", "Make, ship, check, dispense and recall medicines."),
-    "trial": Noun("p2pledger.cli.trial:trial", "Register studies, commit to their data, verify their reports."),
-    "vitals": Noun("p2pledger.cli.vitals:vitals", "Take in vital signs, fix them on the chain, prove samples."),
-    "pages": Noun("p2pledger.cli.pages:pages", "Web pages for patients, privacy officers and operators."),
-    "staff": Noun("p2pledger.cli.staff:staff", "Serve the consoles of practitioners, officers and operators."),
-    "usage": Noun("p2pledger.cli.usage:usage", "Count what each organisation has used in a month."),
-    "gateway": Noun("p2pledger.cli.gateway:gateway", "Serve FHIR R4 in front of a hospital's own server."),
-    "consent": Noun("p2pledger.cli.consent:consent", "Grant, revoke and list consents."),
-    "access": Noun("p2pledger.cli.access:access", "Ask for access to records."),
-    "emergency": Noun(
-        "p2pledger.cli.emergency:emergency", "Open summaries without the ledger, and log them afterwards."
+    "consortium": Noun(
+        "p2pledger.cli.governance.consortium:consortium", "Make all homes of a consortium, for demonstrations."
     ),
-    "audit": Noun("p2pledger.cli.audit:audit", "Show and export who accessed what, why and when."),
-    "watch": Noun("p2pledger.cli.watch:watch", "Print events about patients' data as they happen."),
-    "sharing": Noun("p2pledger.cli.sharing:sharing", "Show and renew the joint key that records are sealed to."),
-    "verify": Noun("p2pledger.cli.verify:verify", "Check proofs offline, with nothing but the genesis."),
-    "prune": Noun("p2pledger.cli.prune:prune", "Draft the removal of old operations, for a majority to sign."),
-    "snapshot": Noun("p2pledger.cli.snapshot:snapshot", "Copy the state of a stopped node to another one."),
-    "archive": Noun("p2pledger.cli.archive:archive", "Check, read and take back old blocks that nodes let go."),
-    "erase": Noun("p2pledger.cli.erase:erase", "Request, decide, carry out and certify the erasure of records."),
-    "backup": Noun("p2pledger.cli.backup:backup", "Back up the vault, and the home of a running node."),
-    "compact": Noun("p2pledger.cli.compact:compact", "Free disk space in a stopped node's stores."),
-    "sizes": Noun("p2pledger.cli.sizes:sizes", "Show what takes how much disk in a home."),
+    "member": Noun(
+        "p2pledger.cli.governance.member:member", "Make a member's home and card; suspend and resume members."
+    ),
+    "observer": Noun("p2pledger.cli.node.observer:observer", "Make a node that follows the chain without a vote."),
+    "members": Noun(
+        "p2pledger.cli.governance.members:members", "Show who has a seat; propose members, parameters and rules."
+    ),
+    "proposals": Noun("p2pledger.cli.governance.proposals:proposals", "Show what the members are to decide, and vote."),
+    "genesis": Noun(
+        "p2pledger.cli.governance.genesis:genesis", "Assemble, sign, combine, show and install the genesis."
+    ),
+    "refound": Noun(
+        "p2pledger.cli.governance.chain_recovery:refound", "Go on in a new chain after too many members were lost."
+    ),
+    "upgrade": Noun("p2pledger.cli.governance.upgrade:upgrade", "Show whose node is ready for the next rules."),
+    "rules": Noun("p2pledger.cli.governance.rules:rules", "Take a chain of release 0.1.0 to the next rules."),
+    "start": Noun("p2pledger.cli.node.start:start", "Run this member's node."),
+    "signer": Noun("p2pledger.cli.node.signer:signer", "Sign votes for several copies of this member's node."),
+    "reload": Noun("p2pledger.cli.node.reload:reload", "Have the running node take over its settings."),
+    "resync": Noun("p2pledger.cli.node.resync:resync", "Execute a stopped node's ledger again, and lift its halt."),
+    "status": Noun("p2pledger.cli.node.status:status", "Show where a node and its consortium are, and what is wrong."),
+    "top": Noun("p2pledger.cli.node.top:top", "Show all members' nodes and what is wrong, live."),
+    "doctor": Noun("p2pledger.cli.node.doctor:doctor", "Say why the chain does not move, and what to do."),
+    "wallet": Noun(
+        "p2pledger.cli.identities.wallet:wallet", "Make, back up, restore, rotate and read a person's wallet."
+    ),
+    "identity": Noun("p2pledger.cli.identities.identity:identity", "Register people and their roles."),
+    "people": Noun(
+        "p2pledger.cli.identities.patient_identifiers:people",
+        "Tell the house's gateways which identifiers patients have.",
+    ),
+    "keys": Noun("p2pledger.cli.node.keys:keys", "Show, back up, restore and check the keys of a home."),
+    "guardian": Noun(
+        "p2pledger.cli.identities.guardian:guardian", "Name guardians, guard somebody, freeze a stolen key."
+    ),
+    "recovery": Noun("p2pledger.cli.identities.recovery:recovery", "Replace a lost wallet, or veto that."),
+    "tx": Noun("p2pledger.cli.governance.tx:tx", "Submit transactions and follow their receipts."),
+    "block": Noun("p2pledger.cli.governance.block:block", "Show committed blocks."),
+    "record": Noun("p2pledger.cli.records.record:record", "Seal, commit and open health records."),
+    "vault": Noun("p2pledger.cli.records.vault:vault", "Serve, copy, audit and repair the vault of sealed records."),
+    "medicine": Noun(
+        "p2pledger.cli.applications.medicine:medicine", "Make, ship, check, dispense and recall medicines."
+    ),
+    "trial": Noun(
+        "p2pledger.cli.applications.trial:trial", "Register studies, commit to their data, verify their reports."
+    ),
+    "vitals": Noun(
+        "p2pledger.cli.applications.vitals:vitals", "Take in vital signs, fix them on the chain, prove samples."
+    ),
+    "pages": Noun("p2pledger.cli.services.portal:pages", "Web pages for patients, privacy officers and operators."),
+    "staff": Noun("p2pledger.cli.services.staff:staff", "Serve the consoles of practitioners, officers and operators."),
+    "usage": Noun("p2pledger.cli.governance.usage:usage", "Count what each organisation has used in a month."),
+    "gateway": Noun("p2pledger.cli.services.gateway:gateway", "Serve FHIR R4 in front of a hospital's own server."),
+    "consent": Noun("p2pledger.cli.consents.consent:consent", "Grant, revoke and list consents."),
+    "access": Noun("p2pledger.cli.access_log.access:access", "Ask for access to records."),
+    "emergency": Noun(
+        "p2pledger.cli.access_log.emergency:emergency", "Open summaries without the ledger, and log them afterwards."
+    ),
+    "audit": Noun("p2pledger.cli.access_log.audit:audit", "Show and export who accessed what, why and when."),
+    "watch": Noun("p2pledger.cli.access_log.watch:watch", "Print events about patients' data as they happen."),
+    "sharing": Noun(
+        "p2pledger.cli.governance.threshold_key:sharing", "Show and renew the joint key that records are sealed to."
+    ),
+    "verify": Noun("p2pledger.cli.access_log.verify:verify", "Check proofs offline, with nothing but the genesis."),
+    "prune": Noun(
+        "p2pledger.cli.governance.prune:prune", "Draft the removal of old operations, for a majority to sign."
+    ),
+    "snapshot": Noun("p2pledger.cli.node.snapshot:snapshot", "Copy the state of a stopped node to another one."),
+    "archive": Noun("p2pledger.cli.node.archive:archive", "Check, read and take back old blocks that nodes let go."),
+    "erase": Noun(
+        "p2pledger.cli.records.erase:erase", "Request, decide, carry out and certify the erasure of records."
+    ),
+    "backup": Noun("p2pledger.cli.records.backup:backup", "Back up the vault, and the home of a running node."),
+    "compact": Noun("p2pledger.cli.node.compact:compact", "Free disk space in a stopped node's stores."),
+    "sizes": Noun("p2pledger.cli.node.sizes:sizes", "Show what takes how much disk in a home."),
     "sim": Noun("p2pledger.cli.sim:sim", "Run simulated consortia through faults and liars."),
     "explain": Noun("p2pledger.cli.explain:explain", "Look up a refusal code or an exit status."),
     "version": Noun("p2pledger.cli.version:version", "Show the versions of this program."),

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from p2pledger.cli.output import CommandContext, CommandGroup, say, with_session
+from p2pledger.cli.common.output import CommandContext, CommandGroup, say, with_session
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
@@ -176,7 +176,7 @@ def replay(
 ) -> None:
     """Run one SEED again, or the scenario file of that name; status 1 if it breaks an invariant."""
     from p2pledger.sim.campaign import run_plan
-    from p2pledger.sim.observer import InvariantBroken
+    from p2pledger.sim.checker import InvariantBroken
     from p2pledger.sim.runs import Kind
 
     if layer != "engine":
@@ -225,7 +225,7 @@ def _replay_layer(session: CommandContext, kind: "Kind", seed: int, trace: bool)
 
 def _replay_node(kind: "Kind", seed: int, tally: "Tally") -> None:
     """A schedule of whole nodes with every event, also if it fails."""
-    from p2pledger.sim.observer import InvariantBroken
+    from p2pledger.sim.checker import InvariantBroken
     from p2pledger.sim.runs import run_node
 
     events: list[str] = []
@@ -247,7 +247,7 @@ def twins(session: CommandContext, nodes: int, views: int, phases: int, first: i
     """Run all scenarios of so many views, up to symmetry, in which f validators exist twice."""
     from itertools import islice
 
-    from p2pledger.sim.observer import InvariantBroken
+    from p2pledger.sim.checker import InvariantBroken
     from p2pledger.sim.runs import Tally, run_twins
     from p2pledger.sim.twins import count, enumerate_scenarios
 

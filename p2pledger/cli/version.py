@@ -6,7 +6,7 @@ import click
 
 from p2pledger import __version__
 from p2pledger.chain.block import PROTOCOL_VERSION
-from p2pledger.cli.output import CommandContext, with_session
+from p2pledger.cli.common.output import CommandContext, with_session
 
 
 @click.command()

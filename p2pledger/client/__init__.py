@@ -17,7 +17,7 @@ This prints who asked for a patient's records, every request since the first:
 
     trio.run(main, *sys.argv[1:])
 
-`await ledger.submit(operation)` writes (`submitting.py`); the operations are in `p2pledger.health`.
+`await ledger.submit(operation)` writes (`submission.py`); the operations are in `p2pledger.health`.
 `wallet/` has people's keys, `records/` what a house keeps of them sealed, `audit/` the log as tables and papers.
 With `epochs=Epochs(founding, file)`, `open_ledger` remembers which members may sign, and learns it once.
 """
@@ -28,18 +28,18 @@ if TYPE_CHECKING:
     from p2pledger.client.epochs import Epochs
     from p2pledger.client.ledger import LedgerClient, open_ledger
     from p2pledger.client.links import Node
-    from p2pledger.client.wallet.keyring import OrganisationWallet, Wallet
     from p2pledger.primitives.errors import Rejected, Unavailable
+    from p2pledger.wallet.keyring import OrganisationWallet, Wallet
 
 _HOMES = {
     "Epochs": "client.epochs",
     "Founding": "chain.genesis",
     "LedgerClient": "client.ledger",
     "Node": "client.links",
-    "OrganisationWallet": "client.wallet.keyring",
+    "OrganisationWallet": "wallet.keyring",
     "Rejected": "primitives.errors",
     "Unavailable": "primitives.errors",
-    "Wallet": "client.wallet.keyring",
+    "Wallet": "wallet.keyring",
     "open_ledger": "client.ledger",
     "parse_genesis": "chain.genesis",
 }

@@ -16,9 +16,9 @@ import trio
 
 from p2pledger.chain.receipt import Executed
 from p2pledger.chain.transaction import Transaction
-from p2pledger.client.asking import FAULTS, Objections, reason
 from p2pledger.client.links import Links, Node
-from p2pledger.client.patience import Patience
+from p2pledger.client.requests import FAULTS, Objections, reason
+from p2pledger.client.timeouts import Patience
 from p2pledger.network.api import Failure, Outcomes, Reply, SubmitMany
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, PeerFault, ProofError, Rejected, Unavailable

@@ -1,6 +1,6 @@
 """Why a chain does not move, or what will stop it soon, as its members tell it together: `p2pledger doctor`.
 
-Every node judges its own part (`engine/condition.py`). Here their words are put side by side: each trouble once, in the
+Every node judges its own part (`engine/diagnosis.py`). Here their words are put side by side: each trouble once, in the
 words of whom it concerns where that one answers, and beside them what only somebody sees who asks several. Nodes of
 0.1.0 do not tell their condition; what they say of their links and heights has to do.
 """
@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from p2pledger.client.links import Node
-from p2pledger.client.visits import Visit
-from p2pledger.engine.condition import AWAY, MISSING, Check, Problem, ProblemKind, Seen
+from p2pledger.client.node_survey import Visit
+from p2pledger.engine.diagnosis import AWAY, MISSING, Check, Problem, ProblemKind, Seen
 from p2pledger.network.status_api import ConditionReply, MachineFacts, StatusReply
 from p2pledger.primitives.ids import NodeId
 

@@ -12,10 +12,10 @@ from typing import TypeVar
 import trio
 
 from p2pledger import rules
-from p2pledger.chain.charter import Charter, Charters
+from p2pledger.chain.epoch_config import Charter, Charters
 from p2pledger.chain.genesis import Founding
 from p2pledger.consensus.anchor import Anchor, UnknownValidators
-from p2pledger.consensus.passage import Passage, RivalPassage, follow
+from p2pledger.consensus.epoch_change import Passage, RivalPassage, follow
 from p2pledger.network.connection import ClientConnection
 from p2pledger.network.epoch_api import GetPassages, PassagesReply
 from p2pledger.primitives.codec import Record, decode, encode

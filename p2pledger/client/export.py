@@ -9,15 +9,15 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any
 
-from p2pledger.chain.charter import Charters
+from p2pledger.chain.epoch_config import Charters
 from p2pledger.chain.genesis import GENESIS_BYTES_MAX, Founding, parse_genesis
 from p2pledger.chain.validators import ValidatorSet
 from p2pledger.client.verify import VerifiedLog, check_founding, check_history, check_line, check_log, check_passages
 from p2pledger.consensus.anchor import Anchor, ReceiptEvidence
+from p2pledger.consensus.epoch_change import Passage
 from p2pledger.consensus.messages import Certificate
-from p2pledger.consensus.passage import Passage
-from p2pledger.health import release_log
-from p2pledger.health.log import LogLine
+from p2pledger.health.access.log import LogLine
+from p2pledger.health.key_release import release_log
 from p2pledger.network.api import LogReply
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError

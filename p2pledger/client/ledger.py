@@ -16,26 +16,26 @@ from msgspec.structs import replace
 
 from p2pledger import rules
 from p2pledger.chain.genesis import Founding
-from p2pledger.client.asking import FAULTS
 from p2pledger.client.bulk import Told
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.export import of_reply, write_export
-from p2pledger.client.guarding import Guarding, read_guarding
+from p2pledger.client.guardian_status import Guarding, read_guarding
 from p2pledger.client.links import Links, Node, named
-from p2pledger.client.numbers import Lane
-from p2pledger.client.patience import Patience
+from p2pledger.client.nonces import Lane
+from p2pledger.client.requests import FAULTS
 from p2pledger.client.shares import Heard, ask_all
-from p2pledger.client.submitting import Outcome, Receipt, Submitter
+from p2pledger.client.submission import Outcome, Receipt, Submitter
+from p2pledger.client.timeouts import Patience
 from p2pledger.client.verify import VerifiedLog, check_log_reply, checked_state, proven_line, proven_page, proven_state
 from p2pledger.execution.evidence import Caught, decode_caught
 from p2pledger.execution.keys import caught
-from p2pledger.health.break_glass import BrokenGlass, decode_broken_glass
-from p2pledger.health.consent import Consent, decode_consent
-from p2pledger.health.erasure import Erasure, decode_erasure
-from p2pledger.health.keys import NEWEST_KEY
-from p2pledger.health.log import EMPTY
-from p2pledger.health.recovery_release import ShareRequest
-from p2pledger.health.release import ReleaseRequest
+from p2pledger.health.access.break_glass import BrokenGlass, decode_broken_glass
+from p2pledger.health.access.log import EMPTY
+from p2pledger.health.consent.contracts import Consent, decode_consent
+from p2pledger.health.key_release.policy import ReleaseRequest
+from p2pledger.health.key_release.recovery_release import ShareRequest
+from p2pledger.health.records.erasure import Erasure, decode_erasure
+from p2pledger.health.state_keys import NEWEST_KEY
 from p2pledger.network.api import (
     AccountReply,
     BlockReply,
@@ -64,7 +64,7 @@ from p2pledger.network.api import (
     SharesReply,
     StateReply,
 )
-from p2pledger.network.judge_api import JudgeAccess
+from p2pledger.network.dry_run_api import JudgeAccess
 from p2pledger.network.status_api import ConditionReply, GetCondition, GetStatus, StatusReply
 from p2pledger.network.transport import TLS_OVER_TCP, Transport
 from p2pledger.primitives.codec import Record

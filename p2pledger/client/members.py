@@ -4,16 +4,16 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
-from p2pledger.chain.charter import NextCharter
+from p2pledger.chain.epoch_config import NextCharter
 from p2pledger.chain.validators import Validator, quorum
-from p2pledger.client import joint_keys
+from p2pledger.client import threshold_keys
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.execution import charters, keys, proposals
+from p2pledger.execution import epoch_configs, keys, proposals
 from p2pledger.execution.governance import Periods
 from p2pledger.execution.proposals import Change, Proposal, SeatsChange, following
-from p2pledger.health import keys as health_keys
-from p2pledger.health import lost_shares, table_use
-from p2pledger.health.lost_shares import LostShares
+from p2pledger.health import state_keys as health_keys
+from p2pledger.health.key_release import deposit_usage, lost_shares
+from p2pledger.health.key_release.lost_shares import LostShares
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.primitives.ids import Bytes16, Height, Millis
 
@@ -66,10 +66,10 @@ async def membership(ledger: LedgerClient) -> Membership:
         raise InvalidInput(
             "this chain still has rules 1, which fix its members and parameters: its members must adopt rules 2 first"
         )
-    before, adopted = charters.decode_charter(data), None
+    before, adopted = epoch_configs.decode_charter(data), None
     height, data = await ledger.state(keys.ADOPTED)  # each answer may be of another checkpoint: this one decides
     if data is not None:
-        adopted = charters.decode_charter(data)
+        adopted = epoch_configs.decode_charter(data)
     has_begun = adopted is not None and adopted.first <= height + 1
     if adopted is not None and not has_begun and before.epoch + 1 != adopted.epoch:
         raise Unavailable("the members are changing just now, and not all nodes have heard of it; ask again")
@@ -100,18 +100,18 @@ async def _lost_by(ledger: LedgerClient, found: Membership, proposal: Proposal) 
 async def lost_by(ledger: LedgerClient, found: Membership, change: Change) -> LostShares:
     """What would lose its last t holders by a change, and so open for nobody."""
     after = following(change, found.present, found.present.first).validators
-    _, epoch, _ = await joint_keys.newest(ledger)
-    active = [await joint_keys.of_epoch(ledger, number) for number in range(1, epoch + 1)]
+    _, epoch, _ = await threshold_keys.newest(ledger)
+    active = [await threshold_keys.of_epoch(ledger, number) for number in range(1, epoch + 1)]
     uses = {}
     for custodian in found.names:
         _, data = await ledger.state(health_keys.table_use(custodian))
-        uses[Bytes16(custodian)] = table_use.decode_use(data)
+        uses[Bytes16(custodian)] = deposit_usage.decode_use(data)
     numbers = {number for used in uses.values() for number in used}
     return lost_shares.lost(
         [seat.id for seat in found.present.validators],
         [seat.id for seat in after],
         [one for one in active if one is not None],
-        [await joint_keys.deposit_table(ledger, number) for number in sorted(numbers)],
+        [await threshold_keys.deposit_table(ledger, number) for number in sorted(numbers)],
         uses,
     )
 

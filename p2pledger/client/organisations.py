@@ -7,8 +7,8 @@ from typing import Protocol, overload
 
 from p2pledger.chain.member_names import NamedMember
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.health import keys
-from p2pledger.health.directory import Organisation
+from p2pledger.health import state_keys
+from p2pledger.health.identity.directory import Organisation
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32
 from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
@@ -39,7 +39,7 @@ async def later_members(ledger: LedgerClient) -> list[LaterMember]:
     founders = {card.organisation for card in ledger.founding.genesis.cards}
     found = []
     for identifier in (await ledger.organisations()).keys() - founders:
-        _, data = await ledger.state(keys.organisation(identifier))
+        _, data = await ledger.state(state_keys.organisation(identifier))
         if data is not None:
             one = decode(Organisation, data, STATE_VALUE_BYTES_MAX)
             found.append(LaterMember(one.id, one.name, one.account, one.box))

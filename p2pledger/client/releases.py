@@ -8,10 +8,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 
 from p2pledger.chain.validators import ValidatorSet
-from p2pledger.client.counting import counted
+from p2pledger.client.plurals import counted
 from p2pledger.client.times import instant
-from p2pledger.health.log import LogLine
-from p2pledger.health.release_log import ReleaseLine
+from p2pledger.health.access.log import LogLine
+from p2pledger.health.key_release.release_log import ReleaseLine
 from p2pledger.primitives.errors import Code
 
 

@@ -8,10 +8,10 @@ from typing import Any
 import trio
 
 from p2pledger.chain.validators import Validator
-from p2pledger.client.counting import counted
 from p2pledger.client.links import Node
+from p2pledger.client.plurals import counted
 from p2pledger.client.verify import Trusted, charters_of
-from p2pledger.health.recovery_release import ShareRequest
+from p2pledger.health.key_release.recovery_release import ShareRequest
 from p2pledger.network.api import SharesReply
 from p2pledger.primitives.errors import InvalidInput, PeerFault, ProofError, Unavailable
 

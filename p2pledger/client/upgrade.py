@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from p2pledger.chain.genesis import Card
-from p2pledger.engine.condition import Seen
+from p2pledger.engine.diagnosis import Seen
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.primitives.ids import NodeId

@@ -6,7 +6,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.charter import Charters
+from p2pledger.chain.epoch_config import Charters
 from p2pledger.chain.receipt import Executed, ReceiptProof, effects_root_of
 from p2pledger.consensus.certificates import check_certificate
 from p2pledger.consensus.messages import Certificate

@@ -14,7 +14,7 @@ from typing import assert_never
 from msgspec.structs import replace
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.charter import Charter
+from p2pledger.chain.epoch_config import Charter
 from p2pledger.chain.statement import Claim
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
@@ -24,7 +24,7 @@ from p2pledger.consensus.ballots import Ballots
 from p2pledger.consensus.effects import Effect
 from p2pledger.consensus.forks import ForkError, held_chain
 from p2pledger.consensus.journal import CommittedRecord, HaltRecord, LockRecord, ViewRecord
-from p2pledger.consensus.last_words import LastWords
+from p2pledger.consensus.latest_votes import LastWords
 from p2pledger.consensus.messages import (
     Ballot,
     Certificate,

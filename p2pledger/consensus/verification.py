@@ -4,7 +4,7 @@ Each message is judged by its own content alone, never by which loose messages w
 """
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.charter import Charters
+from p2pledger.chain.epoch_config import Charters
 from p2pledger.chain.statement import Claim
 from p2pledger.chain.validators import ValidatorSet
 from p2pledger.consensus.certificates import check_certificate

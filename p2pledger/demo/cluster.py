@@ -27,11 +27,11 @@ from p2pledger import NATIVE
 from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.chain.genesis import Founding
 from p2pledger.client.links import Node as NodeAddress
-from p2pledger.client.wallet.keyring import OrganisationWallet
-from p2pledger.node.ceremony import CreatedMember, create_consortium, default_members, render_config
 from p2pledger.node.config import ENV_PREFIX
-from p2pledger.node.home import Layout, load_founding
+from p2pledger.node.genesis.ceremony import CreatedMember, create_consortium, default_members, render_config
+from p2pledger.node.home.home import Layout, load_founding
 from p2pledger.primitives.errors import InvalidInput, P2PLedgerError, Unavailable
+from p2pledger.wallet.keyring import OrganisationWallet
 
 POLL_S = 0.05
 READY_S_MAX = 60.0

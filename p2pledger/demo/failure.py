@@ -4,12 +4,12 @@ from contextlib import AsyncExitStack
 
 import trio
 
-from p2pledger.client.counting import counted
 from p2pledger.client.ledger import Receipt, open_ledger
-from p2pledger.demo.autopsy import remains_of, watching
+from p2pledger.client.plurals import counted
 from p2pledger.demo.load import Load, quantile_ms
 from p2pledger.demo.narrator import DemoFailed
-from p2pledger.demo.stage import AGENCY, A, B, DemoStage
+from p2pledger.demo.participants import AGENCY, A, B, DemoStage
+from p2pledger.demo.store_inspection import remains_of, watching
 
 IN_FLIGHT = 500
 EACH = 1_000

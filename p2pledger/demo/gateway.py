@@ -19,23 +19,23 @@ from msgspec.structs import replace
 from starlette.applications import Starlette
 
 from p2pledger.client.ledger import open_ledger
-from p2pledger.client.wallet.consents import ConsentCard, Scope, grant_consent
-from p2pledger.client.wallet.keyring import Wallet
+from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.issuer import Issuer
+from p2pledger.demo.participants import DAY_MS, MEMBERS, PATIENCE_S, A, now_ms
 from p2pledger.demo.r4_server import BASE, R4Server, sample
 from p2pledger.demo.service import vault_service
-from p2pledger.demo.stage import DAY_MS, MEMBERS, PATIENCE_S, A, now_ms
 from p2pledger.gateway.config import VaultsSection, load_config
 from p2pledger.gateway.folder import Addresses, create
-from p2pledger.gateway.house import GatewaySetup, hand_over, office_of
-from p2pledger.gateway.port import serve_at
+from p2pledger.gateway.http.server import serve_at
 from p2pledger.gateway.serve import run
-from p2pledger.office.people import PeopleTable, Person
-from p2pledger.office.tables import Tables
+from p2pledger.gateway.wiring import GatewaySetup, hand_over, office_of
 from p2pledger.primitives.errors import Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.vault.connection import VaultAddress
+from p2pledger.wallet.consents import ConsentCard, Scope, grant_consent
+from p2pledger.wallet.keyring import Wallet
 
 OPEN, CLOSED = "Fidel_Bins", "Trenton_Turner"
 """Two patients: one consents that the hospital's staff treats him with what is not sensitive, the other has not."""

@@ -7,18 +7,18 @@ from pathlib import Path
 
 import trio
 
-from p2pledger.client.joint_keys import newest
-from p2pledger.client.records.manifest import SealedRecord, open_record, open_with_key
+from p2pledger.client.threshold_keys import newest
+from p2pledger.demo.participants import AGENCY, PATIENCE_S, A, DemoStage
 from p2pledger.demo.search import files_with, memory_has
-from p2pledger.demo.stage import AGENCY, PATIENCE_S, A, DemoStage
-from p2pledger.health.commitments import RecordRef, commit
-from p2pledger.health.joint_key import ActiveKey
-from p2pledger.health.release import label_of
+from p2pledger.health.key_release.policy import label_of
+from p2pledger.health.records.commitments import RecordRef, commit
+from p2pledger.health.threshold_key.contracts import ActiveKey
 from p2pledger.primitives.errors import InvalidInput
+from p2pledger.records.manifest import SealedRecord, open_record, open_with_key
 from p2pledger.storage.share_files import ShareFiles
 from p2pledger.threshold.capsule import Label, check_capsule, open_capsule
 from p2pledger.threshold.group import Scalar, as_scalar, base_times, times
-from p2pledger.threshold.sharing import combine, combine_points
+from p2pledger.threshold.shamir import combine, combine_points
 
 NEEDED = 3
 """t = n − f of four."""

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 import trio
 
 from p2pledger.client.ledger import LedgerClient, Outcome, Receipt
-from p2pledger.health.records import CompartmentCount, RecordBatch
+from p2pledger.health.records.batches import CompartmentCount, RecordBatch
 from p2pledger.primitives.errors import Code, Refused, Rejected, Unavailable
 
 

@@ -8,8 +8,8 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 from rich.table import Table
 
-from p2pledger.client.records.vault import Progress as Report
 from p2pledger.primitives.errors import P2PLedgerError
+from p2pledger.records.vault import Progress as Report
 
 
 class DemoFailed(P2PLedgerError):

@@ -11,9 +11,9 @@ from rich.console import Console
 from rich.markup import escape
 
 from p2pledger.demo.cluster import Cluster
+from p2pledger.demo.command_runner import REFUSED, RULES, UNPROVEN, TypedStage
 from p2pledger.demo.narrator import Narrator
-from p2pledger.demo.typed import REFUSED, RULES, UNPROVEN, TypedStage
-from p2pledger.node.profiles import BY_NAME, ProfileName
+from p2pledger.node.genesis.profiles import BY_NAME, ProfileName
 from p2pledger.primitives.errors import Code
 
 MAKER, HOSPITAL, PHARMACY, AGENCY = (name for name, _ in BY_NAME["drug"].members)

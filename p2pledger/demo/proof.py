@@ -10,16 +10,16 @@ from pathlib import Path
 
 import trio
 
-from p2pledger.client.counting import counted
 from p2pledger.client.export import code_name
-from p2pledger.client.joint_keys import Audited, audit_releases
 from p2pledger.client.ledger import Receipt
-from p2pledger.demo.autopsy import Remains, remains_of
+from p2pledger.client.plurals import counted
+from p2pledger.client.threshold_keys import Audited, audit_releases
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.forgery import forgeries
 from p2pledger.demo.load import quantile_ms
-from p2pledger.demo.stage import MEMBERS, A, DemoStage, client_of
-from p2pledger.node.home import Home, Layout, load_seed
+from p2pledger.demo.participants import MEMBERS, A, DemoStage, client_of
+from p2pledger.demo.store_inspection import Remains, remains_of
+from p2pledger.node.home.home import Home, Layout, load_seed
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code
 from p2pledger.storage.release_entries import ReleaseEntries

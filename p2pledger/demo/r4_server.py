@@ -24,7 +24,7 @@ from p2pledger.fhir.code_tables import codings
 from p2pledger.fhir.resources import local_id
 from p2pledger.fhir.spans import Extracted, extract_bundle
 from p2pledger.fhir.subjects import subjects_of
-from p2pledger.gateway.port import serve_at
+from p2pledger.gateway.http.server import serve_at
 
 BASE = "/fhir"
 _JSON = "application/fhir+json"

@@ -5,10 +5,10 @@ from importlib.resources import files
 
 import trio
 
-from p2pledger.client.records.ingest import Capsules, Origin, Prepared, prepare_bundle, prepare_ndjson
-from p2pledger.client.records.manifest import Manifest
-from p2pledger.client.wallet.keyring import Patient, Wallet
-from p2pledger.demo.stage import A, DemoStage, enter
+from p2pledger.custodian.ingest.seal import Capsules, Origin, Prepared, prepare_bundle, prepare_ndjson
+from p2pledger.demo.participants import A, DemoStage, enter
+from p2pledger.records.manifest import Manifest
+from p2pledger.wallet.keyring import Patient, Wallet
 
 BULK = ("Patient", "AllergyIntolerance", "Immunization", "Condition", "Device")
 RESOURCES = {"Fidel_Bins": 182, "Trenton_Turner": 173}

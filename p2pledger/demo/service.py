@@ -12,7 +12,7 @@ import trio
 
 from p2pledger.demo.cluster import POLL_S, READY_S_MAX, Cluster, ProcessFailed
 from p2pledger.node.config import ENV_PREFIX
-from p2pledger.node.home import Layout
+from p2pledger.node.home.home import Layout
 from p2pledger.primitives.ids import NodeId
 from p2pledger.vault.connection import VaultAddress
 

@@ -12,7 +12,7 @@ from starlette.responses import HTMLResponse, JSONResponse, RedirectResponse, Re
 from starlette.routing import Route
 
 from p2pledger.demo.issuer import Issuer
-from p2pledger.pages.staff.sign_in import challenge_of
+from p2pledger.portal.staff.sign_in import challenge_of
 
 
 class PasswordlessProvider:

@@ -9,18 +9,18 @@ from threading import Thread
 
 import trio
 
-from p2pledger.client.records.manifest import compartments_of
-from p2pledger.client.wallet.consents import ConsentCard, grant_consent
+from p2pledger.custodian.service.consent_cards import Cards
+from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.cluster import ProcessFailed
 from p2pledger.demo.gateway import free_port, served
+from p2pledger.demo.participants import DAY_MS, A, DemoStage, client_of, now_ms
 from p2pledger.demo.sign_in import PasswordlessProvider
-from p2pledger.demo.stage import DAY_MS, A, DemoStage, client_of, now_ms
-from p2pledger.office.cards import Cards
-from p2pledger.office.people import PeopleTable, Person
-from p2pledger.office.tables import Tables
-from p2pledger.pages.staff.house import console_key
-from p2pledger.pages.staff.sign_in import RETURN_PATH
+from p2pledger.portal.staff.organisation import console_key
+from p2pledger.portal.staff.sign_in import RETURN_PATH
 from p2pledger.primitives.ids import Bytes16
+from p2pledger.records.manifest import compartments_of
+from p2pledger.wallet.consents import ConsentCard, grant_consent
 
 PRACTITIONER, OFFICER, OPERATOR = "dr-weber", "officer-rossi", "operator-meier"
 PEOPLE = {PRACTITIONER: "Dr Jonas Weber", OFFICER: "Carla Rossi", OPERATOR: "Sam Meier"}

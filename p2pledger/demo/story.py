@@ -12,8 +12,23 @@ from rich.markup import escape
 
 from p2pledger.client.export import code_name
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.client.records.manifest import Manifest, SealedRecord, compartments_of, open_manifest
-from p2pledger.client.wallet.consents import (
+from p2pledger.demo.cluster import Cluster
+from p2pledger.demo.erasure import erase
+from p2pledger.demo.failure import kill_the_primary
+from p2pledger.demo.keys import make_joint_key, try_stolen_homes
+from p2pledger.demo.narrator import Narrator
+from p2pledger.demo.participants import AGENCY, DAY_MS, MEMBERS, A, B, DemoStage, all_clients, client_of, enter, now_ms
+from p2pledger.demo.proof import close_books, read_log, verify_offline
+from p2pledger.demo.record_access import Read, read_after_the_end, read_allergies
+from p2pledger.demo.records import ingest
+from p2pledger.demo.service import vault_service
+from p2pledger.demo.wallet_recovery import recover
+from p2pledger.health.consent.purposes import Purpose
+from p2pledger.health.records.commitments import RecordRef
+from p2pledger.primitives.errors import Code
+from p2pledger.primitives.ids import Millis
+from p2pledger.records.manifest import Manifest, SealedRecord, compartments_of, open_manifest
+from p2pledger.wallet.consents import (
     Compartment,
     ConsentCard,
     decision_of,
@@ -22,22 +37,7 @@ from p2pledger.client.wallet.consents import (
     request_access,
     revoke_consent,
 )
-from p2pledger.client.wallet.keyring import Persona, Wallet
-from p2pledger.demo.cluster import Cluster
-from p2pledger.demo.erasing import erase
-from p2pledger.demo.failure import kill_the_primary
-from p2pledger.demo.keys import make_joint_key, try_stolen_homes
-from p2pledger.demo.narrator import Narrator
-from p2pledger.demo.proof import close_books, read_log, verify_offline
-from p2pledger.demo.reading import Read, read_after_the_end, read_allergies
-from p2pledger.demo.records import ingest
-from p2pledger.demo.recovering import recover
-from p2pledger.demo.service import vault_service
-from p2pledger.demo.stage import AGENCY, DAY_MS, MEMBERS, A, B, DemoStage, all_clients, client_of, enter, now_ms
-from p2pledger.health.commitments import RecordRef
-from p2pledger.health.purposes import Purpose
-from p2pledger.primitives.errors import Code
-from p2pledger.primitives.ids import Millis
+from p2pledger.wallet.keyring import Persona, Wallet
 
 RULES = {"heartbeat_ms": 1_000, "checkpoint_interval": 2, "recovery_delay_min_ms": 1_000}
 """Everything that is waited for comes in seconds; the defaults are for a year."""

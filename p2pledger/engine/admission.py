@@ -9,7 +9,7 @@ from p2pledger.chain.genesis import Founding
 from p2pledger.chain.transaction import Body, Transaction
 from p2pledger.engine.events import Answer, Now, Submitted
 from p2pledger.engine.executor import Executor
-from p2pledger.execution import keys, seats
+from p2pledger.execution import keys, validator_set
 from p2pledger.execution.contract import Call, Duty
 from p2pledger.execution.windows import UsedNumbers
 from p2pledger.mempool import Mempool
@@ -88,7 +88,7 @@ class Admission:
         known = self._senders.get(account)
         if known is None:
             state = self._executor.state
-            sender = seats.sender_of(account, state)
+            sender = validator_set.sender_of(account, state)
             if sender is None:
                 return None
             window = keys.window_at(keys.nonces(sender.number), state)

@@ -1,7 +1,8 @@
 """Old blocks with all that belongs to them, as an archive keeps them: whoever knows the chain's id can check it alone.
 
 It begins with the genesis, the epochs since, and the header before its first block. What follows is what a node tells
-another one that takes the past from it (`history.py`), and each part proves itself to who has read those before it.
+another one that takes the past from it (`engine/statesync/pruned_blocks.py`), and each part proves itself to who
+has read those before it.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -9,12 +10,12 @@ from dataclasses import dataclass
 from typing import TypeAlias
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.charter import Charters
+from p2pledger.chain.epoch_config import Charters
 from p2pledger.chain.genesis import Founding, parse_genesis
 from p2pledger.chain.receipt import Executed
-from p2pledger.consensus.passage import Passage, follow
-from p2pledger.engine.history import check_past, receipt_keys, told_from
+from p2pledger.consensus.epoch_change import Passage, follow
 from p2pledger.engine.ports import LedgerStore, StateSnapshot
+from p2pledger.engine.statesync.pruned_blocks import check_past, receipt_keys, told_from
 from p2pledger.messages import PastBlock, PastReply
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.errors import InvalidInput, ProofError

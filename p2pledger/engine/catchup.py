@@ -3,22 +3,22 @@
 from collections.abc import Iterator, Sequence
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.charter import Charters
+from p2pledger.chain.epoch_config import Charters
 from p2pledger.chain.pruned import NOTHING_LEFT
+from p2pledger.consensus.epoch_change import Passage
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.consensus.messages import Certificate
-from p2pledger.consensus.passage import Passage
 from p2pledger.consensus.replica import Replica
-from p2pledger.engine.bare import BareStretches
 from p2pledger.engine.certificates import Certificates
 from p2pledger.engine.dissemination import FETCH_RETRY_MS, Bodies, transmit
 from p2pledger.engine.events import EngineEffect, Note
 from p2pledger.engine.executor import Executor, parse_bodies
+from p2pledger.engine.observer_feed import Serving
 from p2pledger.engine.ports import LedgerStore
 from p2pledger.engine.rate_limit import ASK_MS
-from p2pledger.engine.serving import Serving
+from p2pledger.engine.statesync.transfers import Transfers
 from p2pledger.engine.timers import Timers
-from p2pledger.engine.transfers import Transfers
+from p2pledger.engine.uncertified_ranges import BareStretches
 from p2pledger.gossip import Router
 from p2pledger.messages import STATE_WANTED, HeaderReply, HeaderRequest, RangeReply, RangeRequest, SyncBlock
 from p2pledger.primitives import limits

@@ -7,15 +7,15 @@ of headers up to the next one, so none may be further from the one before than `
 from collections import deque
 from collections.abc import Callable, Iterator
 
-from p2pledger.chain.charter import Charters
+from p2pledger.chain.epoch_config import Charters
 from p2pledger.consensus.certificates import check_certificate
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.consensus.messages import Certificate
-from p2pledger.engine.bare import BareStretches
 from p2pledger.engine.dissemination import transmit
 from p2pledger.engine.events import EngineEffect, Note, Write
 from p2pledger.engine.ports import KeepCertificate, LedgerStore
 from p2pledger.engine.timers import Timers
+from p2pledger.engine.uncertified_ranges import BareStretches
 from p2pledger.gossip import Router
 from p2pledger.messages import RangeReply, RangeRequest
 from p2pledger.primitives import limits

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator
 
 from p2pledger.chain.batch import Batch, batch_id, parse_batch, seal
 from p2pledger.chain.block import Header
-from p2pledger.chain.charter import Charter
+from p2pledger.chain.epoch_config import Charter
 from p2pledger.chain.genesis import Founding
 from p2pledger.chain.transaction import Transaction
 from p2pledger.consensus.messages import Commit, Message
@@ -13,7 +13,7 @@ from p2pledger.engine.executor import Executor, parse_bodies
 from p2pledger.engine.origin_quota import OriginQuota
 from p2pledger.engine.ports import LedgerStore, PutBody
 from p2pledger.engine.timers import Timers
-from p2pledger.execution import keys, seats
+from p2pledger.execution import keys, validator_set
 from p2pledger.execution.execute import BlockEffects
 from p2pledger.execution.windows import UsedNumbers
 from p2pledger.gossip import BatchPool, PooledBatch, Router, Transmission
@@ -93,7 +93,7 @@ class Dissemination:
 
     def let_in(self) -> bool:
         """Whoever is to vote soon says so in a batch of its own. Tells whether others take this node's batches."""
-        self.origins = self._voters | seats.speakers(self._executor.state)
+        self.origins = self._voters | validator_set.speakers(self._executor.state)
         self.pool.origins = len(self.origins)
         return self._may_send()
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from typing import assert_never
 
 from p2pledger import messages as wire
-from p2pledger.chain.charter import Charter
+from p2pledger.chain.epoch_config import Charter
 from p2pledger.chain.genesis import Founding
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as replica_event
@@ -22,28 +22,28 @@ from p2pledger.engine import events as on
 from p2pledger.engine.admission import Admission
 from p2pledger.engine.catchup import Catchup
 from p2pledger.engine.certificates import DEADLINE as CERTIFICATES
-from p2pledger.engine.checking import Checker
 from p2pledger.engine.dissemination import FETCH_RETRY_MS, Bodies, Dissemination, transmit
 from p2pledger.engine.epochs import Ending, charters_of
 from p2pledger.engine.events import Disconnect, EngineEffect, Note, Now, SignMessage, Stop, VerifyMessage, Write
 from p2pledger.engine.evidence import DEADLINE as EVIDENCE
 from p2pledger.engine.evidence import Evidence
 from p2pledger.engine.executor import Executor, RootMismatch
-from p2pledger.engine.flushing import Flushing
-from p2pledger.engine.following import Following
-from p2pledger.engine.heads import Heads
-from p2pledger.engine.inquiries import Inquiries
+from p2pledger.engine.flush_policy import Flushing
+from p2pledger.engine.message_sender import Speech
 from p2pledger.engine.node_account import NodeAccount
+from p2pledger.engine.observer_feed import DEADLINE as OBSERVERS
+from p2pledger.engine.observer_feed import Serving
+from p2pledger.engine.peer_activity import Pulse
+from p2pledger.engine.peer_heights import Heads
 from p2pledger.engine.ports import AppendBlock, LedgerStore, PutBody, PutJournal, ReserveSerials, Shelf, StateStore
 from p2pledger.engine.primary_watch import PrimaryWatch
-from p2pledger.engine.proposing import Proposing
-from p2pledger.engine.pulse import Pulse
+from p2pledger.engine.proposer import Proposing
 from p2pledger.engine.rate_limit import RateLimit
-from p2pledger.engine.serving import DEADLINE as OBSERVERS
-from p2pledger.engine.serving import Serving
-from p2pledger.engine.speech import Speech
+from p2pledger.engine.restart_queries import Inquiries
+from p2pledger.engine.signature_checks import Checker
+from p2pledger.engine.statesync.transfers import Transfers
 from p2pledger.engine.timers import Timers
-from p2pledger.engine.transfers import Transfers
+from p2pledger.engine.view_follower import Following
 from p2pledger.execution.contract import Rulebook
 from p2pledger.gossip import Router
 from p2pledger.mempool import Mempool

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterator
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.charter import Charter, Charters, NextCharter
+from p2pledger.chain.epoch_config import Charter, Charters, NextCharter
 from p2pledger.chain.genesis import Founding
 from p2pledger.consensus.ballots import NO_END
 from p2pledger.consensus.events import LastHeightKnown
@@ -13,7 +13,7 @@ from p2pledger.consensus.replica import Replica
 from p2pledger.engine.events import EngineEffect, Write
 from p2pledger.engine.executor import Executor
 from p2pledger.engine.ports import KeepCharter, LedgerStore, LedgerWrite, PutJournal
-from p2pledger.engine.proposing import Tell
+from p2pledger.engine.proposer import Tell
 from p2pledger.primitives.errors import InvalidInput, UnusableStore
 from p2pledger.primitives.ids import Epoch, Height, View
 

@@ -8,7 +8,7 @@ normally one is sent. An offer that expired unnoticed by the chain is made again
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
-from p2pledger.chain.charter import Charter
+from p2pledger.chain.epoch_config import Charter
 from p2pledger.chain.statement import Place, place_of
 from p2pledger.consensus.journal import EvidenceRecord
 from p2pledger.consensus.messages import contradicts, statement_of

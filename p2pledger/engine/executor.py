@@ -12,15 +12,15 @@ from dataclasses import dataclass, field
 
 from p2pledger.chain.batch import Batch, parse_batch
 from p2pledger.chain.block import Header, StateRoot, is_checkpoint
-from p2pledger.chain.charter import Charters, NextCharter, first_charter
 from p2pledger.chain.continuation import NextGenesis
+from p2pledger.chain.epoch_config import Charters, NextCharter, first_charter
 from p2pledger.chain.genesis import Founding
 from p2pledger.chain.receipt import Executed, effects_root
 from p2pledger.chain.transaction import Transaction, parse
-from p2pledger.engine.past import LedgerPast
 from p2pledger.engine.ports import Forgetting, LedgerStore, StateFlush, StateSnapshot, StateStore
-from p2pledger.execution import seats
-from p2pledger.execution.continuing import take_over
+from p2pledger.engine.signer_lookup import LedgerPast
+from p2pledger.execution import validator_set
+from p2pledger.execution.chain_recovery import take_over
 from p2pledger.execution.contract import Application, Rulebook
 from p2pledger.execution.execute import BlockEffects, execute_block
 from p2pledger.primitives.errors import Divergence, InvalidInput, UnknownRules, UnusableStore
@@ -441,7 +441,7 @@ def genesis_flush(rules: Rulebook, founding: Founding, inherited: StateRows = ()
             raise InvalidInput(f"this state has root {root.hex()}, the genesis names another one")
         writes = take_over(application, founding, genesis.continues, inherited)
     else:
-        writes = seats.genesis_writes(application, founding)
+        writes = validator_set.genesis_writes(application, founding)
     root, tree_writes = tree.update(lambda key: None, writes)
     height = founding.header.height
     if height:

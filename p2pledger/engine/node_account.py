@@ -1,12 +1,13 @@
 """What a validator's node sends with its own key; the one source of nonces for all who owe the chain something.
 
-Evidence (evidence.py) and the words of key ceremonies and release reports (health/key_keeper.py) go out here, into the
+Evidence (evidence.py) and the words of key ceremonies and release reports (health/threshold_key/key_keeper.py) go
+out here, into the
 node's own mempool, from where they go the way of every transaction. Nothing is promised: who is owed says it again.
 """
 
 from collections.abc import Iterator, Sequence
 
-from p2pledger.chain.charter import Charter
+from p2pledger.chain.epoch_config import Charter
 from p2pledger.chain.genesis import Founding
 from p2pledger.chain.transaction import Transaction, parse, sign
 from p2pledger.engine.admission import Admission

@@ -6,7 +6,7 @@ from enum import Enum, auto
 
 from p2pledger.chain.batch import Batch
 from p2pledger.chain.block import Header, transaction_root, unsettled_after
-from p2pledger.chain.charter import Charter, NextCharter
+from p2pledger.chain.epoch_config import Charter, NextCharter
 from p2pledger.chain.transaction import Transaction
 from p2pledger.engine.executor import Executor
 from p2pledger.execution.windows import EMPTY, UsedNumbers

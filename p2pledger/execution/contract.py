@@ -8,7 +8,7 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from typing import Any, Protocol, TypeAlias
 
-from p2pledger.chain.charter import Charter, NextCharter
+from p2pledger.chain.epoch_config import Charter, NextCharter
 from p2pledger.chain.genesis import Founding
 from p2pledger.chain.transaction import Transaction
 from p2pledger.primitives import limits

@@ -8,7 +8,7 @@ framed, and it does not matter whose node was first.
 from collections.abc import Iterator
 
 from p2pledger.chain.statement import Statement, StatementKind, contradict, place_of, signing_bytes
-from p2pledger.execution import keys, seats
+from p2pledger.execution import keys, validator_set
 from p2pledger.execution.contract import Call, Duty, Outcome
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
@@ -58,7 +58,7 @@ class Caught(Record, frozen=True):
 
 def fault_of(evidence: ValidatorEvidence, chain: ChainId, state: StateView) -> Code:
     """OK if it proves a contradiction, else why it does not: E_NOT_FOUND, E_EVIDENCE, E_SIG."""
-    if not seats.sat_in(evidence.validator, evidence.first.epoch, state):
+    if not validator_set.sat_in(evidence.validator, evidence.first.epoch, state):
         return Code.E_NOT_FOUND
     if not contradict(evidence.first, evidence.second):
         return Code.E_EVIDENCE
@@ -71,7 +71,7 @@ def fault_of(evidence: ValidatorEvidence, chain: ChainId, state: StateView) -> C
 
 def record(operation: ValidatorEvidence, call: Call, state: StateView) -> Outcome:
     """Keep the first proof against a validator. Refused: E_ROLE but for a validator's node, E_DUP, and `fault_of`."""
-    if seats.validator_of(call.author, state) is None:
+    if validator_set.validator_of(call.author, state) is None:
         raise Refused(Code.E_ROLE)
     key = keys.caught(operation.validator)
     if state.get(key) is not None:

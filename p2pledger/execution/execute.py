@@ -10,10 +10,10 @@ from dataclasses import dataclass, field
 
 from p2pledger.chain.batch import Batch
 from p2pledger.chain.block import Header
-from p2pledger.chain.charter import Opening
+from p2pledger.chain.epoch_config import Opening
 from p2pledger.chain.receipt import Executed, all_executed, effects_leaves, effects_root
 from p2pledger.chain.transaction import Transaction
-from p2pledger.execution import evidence, keys, seats
+from p2pledger.execution import evidence, keys, validator_set
 from p2pledger.execution.contract import Application, Call, Duty, Outcome
 from p2pledger.execution.evidence import ValidatorEvidence
 from p2pledger.execution.windows import EMPTY, UsedNumbers
@@ -64,7 +64,7 @@ def execute_block(
     """
     run = _Run(application, chain, header, BlockDraft(state), judge_of(header.version))
     if opening is not None:
-        run.state.apply(seats.opening_writes(opening.charter, run.state))
+        run.state.apply(validator_set.opening_writes(opening.charter, run.state))
         if opening.has_new_rules:
             run.state.apply(application.opening_writes(run.state))
         run.state.apply(application.epoch_writes(opening.charter, run.state))
@@ -99,7 +99,7 @@ class _Run:
         """Run one transaction and write its receipt."""
         body = transaction.body
         assert body.chain == self.chain, f"transaction {transaction.id.hex()} is for another chain"
-        sender = seats.sender_of(body.sender, self.state)
+        sender = validator_set.sender_of(body.sender, self.state)
         if sender is None:
             self._execute_of_stranger(transaction)
             return
@@ -132,7 +132,7 @@ class _Run:
         if window is None:
             self._receipt(transaction.id, _E_NONCE, (), NOT_INDEXED)
             return
-        is_validator = seats.validator_of(body.sender, self.state) is not None
+        is_validator = validator_set.validator_of(body.sender, self.state) is not None
         code, events = self._outcome(transaction, is_validator, is_stranger=True)
         if code:
             self._receipt(transaction.id, code, (), NOT_INDEXED)

@@ -12,10 +12,10 @@ from typing import Protocol, TypeAlias
 
 from msgspec.structs import replace
 
-from p2pledger.chain.charter import NextCharter
-from p2pledger.chain.newcomer import Newcomer
+from p2pledger.chain.epoch_config import NextCharter
+from p2pledger.chain.new_member import Newcomer
 from p2pledger.chain.validators import ValidatorSet, quorum
-from p2pledger.execution import charters, keys, proposals, seats
+from p2pledger.execution import epoch_configs, keys, proposals, validator_set
 from p2pledger.execution.contract import Call, Contracts, Duty, Outcome
 from p2pledger.execution.proposals import Change, Proposal, ProposalBoard, SeatsChange
 from p2pledger.primitives import limits
@@ -136,7 +136,7 @@ class Governance:
         Refused: E_ROLE for whoever has no seat; E_QUOTA for a second open proposal, or a second change of one's own
         seats in a day; E_NOT_FOUND, E_FORMAT, E_SIG, E_DUP for a change that cannot be.
         """
-        present = charters.present(call.height, state)
+        present = epoch_configs.present(call.height, state)
         organisation = self._voter(call, present, state)
         changed = Overlay(state)
         changed.apply(self._lapsed(present, call, state))
@@ -159,7 +159,7 @@ class Governance:
         Refused: E_ROLE for whoever has no seat or is to lose one; E_NOT_FOUND; E_EXPIRED; E_STATE where it is adopted,
         taken back, or about an organisation's own seats; E_DUP for what it has said before.
         """
-        present = charters.present(call.height, state)
+        present = epoch_configs.present(call.height, state)
         organisation = self._voter(call, present, state)
         proposal = self._open(operation.number, present, call, state)
         if organisation == proposal.organisation and not operation.agrees:
@@ -181,16 +181,16 @@ class Governance:
         was adopted last has not begun; E_NOT_YET before the notice is over; E_ROLE for whoever is not in the next set;
         E_COSIGNERS without a new consensus key's signature; E_DUP; and what `Electorate.require_records` says.
         """
-        present = charters.present(call.height, state)
+        present = epoch_configs.present(call.height, state)
         proposal = self._counted(self._open(operation.number, present, call, state), present, call, state)
         due_ms = self.periods.due_ms(proposal, present)
-        if due_ms is None or charters.adopted(state) not in (None, present):
+        if due_ms is None or epoch_configs.adopted(state) not in (None, present):
             raise Refused(Code.E_STATE)
         if call.time_ms < due_ms:
             raise Refused(Code.E_NOT_YET)
         charter = self._following(proposal.change, present, call)
         validator = _speaks_for(NodeId(call.author), charter)
-        if charters.seat_in(validator, present) is None and AccountKey(validator) not in call.cosigners:
+        if epoch_configs.seat_in(validator, present) is None and AccountKey(validator) not in call.cosigners:
             raise Refused(Code.E_COSIGNERS)
         if validator in proposal.ready:
             raise Refused(Code.E_DUP)
@@ -206,7 +206,7 @@ class Governance:
     ) -> Outcome:
         changed = Overlay(state)
         changed.apply(self._admissions(proposal.change, call, state))
-        changed.apply(charters.adoption_writes(charter, present, state))
+        changed.apply(epoch_configs.adoption_writes(charter, present, state))
         changed.apply(_off_the_board(proposal, state))
         return Outcome(changed.freeze(), [encode(CharterAdopted(proposal.number, charter.epoch, charter.first))])
 
@@ -290,8 +290,8 @@ class Governance:
         changed.apply({keys.proposal(proposal.number): encode(proposal)})
         if proposal.agreed_ms is not None and isinstance(proposal.change, SeatsChange):
             for newcomer in proposal.change.coming:
-                if seats.validator_of(AccountKey(newcomer.node), changed) is None:
-                    changed.apply(seats.speaker_writes(newcomer.seat, changed))
+                if validator_set.validator_of(AccountKey(newcomer.node), changed) is None:
+                    changed.apply(validator_set.speaker_writes(newcomer.seat, changed))
                     changed.apply({keys.node_pass(newcomer.node): encode(newcomer.pass_)})
         return changed.freeze()
 
@@ -307,7 +307,7 @@ class Governance:
         """Without a change: nodes that would have got a seat say nothing more."""
         writes = dict(_off_the_board(proposal, state))
         for newcomer in proposal.change.coming if isinstance(proposal.change, SeatsChange) else ():
-            if seats.validator_of(AccountKey(newcomer.node), state) == newcomer.validator:
+            if validator_set.validator_of(AccountKey(newcomer.node), state) == newcomer.validator:
                 writes[keys.speaker(newcomer.node)] = None
         return writes
 
@@ -316,15 +316,15 @@ def candidates_in_vain(height: Height, time_ms: int, state: StateView, periods: 
     """Nodes that speak for a seat which they will not get: a lapsed proposal stays until the next one is made."""
     found = set[NodeId]()
     for proposal in proposals.open_proposals(state):
-        lapsed = time_ms > periods.until_ms(proposal, charters.present(height, state))
+        lapsed = time_ms > periods.until_ms(proposal, epoch_configs.present(height, state))
         if lapsed and isinstance(proposal.change, SeatsChange):
             found |= {newcomer.node for newcomer in proposal.change.coming if _is_candidate(newcomer, state)}
     return frozenset(found)
 
 
 def _is_candidate(newcomer: Newcomer, state: StateView) -> bool:
-    is_seated = seats.seat_of(newcomer.validator, state) is not None
-    return not is_seated and seats.validator_of(AccountKey(newcomer.node), state) == newcomer.validator
+    is_seated = validator_set.seat_of(newcomer.validator, state) is not None
+    return not is_seated and validator_set.validator_of(AccountKey(newcomer.node), state) == newcomer.validator
 
 
 def _with_vote(proposal: Proposal, organisation: Bytes16, agrees: bool, present: NextCharter) -> Proposal:
@@ -353,9 +353,9 @@ def _check_newcomer(newcomer: Newcomer, change: SeatsChange, wanted: set[bytes],
         newcomer.check()
     except InvalidInput as error:
         raise Refused(Code.E_SIG) from error
-    speaks_for = seats.validator_of(AccountKey(newcomer.node), state)
+    speaks_for = validator_set.validator_of(AccountKey(newcomer.node), state)
     if (
-        charters.sat(newcomer.validator, state) is not None
+        epoch_configs.sat(newcomer.validator, state) is not None
         or not wanted.isdisjoint((newcomer.validator, newcomer.node))
         or (speaks_for is not None and speaks_for not in change.leaving)
     ):

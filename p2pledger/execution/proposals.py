@@ -9,11 +9,11 @@ from typing import Annotated, TypeAlias
 from msgspec import Meta
 from msgspec.structs import replace
 
-from p2pledger.chain.charter import NextCharter
+from p2pledger.chain.epoch_config import NextCharter
 from p2pledger.chain.genesis import Parameters
-from p2pledger.chain.newcomer import Newcomer
+from p2pledger.chain.new_member import Newcomer
 from p2pledger.chain.validators import ValidatorSet
-from p2pledger.execution import charters, keys
+from p2pledger.execution import epoch_configs, keys
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode
 from p2pledger.primitives.errors import InvalidInput
@@ -176,13 +176,13 @@ def pursued(proposal: Proposal, state: StateView) -> Proposal:
 
 def _present_key(validator: ValidatorId, taken: set[ValidatorId], author: Bytes16, state: StateView) -> ValidatorId:
     """The newest key that an organisation has put into the seat of this one; one's own proposal means what it says."""
-    known = charters.sat(validator, state)
+    known = epoch_configs.sat(validator, state)
     while known is not None and known.until is not None and known.organisation != author:
-        successors = charters.came(known.organisation, known.until, state)
+        successors = epoch_configs.came(known.organisation, known.until, state)
         newer = next((one for one in successors if one not in taken), None)
         if newer is None:
             break
-        validator, known = newer, charters.sat(newer, state)
+        validator, known = newer, epoch_configs.sat(newer, state)
     return validator
 
 

@@ -11,7 +11,7 @@ from nacl.exceptions import CryptoError
 from nacl.secret import SecretBox
 
 from p2pledger.fhir.spans import Extracted
-from p2pledger.gateway.outcomes import Ended, Fault
+from p2pledger.gateway.http.errors import Ended, Fault
 
 PAGE, PAGE_MAX = 50, 200
 CURSOR = "_page"

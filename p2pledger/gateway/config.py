@@ -9,10 +9,10 @@ import msgspec
 from msgspec import Meta
 
 from p2pledger.gateway.r4 import OVERLAY
-from p2pledger.health.purposes import Purpose
+from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.vocabulary import Role
 from p2pledger.node.config import CONFIG_BYTES_MAX, Address, read_toml
-from p2pledger.node.home import read_bounded
+from p2pledger.node.home.home import read_bounded
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 
 FILE = "gateway.toml"

@@ -4,9 +4,9 @@ import json
 from dataclasses import dataclass
 from pathlib import Path
 
+from p2pledger.gateway.auth.staff_keys import GATEWAY, StaffKeys, create_secret
 from p2pledger.gateway.config import FILE, checked
-from p2pledger.gateway.staff import GATEWAY, StaffKeys, create_secret
-from p2pledger.node.home import load_seed, write_new
+from p2pledger.node.home.home import load_seed, write_new
 from p2pledger.primitives.ids import AccountKey
 
 GENESIS, STAFF, LABELS = "genesis", "staff.secret", "labels"

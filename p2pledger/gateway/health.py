@@ -14,12 +14,12 @@ from starlette.requests import Request
 from starlette.responses import PlainTextResponse, Response
 from starlette.routing import Route
 
-from p2pledger.gateway.house import GatewaySetup, Running, office_of, opened
-from p2pledger.gateway.http import client, get
-from p2pledger.gateway.other_house import NO_HOUSE
-from p2pledger.gateway.outcomes import FHIR_JSON, Ended
+from p2pledger.gateway.federation.client import NO_HOUSE
+from p2pledger.gateway.http.client import client, get
+from p2pledger.gateway.http.errors import FHIR_JSON, Ended
+from p2pledger.gateway.wiring import GatewaySetup, Running, office_of, opened
 from p2pledger.primitives.errors import P2PLedgerError
-from p2pledger.vault.office_wire import AllowedReply, ListAllowed
+from p2pledger.vault.custodian_wire import AllowedReply, ListAllowed
 from p2pledger.vault.wire import AskStandIn
 
 _CHECK_S = 3.0

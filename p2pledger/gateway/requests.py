@@ -5,7 +5,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from p2pledger.gateway.bundles import PAGE, PAGE_MAX
-from p2pledger.gateway.outcomes import NEEDS_PATIENT, NO_METHOD, NOT_FOUND, Ended, Fault
+from p2pledger.gateway.http.errors import NEEDS_PATIENT, NO_METHOD, NOT_FOUND, Ended, Fault
 from p2pledger.gateway.r4 import CONTROLS, SORTED_BY, Interaction, Interface
 
 _NAME = re.compile(r"[A-Za-z0-9.-]{1,64}")

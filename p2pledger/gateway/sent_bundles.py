@@ -6,7 +6,7 @@ from typing import Any, Literal
 
 import msgspec
 
-from p2pledger.gateway.outcomes import Ended, Fault
+from p2pledger.gateway.http.errors import Ended, Fault
 from p2pledger.primitives.codec import prepared
 
 ENTRIES_MAX = 1_000

@@ -7,15 +7,15 @@ import structlog
 import trio
 from anycorn.config import Config as ServerConfig
 
-from p2pledger.gateway.bounds import Bounded, Room
+from p2pledger.gateway.access.journal_sender import send_always
 from p2pledger.gateway.config import GatewayConfig
-from p2pledger.gateway.door import Gate
 from p2pledger.gateway.health import ops_app
-from p2pledger.gateway.house import GatewaySetup, Running, opened
-from p2pledger.gateway.own import OwnGateway, opened_own
-from p2pledger.gateway.port import serve_at
-from p2pledger.gateway.relay import BrowserRelay
-from p2pledger.gateway.sending import send_always
+from p2pledger.gateway.http.limits import Bounded, Room
+from p2pledger.gateway.http.middleware import Gate
+from p2pledger.gateway.http.server import serve_at
+from p2pledger.gateway.http.websocket import BrowserRelay
+from p2pledger.gateway.patient_gateway import OwnGateway, opened_own
+from p2pledger.gateway.wiring import GatewaySetup, Running, opened
 from p2pledger.primitives.errors import ConfigError
 
 _log = structlog.get_logger()

@@ -14,8 +14,8 @@ import trio
 
 from p2pledger.fhir.spans import End, Extracted, read
 from p2pledger.fhir.subjects import subjects_inside, subjects_of
-from p2pledger.gateway.http import get
-from p2pledger.gateway.outcomes import FHIR_JSON, NO_UPSTREAM, NOT_FOUND, TOO_MANY, Ended
+from p2pledger.gateway.http.client import get
+from p2pledger.gateway.http.errors import FHIR_JSON, NO_UPSTREAM, NOT_FOUND, TOO_MANY, Ended
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.text import text_of
 

@@ -15,7 +15,8 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from p2pledger.execution.contract import Call, Contracts, Outcome
-from p2pledger.health import directory, keys
+from p2pledger.health import state_keys
+from p2pledger.health.identity import directory
 from p2pledger.health.vocabulary import Handle
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
@@ -157,7 +158,7 @@ class RecordedRun(Record, frozen=True):
 
 def study_of(identifier: bytes, state: StateView) -> Study | None:
     """None for an unknown one."""
-    data = state.get(keys.study(identifier))
+    data = state.get(state_keys.study(identifier))
     return None if data is None else decode_study(data)
 
 
@@ -189,7 +190,9 @@ def register(operation: StudyRegister, call: Call, state: StateView) -> Outcome:
     _demand_order(operation.design)
     study = Study(sponsor.id, "registered", 1)
     version = StudyVersion(operation.design, study.phase, call.height, call.time_ms)
-    return _changed(operation.study, study, "registered", 1, {keys.study_version(operation.study, 1): encode(version)})
+    return _changed(
+        operation.study, study, "registered", 1, {state_keys.study_version(operation.study, 1): encode(version)}
+    )
 
 
 def amend(operation: StudyAmend, call: Call, state: StateView) -> Outcome:
@@ -202,7 +205,7 @@ def amend(operation: StudyAmend, call: Call, state: StateView) -> Outcome:
     _demand_order(operation.design)
     if study.phase == "reported":
         raise Refused(Code.E_STATE)
-    before = state.get(keys.study_version(operation.study, study.versions))
+    before = state.get(state_keys.study_version(operation.study, study.versions))
     assert before is not None, "a study counts its versions"
     if decode_version(before).design == operation.design:
         raise Refused(Code.E_DUP)
@@ -210,7 +213,7 @@ def amend(operation: StudyAmend, call: Call, state: StateView) -> Outcome:
     version = StudyVersion(
         operation.design, study.phase, call.height, call.time_ms, operation.reason, operation.approval
     )
-    writes = {keys.study_version(operation.study, number): encode(version)}
+    writes = {state_keys.study_version(operation.study, number): encode(version)}
     return _changed(operation.study, replace(study, versions=number), "amended", number, writes)
 
 
@@ -236,7 +239,7 @@ def cut(operation: DataCut, call: Call, state: StateView) -> Outcome:
         raise Refused(Code.E_FORMAT)
     number = study.cuts + 1
     recorded = encode(RecordedCut(operation, study.phase, call.height, call.time_ms))
-    writes = {keys.data_cut(operation.study, number): recorded}
+    writes = {state_keys.data_cut(operation.study, number): recorded}
     return _changed(operation.study, replace(study, cuts=number), "cut", number, writes)
 
 
@@ -249,7 +252,7 @@ def analyse(operation: AnalysisRun, call: Call, state: StateView) -> Outcome:
         raise Refused(Code.E_NOT_FOUND)
     number = study.analyses + 1
     recorded = encode(RecordedRun(operation, study.phase, call.height, call.time_ms))
-    writes = {keys.analysis(operation.study, number): recorded}
+    writes = {state_keys.analysis(operation.study, number): recorded}
     return _changed(operation.study, replace(study, analyses=number), "analysed", number, writes)
 
 
@@ -275,7 +278,7 @@ def _changed(
     writes: dict[bytes, bytes],
 ) -> Outcome:
     event = StudyChanged(identifier, study.sponsor, study.phase, what, number)
-    return Outcome({**writes, keys.study(identifier): encode(study)}, [encode(event)])
+    return Outcome({**writes, state_keys.study(identifier): encode(study)}, [encode(event)])
 
 
 CONTRACTS: Contracts = {

@@ -8,7 +8,8 @@ gateway that was copied shows as soon as both copies speak.
 from msgspec.structs import replace
 
 from p2pledger.execution.contract import Call, Contracts, Outcome
-from p2pledger.health import directory, keys
+from p2pledger.health import state_keys
+from p2pledger.health.identity import directory
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import Domain, tagged_hash
 from p2pledger.primitives.errors import Code, Refused
@@ -61,7 +62,7 @@ class VitalsGateway(Record, frozen=True):
 
 def gateway_of(identifier: bytes, state: StateView) -> VitalsGateway | None:
     """None for one that has never spoken."""
-    data = state.get(keys.vitals_gateway(identifier))
+    data = state.get(state_keys.vitals_gateway(identifier))
     return None if data is None else decode_gateway(data)
 
 
@@ -97,7 +98,7 @@ def anchor(operation: VitalsAnchor, call: Call, state: StateView) -> Outcome:
         raise Refused(Code.E_STATE)
     reached = replace(known, count=operation.number, hash=anchor_hash(operation), since=call.height)
     event = VitalsAnchored(operation.gateway, organisation, operation.number, operation.root, skipped)
-    return Outcome({keys.vitals_gateway(operation.gateway): encode(reached)}, [encode(event)])
+    return Outcome({state_keys.vitals_gateway(operation.gateway): encode(reached)}, [encode(event)])
 
 
 def _house_of(call: Call, state: StateView) -> Bytes16:

@@ -9,13 +9,13 @@ from p2pledger.chain.genesis import OrganisationKind, PublicName
 from p2pledger.chain.receipt import Executed
 from p2pledger.consensus.anchor import Anchor, ReceiptEvidence
 from p2pledger.consensus.messages import Certificate
-from p2pledger.health.recovery_release import ShareRequest
-from p2pledger.health.release import RecordOpening, ReleaseRequest
+from p2pledger.health.key_release.policy import RecordOpening, ReleaseRequest
+from p2pledger.health.key_release.recovery_release import ShareRequest
 from p2pledger.moved import names_of
-from p2pledger.network.affairs_api import AffairsQuery, ValuesReply
+from p2pledger.network.bulk_read_api import AffairsQuery, ValuesReply
+from p2pledger.network.dry_run_api import ForeseeReply, JudgeQuery
 from p2pledger.network.epoch_api import GetPassages, PassagesReply
 from p2pledger.network.feed_api import FeedReply, Subscribe
-from p2pledger.network.judge_api import ForeseeReply, JudgeQuery
 from p2pledger.network.medicine_api import HoldersReply, MedicineQuery
 from p2pledger.network.settings_api import Compact, CompactReply, Reload, ReloadReply
 from p2pledger.network.status_api import ConditionReply, GetCondition, GetMember, GetStatus, MemberReply, StatusReply

@@ -16,7 +16,6 @@ import structlog
 import trio
 
 from p2pledger.network.accounts import ACCOUNTS_MAX, STRANGERS_ACCOUNTS_MAX, Accounts
-from p2pledger.network.alarm import Alarm
 from p2pledger.network.api import (
     DETAIL_CHARS_MAX,
     Challenge,
@@ -32,10 +31,11 @@ from p2pledger.network.api import (
 from p2pledger.network.authentication import check_hello
 from p2pledger.network.budget import Budget
 from p2pledger.network.connection import ClientConnection, connect
+from p2pledger.network.deadline import Alarm
 from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
 from p2pledger.network.frame import FrameDecoder, Tag, encode_frame
-from p2pledger.network.lobby import Lobby, MeteredStream, accept_forever, receive_first
 from p2pledger.network.outbox import Outbox
+from p2pledger.network.pending_connections import Lobby, MeteredStream, accept_forever, receive_first
 from p2pledger.network.port import STRANGER, ClientCounters, ClientSettings, Dialect, Session
 from p2pledger.network.readers import Readers
 from p2pledger.network.tls import tls_reason

@@ -13,8 +13,8 @@ from p2pledger.network.api import Challenge, Failure, Hello, InNameOf, Question,
 from p2pledger.network.authentication import make_hello
 from p2pledger.network.feed_api import Subscribe
 from p2pledger.network.frame import FrameDecoder, Tag, encode_frame
-from p2pledger.network.lobby import MeteredStream, receive_first
 from p2pledger.network.outbox import Outbox
+from p2pledger.network.pending_connections import MeteredStream, receive_first
 from p2pledger.network.tls import tls_reason
 from p2pledger.network.transport import TLS_OVER_TCP, Transport
 from p2pledger.primitives import limits

@@ -1,6 +1,6 @@
 """How a client asks who votes in the epochs after the first, and what a node answers; see `api`."""
 
-from p2pledger.consensus.passage import Passage
+from p2pledger.consensus.epoch_change import Passage
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, Epoch
 

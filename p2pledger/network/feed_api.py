@@ -6,7 +6,7 @@ from msgspec import Meta
 
 from p2pledger.chain.receipt import Executed, ReceiptProof
 from p2pledger.consensus.anchor import Anchor
-from p2pledger.health.topics import Topic
+from p2pledger.health.event_topics import Topic
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, Bytes16, Height
 

@@ -10,11 +10,11 @@ from typing import Protocol
 import trio
 
 from p2pledger.chain.block import PROTOCOL_VERSION
-from p2pledger.network.alarm import Alarm
 from p2pledger.network.budget import Budget, Rates
+from p2pledger.network.deadline import Alarm
 from p2pledger.network.frame import FrameDecoder, Tag, encode_frame
-from p2pledger.network.lobby import receive_first
 from p2pledger.network.outbox import Outbox
+from p2pledger.network.pending_connections import receive_first
 from p2pledger.network.tls import tls_reason
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode

@@ -4,7 +4,7 @@ from typing import Annotated, TypeAlias
 
 from msgspec import Meta
 
-from p2pledger.health.medicine_stock import Contact, ShortHandle
+from p2pledger.health.medicines.stock import Contact, ShortHandle
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, AccountKey
 

@@ -18,7 +18,7 @@ from p2pledger.network.authentication import account_of, make_hello
 from p2pledger.network.budget import Rates
 from p2pledger.network.frame import Tag, encode_frame
 from p2pledger.network.link import Connected, Disconnected, Link, LinkCounters, LinkEvent, LinkSettings
-from p2pledger.network.lobby import Lobby, MeteredStream, accept_forever, receive_first
+from p2pledger.network.pending_connections import Lobby, MeteredStream, accept_forever, receive_first
 from p2pledger.network.transport import TLS_TO_OBSERVERS, Secured, Transport
 from p2pledger.observers import ObserverPass, Reception
 from p2pledger.primitives import limits

@@ -31,7 +31,7 @@ from p2pledger.network.link import (
     PeerHello,
     exchange_hellos,
 )
-from p2pledger.network.lobby import Lobby, MeteredStream, accept_forever
+from p2pledger.network.pending_connections import Lobby, MeteredStream, accept_forever
 from p2pledger.network.tls import tls_reason
 from p2pledger.network.transport import TLS_OVER_TCP, Transport, jitter
 from p2pledger.primitives import limits

@@ -1,7 +1,7 @@
 """How a client asks a node how it is, and what it answers; see `api`."""
 
 from p2pledger.chain.statement import StatementKind
-from p2pledger.engine.condition import Problem, Seen
+from p2pledger.engine.diagnosis import Problem, Seen
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, Bytes32, ChainId, Height
 

@@ -50,11 +50,11 @@ from p2pledger.engine.events import (
 )
 from p2pledger.engine.ports import AppendBlock, LedgerStore, LedgerWrite, Shelf, StateStore
 from p2pledger.network import link as link_event
-from p2pledger.network.alarm import Alarm
+from p2pledger.network.deadline import Alarm
 from p2pledger.network.observers import ObserverLinks
 from p2pledger.network.peers import PeerLinks
-from p2pledger.node.metrics import Metrics
-from p2pledger.node.surroundings import Surroundings
+from p2pledger.node.environment import Surroundings
+from p2pledger.node.monitoring.metrics import Metrics
 from p2pledger.node.verifier import Submission, Verifier
 from p2pledger.primitives.crypto import Ed25519Signer
 from p2pledger.primitives.errors import Divergence, P2PLedgerError, Rejected, StateTaken

@@ -15,7 +15,7 @@ import trio
 
 from p2pledger import __version__
 from p2pledger.chain.block import PROTOCOL_VERSION
-from p2pledger.chain.charter import adopted
+from p2pledger.chain.epoch_config import adopted
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import HandOver
 from p2pledger.mempool import Mempool
@@ -23,35 +23,35 @@ from p2pledger.messages import CLOCK, GONE, PROMISED, ForwardAnswer, ForwardRequ
 from p2pledger.network.clients import ClientServer
 from p2pledger.network.link import LinkSettings
 from p2pledger.network.peers import Peer, PeerLinks
-from p2pledger.node.archiving import Archiving, retention_of
+from p2pledger.node.client_port.forwarding import Forwarding
+from p2pledger.node.client_port.receipts import Receipts
+from p2pledger.node.client_port.server import Server
+from p2pledger.node.client_port.submissions import Intake
 from p2pledger.node.config import Address
-from p2pledger.node.connections import client_settings, link_settings, seats_that_fit
-from p2pledger.node.deposits import Depositing
-from p2pledger.node.disk_space import scarce_mib
+from p2pledger.node.connection_limits import client_settings, link_settings, seats_that_fit
 from p2pledger.node.driver import ConsensusSigner, Driver
-from p2pledger.node.forwarding import Forwarding
-from p2pledger.node.home import Home
-from p2pledger.node.intake import Intake
-from p2pledger.node.leaving import erase_ended_key
-from p2pledger.node.logs import Level, set_log_level
-from p2pledger.node.metrics import Metrics, make_metrics
+from p2pledger.node.environment import Surroundings
+from p2pledger.node.home.disk_space import scarce_mib
+from p2pledger.node.home.home import Home
+from p2pledger.node.home.stores import Stores, opened_stores
+from p2pledger.node.keys.deposits import Depositing
+from p2pledger.node.keys.key_erasure import erase_ended_key
+from p2pledger.node.keys.share_release import Releasing
+from p2pledger.node.keys.threshold_key import Sharing
+from p2pledger.node.maintenance.archiver import Archiving, retention_of
+from p2pledger.node.monitoring.gauges import Readings
+from p2pledger.node.monitoring.health_check import Watch
+from p2pledger.node.monitoring.logs import Level, set_log_level
+from p2pledger.node.monitoring.metrics import Metrics, make_metrics
+from p2pledger.node.monitoring.ops_server import Board, Facts, OpsServer
+from p2pledger.node.monitoring.peer_reports import OwnReport, Reports
 from p2pledger.node.observers import Observing
-from p2pledger.node.ops import Board, Facts, OpsServer
+from p2pledger.node.peer_directory import Roster, dialed, founding_peers, seated_peers
 from p2pledger.node.readiness import ReadyForChange
-from p2pledger.node.readings import Readings
-from p2pledger.node.receipts import Receipts
-from p2pledger.node.release import Releasing
-from p2pledger.node.reloading import Reloaded, read_again
-from p2pledger.node.reports import OwnReport, Reports
-from p2pledger.node.roster import Roster, dialed, founding_peers, seated_peers
-from p2pledger.node.server import Server
-from p2pledger.node.sharing import Sharing
-from p2pledger.node.spare import StandingBy, own_pass, role_of
-from p2pledger.node.stores import Stores, opened_stores
-from p2pledger.node.supervisor import keep_telling, tell, tell_loading
-from p2pledger.node.surroundings import Surroundings
-from p2pledger.node.voice import Voice
-from p2pledger.node.watch import Watch
+from p2pledger.node.reload import Reloaded, read_again
+from p2pledger.node.standby.failover import Voice
+from p2pledger.node.standby.follower import StandingBy, own_pass, role_of
+from p2pledger.node.systemd import keep_telling, tell, tell_loading
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import CompactionDue, ConfigError, StateTaken, Superseded, UnknownRules
 from p2pledger.primitives.ids import Bytes16, Height, NodeId

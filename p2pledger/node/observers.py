@@ -17,8 +17,8 @@ from p2pledger.network.status_api import LinkedNode, ObservingFacts
 from p2pledger.network.tls import tls_reason
 from p2pledger.node.config import Address
 from p2pledger.node.driver import Driver
-from p2pledger.node.home import Home
-from p2pledger.node.surroundings import Surroundings
+from p2pledger.node.environment import Surroundings
+from p2pledger.node.home.home import Home
 from p2pledger.observers import Guests, Reception, ServingNode, Sources, is_stale
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.primitives.ids import Height, NodeId

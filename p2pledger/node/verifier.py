@@ -17,8 +17,8 @@ import trio
 
 from p2pledger.chain.batch import batch_id
 from p2pledger.chain.transaction import Transaction
-from p2pledger.engine.checking import Checker
 from p2pledger.engine.events import BatchVerified, EngineEvent, MessageBad, VerifyBatch, VerifyMessage
+from p2pledger.engine.signature_checks import Checker
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import NodeId

@@ -2,7 +2,7 @@
 
 A contract is a function beside its operation, in `health/`. Rules are a table of them, so two versions of a contract
 stand side by side, and none asks which rules hold. Every block is executed by the rules of its own epoch,
-which `chain/charter.py` knows.
+which `chain/epoch_config.py` knows.
 """
 
 from collections.abc import Mapping

@@ -2,37 +2,25 @@
 
 from collections.abc import Set as AbstractSet
 
-from p2pledger.chain.charter import NextCharter
+from p2pledger.chain.epoch_config import NextCharter
 from p2pledger.execution.contract import Contracts, Past
-from p2pledger.health import (
-    access,
-    adoption,
-    break_glass,
-    consent,
-    credentials,
-    deposits,
-    directory,
-    emergency,
-    erasure,
-    guardians,
-    integrity,
-    joint_key,
-    membership,
-    proxies,
-    pruning,
-    records,
-    recovery,
-    release_receipts,
-    stolen_keys,
-)
+from p2pledger.health import pruning, upgrade
+from p2pledger.health.access import break_glass, emergency
+from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.application import HealthApplication
+from p2pledger.health.consent import contracts as consent_contracts
+from p2pledger.health.consent import proxies
+from p2pledger.health.identity import credentials, directory, guardians, membership, recovery, stolen_keys
+from p2pledger.health.key_release import deposits, release_receipts
+from p2pledger.health.records import batches, erasure, integrity
+from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.primitives.ids import Height
 from p2pledger.state.view import StateView
 
 _TOPICS: tuple[Contracts, ...] = (
-    access.CONTRACTS,
+    access_contracts.CONTRACTS,
     break_glass.CONTRACTS,
-    consent.CONTRACTS,
+    consent_contracts.CONTRACTS,
     deposits.CONTRACTS,
     credentials.CONTRACTS,
     directory.CONTRACTS,
@@ -40,11 +28,11 @@ _TOPICS: tuple[Contracts, ...] = (
     erasure.CONTRACTS,
     guardians.CONTRACTS,
     integrity.CONTRACTS,
-    joint_key.CONTRACTS,
+    threshold_key_contracts.CONTRACTS,
     membership.CONTRACTS,
     proxies.CONTRACTS,
     pruning.CONTRACTS,
-    records.CONTRACTS,
+    batches.CONTRACTS,
     recovery.CONTRACTS,
     release_receipts.CONTRACTS,
     stolen_keys.CONTRACTS,
@@ -57,11 +45,11 @@ class FirstApplication(HealthApplication):
 
     def quoted(self, state: StateView) -> AbstractSet[Height]:
         """Where organisations and nodes have signed for later rules."""
-        return adoption.quoted(state)
+        return upgrade.quoted(state)
 
     def next_charter(self, state: StateView, past: Past) -> NextCharter | None:
         """That of rules 2, once the members have adopted them."""
-        return adoption.next_charter(state, past)
+        return upgrade.next_charter(state, past)
 
 
 RULES = FirstApplication(CONTRACTS)

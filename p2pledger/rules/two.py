@@ -2,26 +2,21 @@
 
 from collections.abc import Sequence
 
-from p2pledger.chain.charter import Charter, NextCharter
+from p2pledger.chain.epoch_config import Charter, NextCharter
 from p2pledger.chain.genesis import Founding
-from p2pledger.execution import charters
+from p2pledger.execution import epoch_configs
 from p2pledger.execution.contract import Call, Contracts, Past
 from p2pledger.execution.governance import Governance, Periods
-from p2pledger.health import (
-    continuing,
-    medicines,
-    resharing,
-    rules,
-    table_use,
-    trade_keys,
-    trials,
-    versions,
-    vitals,
-    whole_records,
-)
+from p2pledger.health import chain_recovery, parameters, trials, vitals
 from p2pledger.health.application import HealthApplication
-from p2pledger.health.electorate import Organisations
-from p2pledger.health.trade_keys import TradeKeyOpen
+from p2pledger.health.consent import record_versions
+from p2pledger.health.identity.electorate import Organisations
+from p2pledger.health.key_release import deposit_usage
+from p2pledger.health.medicines import contracts as medicines_contracts
+from p2pledger.health.medicines import trade_keys
+from p2pledger.health.medicines.trade_keys import TradeKeyOpen
+from p2pledger.health.records import versions
+from p2pledger.health.threshold_key import resharing
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.rules import one
@@ -33,19 +28,19 @@ class GovernedApplication(HealthApplication):
 
     def genesis_writes(self, founding: Founding) -> Writes:
         """As before, and the first charter."""
-        return {**super().genesis_writes(founding), **charters.founding_writes(founding)}
+        return {**super().genesis_writes(founding), **epoch_configs.founding_writes(founding)}
 
     def opening_writes(self, state: StateView) -> Writes:
         """What rules 1 have not counted."""
-        return {**super().opening_writes(state), **table_use.opening_writes(state)}
+        return {**super().opening_writes(state), **deposit_usage.opening_writes(state)}
 
     def continuing_writes(self, founding: Founding, state: StateView) -> Writes:
         """New members, the parameters of the new genesis, and no shared keys."""
-        return continuing.continuing_writes(founding, state)
+        return chain_recovery.continuing_writes(founding, state)
 
     def epoch_writes(self, charter: Charter, state: StateView) -> Writes:
         """The parameters that contracts read, and a deposit table of those who have seats."""
-        return {**rules.genesis_writes(charter.parameters), **table_use.table_of_epoch(charter, state)}
+        return {**parameters.genesis_writes(charter.parameters), **deposit_usage.table_of_epoch(charter, state)}
 
     def opens_account(self, operations: Sequence[Record], call: Call, state: StateView) -> bool:
         """As before, and a member's key for trading opens its own."""
@@ -60,7 +55,7 @@ class GovernedApplication(HealthApplication):
 
     def next_charter(self, state: StateView, past: Past) -> NextCharter | None:
         """What the members have adopted last."""
-        return charters.adopted(state)
+        return epoch_configs.adopted(state)
 
 
 PERIODS = Periods()
@@ -69,10 +64,10 @@ CONTRACTS: Contracts = {
     **Governance(Organisations(), PERIODS).contracts,
     **resharing.CONTRACTS,
     **versions.CONTRACTS,
-    **whole_records.CONTRACTS,
-    **table_use.CONTRACTS,
+    **record_versions.CONTRACTS,
+    **deposit_usage.CONTRACTS,
     **trade_keys.CONTRACTS,
-    **medicines.CONTRACTS,
+    **medicines_contracts.CONTRACTS,
     **trials.CONTRACTS,
     **vitals.CONTRACTS,
 }

@@ -16,7 +16,7 @@ from p2pledger.network.transport import TLS_TO_SIGNERS
 from p2pledger.primitives.crypto import Ed25519Signer, SigningKey
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey
-from p2pledger.signer.register import KeyRegister
+from p2pledger.signer.journal_store import KeyRegister
 from p2pledger.signer.wire import (
     FRAME_BYTES_MAX,
     QUESTION,

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from p2pledger.sim.adversaries import Adversary, Rewriter
     from p2pledger.sim.campaign import Result, run_plan, run_seed
+    from p2pledger.sim.checker import InvariantBroken
     from p2pledger.sim.faults import Faults
-    from p2pledger.sim.observer import InvariantBroken
     from p2pledger.sim.plan import PROFILES, Plan, draw
     from p2pledger.sim.runs import Kind, Tally, run_many
     from p2pledger.sim.workload import Registers, Workload
@@ -31,7 +31,7 @@ _HOMES = {
     "run_plan": "campaign",
     "run_seed": "campaign",
     "Faults": "faults",
-    "InvariantBroken": "observer",
+    "InvariantBroken": "checker",
     "PROFILES": "plan",
     "Plan": "plan",
     "draw": "plan",

@@ -5,7 +5,7 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
-from p2pledger.chain.charter import NextCharter
+from p2pledger.chain.epoch_config import NextCharter
 from p2pledger.chain.genesis import Founding, Parameters
 from p2pledger.chain.validators import Validator, ValidatorSet
 from p2pledger.execution import keys

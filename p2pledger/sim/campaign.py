@@ -6,11 +6,11 @@ from dataclasses import dataclass, field
 
 from p2pledger.primitives import signatures
 from p2pledger.primitives.errors import P2PLedgerError
+from p2pledger.sim.checker import InvariantBroken
+from p2pledger.sim.checker.violations import liveness_bound_ms
+from p2pledger.sim.machine_faults import Chronicle
 from p2pledger.sim.members import Members, adopt
-from p2pledger.sim.mishaps import Chronicle
 from p2pledger.sim.network import HEALED_DELAY_MS
-from p2pledger.sim.observer import InvariantBroken
-from p2pledger.sim.observer.judgement import liveness_bound_ms
 from p2pledger.sim.plan import Plan, draw
 from p2pledger.sim.workload import Workload
 from p2pledger.sim.world import World

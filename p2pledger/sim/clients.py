@@ -6,7 +6,7 @@ from p2pledger.chain.transaction import Transaction, parse, sign
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import Millis, Nonce
-from p2pledger.sim.founding import Consortium
+from p2pledger.sim.consortium import Consortium
 
 VALID_MS = 3_600_000
 """Transactions outlive every run."""

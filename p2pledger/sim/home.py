@@ -10,7 +10,7 @@ from p2pledger.engine.archive import ArchivePart, StoredOutcomes, archive_head, 
 from p2pledger.engine.events import Archive
 from p2pledger.messages import PastReply
 from p2pledger.primitives.ids import Bytes16, Epoch, Height, View
-from p2pledger.sim.observer.ledgers import Life
+from p2pledger.sim.checker.ledgers import Life
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.storage.sign_floor import Floor
 

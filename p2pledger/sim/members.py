@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from p2pledger.chain.validators import Validator, faults
 from p2pledger.primitives.ids import Bytes16, NodeId
 from p2pledger.sim.application import Adopt
-from p2pledger.sim.founding import organisation
+from p2pledger.sim.consortium import organisation
 
 if TYPE_CHECKING:
     from p2pledger.sim.world import World

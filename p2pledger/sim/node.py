@@ -39,17 +39,17 @@ from p2pledger.engine.events import (
 from p2pledger.engine.executor import genesis_flush
 from p2pledger.engine.ports import AppendBlock, KeepCharter, LedgerWrite, PutBody, PutJournal, StateFlush
 from p2pledger.engine.retention import Retention
-from p2pledger.engine.taken import take_in
+from p2pledger.engine.statesync.install import take_in
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import Height, NodeId, ValidatorId
-from p2pledger.sim.heedless import make_heedless
+from p2pledger.sim.byzantine_engine import make_heedless
+from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.home import FLOOR_EVERY_HEIGHTS, Copy, KeyMemory, last_in, make_archive
-from p2pledger.sim.observer import InvariantBroken
 from p2pledger.sim.situations import Situations
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore, together
-from p2pledger.storage.shelf import MemoryShelf
+from p2pledger.storage.staging import MemoryShelf
 
 if TYPE_CHECKING:
     from p2pledger.sim.adversaries.base import Adversary
@@ -475,7 +475,9 @@ class SimNode:
         return None
 
     def _archive(self, asked: Archive) -> None:
-        """As `node/archiving.py` does it: each of its steps is durable by itself, and the node may die after it."""
+        """As `node/maintenance/archiver.py` does it: each of its steps is durable by itself, and the node may die
+        after it.
+        """
         archive, keys = make_archive(self._founding, self.ledger, self.state, asked)
         if not archive:
             self._world.deliver(1, self, Archived(None))

@@ -16,8 +16,8 @@ from p2pledger.primitives.json_text import read_json
 from p2pledger.sim import members
 from p2pledger.sim.adversaries import BY_NAME
 from p2pledger.sim.faults import AIMS, Faults
+from p2pledger.sim.machine_faults import ALL, LIVES, RELAYS_REMEMBERED, Mishap, draw_changes, draw_mishaps
 from p2pledger.sim.members import Members
-from p2pledger.sim.mishaps import ALL, LIVES, RELAYS_REMEMBERED, Mishap, draw_changes, draw_mishaps
 from p2pledger.sim.workload import Registers, Workload
 from p2pledger.sim.world import World
 

@@ -12,8 +12,8 @@ from typing import Any
 
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.sim import campaign, core, twins, whole
-from p2pledger.sim.core import spares
-from p2pledger.sim.observer import InvariantBroken
+from p2pledger.sim.checker import InvariantBroken
+from p2pledger.sim.core import standby
 
 CHUNK = 25
 LAYERS = ("engine", "core", "twins", "spares", "node")
@@ -120,7 +120,7 @@ def _run_one(kind: Kind, seed: int, tally: Tally) -> None:
     if kind.layer == "core":
         result = core.run_seed(seed, kind.nodes)
     elif kind.layer == "spares":
-        result = spares.run_seed(seed, kind.nodes)
+        result = standby.run_seed(seed, kind.nodes)
     else:
         result = campaign.run_seed(seed, kind.nodes, kind.heights, kind.profile, kind.byzantine)
     tally.messages += result.messages

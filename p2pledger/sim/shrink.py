@@ -5,8 +5,8 @@ from dataclasses import fields, replace
 
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.sim.campaign import run_plan
+from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.faults import Faults
-from p2pledger.sim.observer import InvariantBroken
 from p2pledger.sim.plan import Plan
 from p2pledger.sim.workload import Workload
 

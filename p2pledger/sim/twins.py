@@ -31,11 +31,11 @@ from p2pledger.moved import names_of
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.primitives.ids import BlockHash, Epoch, Height, ValidatorId, View
+from p2pledger.sim.checker import InvariantBroken
+from p2pledger.sim.consortium import found
+from p2pledger.sim.core.checker import Witness
 from p2pledger.sim.core.host import Door, Host, HostInquiry, Wire, block_on
-from p2pledger.sim.core.judge import Witness
 from p2pledger.sim.core.signatures import Oracle
-from p2pledger.sim.founding import found
-from p2pledger.sim.observer import InvariantBroken
 
 SETS_MAX = 3
 """Into how many sets a partition splits the copies at most."""

@@ -27,12 +27,12 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import NodeId, TransactionId
 from p2pledger.sim.adversaries import Adversary
 from p2pledger.sim.application import Put
+from p2pledger.sim.checker import Observer
 from p2pledger.sim.clients import Clients
+from p2pledger.sim.consortium import WALL_START_MS, found
 from p2pledger.sim.faults import Chance, Faults
-from p2pledger.sim.founding import WALL_START_MS, found
 from p2pledger.sim.network import Network
 from p2pledger.sim.node import SimNode
-from p2pledger.sim.observer import Observer
 from p2pledger.sim.workload import Registers, Workload
 
 SHIFT_MS = 200

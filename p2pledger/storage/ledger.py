@@ -25,7 +25,7 @@ from pathlib import Path
 from secrets import token_bytes
 
 from p2pledger.chain.batch import batch_id
-from p2pledger.chain.charter import NextCharter
+from p2pledger.chain.epoch_config import NextCharter
 from p2pledger.chain.pruned import PrunedBatch
 from p2pledger.consensus.journal import CommittedRecord, JournalRecord, VoteRecord
 from p2pledger.engine.ports import LedgerWrite

@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby
 from pathlib import Path
 
-from p2pledger.health.release import ReleaseEntry
+from p2pledger.health.key_release.policy import ReleaseEntry
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import UnusableStore
 from p2pledger.primitives.ids import ChainId, NodeId

@@ -21,7 +21,7 @@ from typing import Protocol, assert_never
 
 from p2pledger.chain.batch import batch_id
 from p2pledger.chain.block import Header
-from p2pledger.chain.charter import NextCharter
+from p2pledger.chain.epoch_config import NextCharter
 from p2pledger.chain.pruned import PrunedBatch
 from p2pledger.consensus.journal import (
     BlockRecord,

@@ -12,7 +12,7 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
-from p2pledger.health.key_keeper import SecretName, Wish
+from p2pledger.health.threshold_key.key_keeper import SecretName, Wish
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import InvalidInput, UnusableStore
 from p2pledger.primitives.ids import Bytes32, ChainId, NodeId

@@ -1,4 +1,4 @@
-"""The log of a state store: it has again, after a crash or for another process, the rows that wait (`waiting.py`).
+"""The log of a state store: it has again, after a crash or for another process, the rows that wait (`write_buffer.py`).
 
 An entry is cut into pieces, each under the entry's number (8) and its own (4). Together they are a sealed `Logged`, or,
 from a store of format 6, only its `rows`.
@@ -15,7 +15,7 @@ import msgspec
 from p2pledger.primitives.codec import encode
 from p2pledger.storage.environment import seal, unseal
 from p2pledger.storage.patches import Patch
-from p2pledger.storage.waiting import ABSENT, WaitingRows
+from p2pledger.storage.write_buffer import ABSENT, WaitingRows
 
 if TYPE_CHECKING:
     from lmdb import _Database

@@ -1,6 +1,6 @@
 """The state store in LMDB: state, receipts and the authenticated tree up to one height. Derived, so it can be rebuilt.
 
-Rows of state and tree go into a log first and into their tables later (`waiting.py`). A node that stops in order
+Rows of state and tree go into a log first and into their tables later (`write_buffer.py`). A node that stops in order
 settles the store: then it is one of release 0.1.0. Else it has another format, which 0.1.0 refuses.
 
 | table      | key                       | value                                                              |
@@ -43,7 +43,7 @@ from p2pledger.storage.environment import MAP_SIZE, META, Environment, decoded, 
 from p2pledger.storage.files import sync_folder
 from p2pledger.storage.patches import PATCHED_MIN, Patch, patch_between
 from p2pledger.storage.rules import FORMAT, check_flush, check_let_go
-from p2pledger.storage.waiting import ABSENT, SHARD, WaitingRows
+from p2pledger.storage.write_buffer import ABSENT, SHARD, WaitingRows
 
 if TYPE_CHECKING:
     from lmdb import _Database

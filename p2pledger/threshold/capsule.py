@@ -20,6 +20,7 @@ from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import Domain, wide_hash
 from p2pledger.primitives.errors import ProofError
 from p2pledger.primitives.ids import U64, Bytes16, Bytes32, ChainId
+from p2pledger.threshold.encryption import decrypt_once, encrypt_once
 from p2pledger.threshold.group import (
     SECOND_GENERATOR,
     Point,
@@ -36,7 +37,6 @@ from p2pledger.threshold.group import (
     secret_nonce,
     times,
 )
-from p2pledger.threshold.sealing import decrypt_once, encrypt_once
 
 CONTENT_KEY_BYTES = 32
 WRAPPED_BYTES = CONTENT_KEY_BYTES + 16

@@ -31,11 +31,11 @@ from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import Domain, tagged_hash
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused
 from p2pledger.primitives.ids import U64, Bytes32, ChainId, Millis
+from p2pledger.threshold.encryption import SEALING_BYTES, is_box_key
 from p2pledger.threshold.group import Point, as_scalar
 from p2pledger.threshold.long_term import JointKey, LongTerm
 from p2pledger.threshold.reshare import added, check_origin, new_commitments, selected
-from p2pledger.threshold.sealing import SEALING_BYTES, is_box_key
-from p2pledger.threshold.sharing import check_commitments, check_share
+from p2pledger.threshold.shamir import check_commitments, check_share
 
 Index = Annotated[int, Meta(ge=1, le=limits.VALIDATORS_MAX)]
 Indices = Annotated[tuple[Index, ...], Meta(max_length=limits.VALIDATORS_MAX)]

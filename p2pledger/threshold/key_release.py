@@ -11,7 +11,7 @@ is one holder with its secret. Two back-ends: `long_term.LongTerm` (one joint ke
     opened.content_key, opened.wrong                                       # wrong: who lied
 
 A capsule is made for a `Label`, a share for an `AccessContext`; neither is of use in another place. Whether a
-share may be released is not asked here: `health/release.py` decides that, from the holder's own final state.
+share may be released is not asked here: `health/key_release/policy.py` decides that, from the holder's own final state.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -23,8 +23,8 @@ from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import InvalidInput, ProofError, Unavailable
 from p2pledger.primitives.ids import Bytes16, Bytes32
 from p2pledger.threshold.capsule import Label
+from p2pledger.threshold.encryption import BoxSecret, Sealer
 from p2pledger.threshold.group import Random
-from p2pledger.threshold.sealing import BoxSecret, Sealer
 
 P = TypeVar("P")
 """A share as its back-end reads it."""

@@ -24,11 +24,11 @@ from p2pledger.primitives.crypto import Domain, tagged_hash
 from p2pledger.primitives.errors import InvalidInput, ProofError
 from p2pledger.primitives.ids import U64, Bytes32
 from p2pledger.threshold.capsule import Label, check_capsule, open_capsule, seal_capsule
+from p2pledger.threshold.encryption import BoxSecret, Sealer
 from p2pledger.threshold.group import Point, Random, Scalar, as_point, as_scalar, base_times, times
 from p2pledger.threshold.key_release import AccessContext, OpenedKey, open_with, sealer_of, share_context
 from p2pledger.threshold.proofs import EqualLogs, check_equal_logs, prove_equal_logs
-from p2pledger.threshold.sealing import BoxSecret, Sealer
-from p2pledger.threshold.sharing import check_commitments, combine_points, public_share
+from p2pledger.threshold.shamir import check_commitments, combine_points, public_share
 
 _SHARE_BYTES_MAX = 128
 

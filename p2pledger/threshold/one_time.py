@@ -25,10 +25,10 @@ from p2pledger.primitives.crypto import Domain, wide_hash
 from p2pledger.primitives.errors import InvalidInput, ProofError
 from p2pledger.primitives.ids import U64, Bytes32
 from p2pledger.threshold.capsule import CONTENT_KEY_BYTES, WRAPPED_BYTES, Label
+from p2pledger.threshold.encryption import SEALING_BYTES, BoxSecret, Sealer, decrypt_once, encrypt_once, seal
 from p2pledger.threshold.group import Point, Random, Scalar, as_scalar, random_scalar
 from p2pledger.threshold.key_release import AccessContext, OpenedKey, open_with, sealer_of, share_context
-from p2pledger.threshold.sealing import SEALING_BYTES, BoxSecret, Sealer, decrypt_once, encrypt_once, seal
-from p2pledger.threshold.sharing import Polynomial, check_commitments, check_share, combine
+from p2pledger.threshold.shamir import Polynomial, check_commitments, check_share, combine
 
 _BOX_BYTES = 32 + SEALING_BYTES
 ONE_TIME_BYTES_MAX = 128 + limits.VALIDATORS_MAX * (34 + _BOX_BYTES + 2)

@@ -13,11 +13,11 @@ from p2pledger.primitives.crypto import Domain, wide_hash
 from p2pledger.primitives.errors import InvalidInput, ProofError
 from p2pledger.primitives.ids import ChainId
 from p2pledger.threshold.dkg import Ceremony, CeremonyId, Deal, SealedShare, outcome
+from p2pledger.threshold.encryption import BoxSecret, seal
 from p2pledger.threshold.group import Random, Scalar, as_scalar, random_scalar
 from p2pledger.threshold.long_term import LongTerm, LongTermHolder
 from p2pledger.threshold.reshare import added_scalars, new_share
-from p2pledger.threshold.sealing import BoxSecret, seal
-from p2pledger.threshold.sharing import Polynomial, check_commitments, check_share
+from p2pledger.threshold.shamir import Polynomial, check_commitments, check_share
 
 Justifications = Mapping[tuple[int, int], bytes]
 """The sub-shares that dealers had to show to all, by (dealer, receiver)."""

@@ -14,7 +14,7 @@ from collections.abc import Collection, Mapping, Sequence
 from p2pledger.primitives.errors import ProofError
 from p2pledger.threshold.group import Point, Scalar, add, multiply, plus, times
 from p2pledger.threshold.long_term import LongTerm
-from p2pledger.threshold.sharing import lagrange
+from p2pledger.threshold.shamir import lagrange
 
 
 def check_origin(source: LongTerm, dealer: int, commitments: Sequence[Point]) -> None:

@@ -14,7 +14,7 @@ from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, PeerFault
 from p2pledger.primitives.ids import ChainId, NodeId
-from p2pledger.vault.office_wire import OfficeQuestion
+from p2pledger.vault.custodian_wire import OfficeQuestion
 from p2pledger.vault.wire import ANSWER, MEMBER_FRAME_BYTES_MAX, QUESTION, Answer, Failed, Question
 
 R = TypeVar("R", bound=Answer)

@@ -1,7 +1,7 @@
 """Copies that an organisation keeps for other custodians: each custodian's apart, and for nobody but itself.
 
 What is kept is sealed to its custodian and its patients. Who keeps it can lose it, or withhold it, and read nothing.
-It serves readers only where that custodian has made it a stand-in (`office/stand_in.py`).
+It serves readers only where that custodian has made it a stand-in (`custodian/service/failover.py`).
 """
 
 from collections.abc import Callable

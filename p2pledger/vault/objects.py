@@ -15,8 +15,8 @@ from typing import Protocol
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, StoreError
+from p2pledger.storage.batch_sync import together
 from p2pledger.storage.files import create_private, make_private_folder, put_private, read_private, sync_folder
-from p2pledger.storage.together import together
 
 CONTENT_NAME_BYTES = 32
 BATCH_NAME_BYTES = 16

@@ -2,7 +2,7 @@
 
 The service shows the organisation's node key, which callers pin from the genesis, and callers sign a hello as usual.
 Whoever proves a member's node key is that custodian; any other key is a reader's. What a reader is given is decided in
-`client/records/vault_service.py`.
+`records/vault_service.py`.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Mapping

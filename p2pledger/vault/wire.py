@@ -8,13 +8,13 @@ from typing import Annotated, TypeAlias
 
 from msgspec import Meta
 
-from p2pledger.health.commitments import RecordRef
+from p2pledger.health.records.commitments import RecordRef
 from p2pledger.network.api import InNameOf
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32
-from p2pledger.vault.office_wire import ListAllowed, ListVersions, OfficeAnswer, OfficeQuestion
-from p2pledger.vault.own_wire import FetchOwn, OwnReply
+from p2pledger.vault.custodian_wire import ListAllowed, ListVersions, OfficeAnswer, OfficeQuestion
+from p2pledger.vault.patient_wire import FetchOwn, OwnReply
 
 READER_FRAME_BYTES_MAX = limits.CLIENT_FRAME_BYTES_MAX
 """A scope of 10,000 records takes 210 KB."""

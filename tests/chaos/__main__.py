@@ -20,10 +20,10 @@ from random import Random
 import trio
 
 from bench.town import Sender, Town
-from p2pledger.cli.statuses import INTERRUPTED
+from p2pledger.cli.common.exit_statuses import INTERRUPTED
 from p2pledger.client.ledger import LedgerClient, open_ledger
-from p2pledger.client.patience import Patience
-from p2pledger.node.home import Home
+from p2pledger.client.timeouts import Patience
+from p2pledger.node.home.home import Home
 from tests.chaos.delay import RULE
 from tests.chaos.machines import LATER, READY_S, Machines
 from tests.chaos.plan import moments

@@ -13,11 +13,11 @@ from types import TracebackType
 
 import trio
 
-from p2pledger.cli.statuses import FAILURE
+from p2pledger.cli.common.exit_statuses import FAILURE
 from p2pledger.demo.cluster import Cluster, Member
-from p2pledger.node.ceremony import CreatedMember, default_members, init_member, install_genesis, render_config
 from p2pledger.node.config import Address
-from p2pledger.node.home import Layout, load_founding
+from p2pledger.node.genesis.ceremony import CreatedMember, default_members, init_member, install_genesis, render_config
+from p2pledger.node.home.home import Layout, load_founding
 from tests.chaos.delay import RULE
 from tests.chaos.plan import Fault
 from tests.node.health import until

@@ -10,20 +10,20 @@ from random import Random
 import trio
 
 from bench.town import Sender
-from p2pledger.chain.newcomer import Newcomer
+from p2pledger.chain.new_member import Newcomer
 from p2pledger.chain.transaction import sign
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.client.members import Membership, membership
-from p2pledger.client.wallet.consents import events_of
 from p2pledger.execution.governance import CastVote, ProposalMade, Propose
 from p2pledger.execution.proposals import SeatsChange
-from p2pledger.node.home import Home, Layout, read_text
-from p2pledger.node.leaving import renew_consensus_key
-from p2pledger.node.papers import card_from_json
+from p2pledger.node.genesis.files import card_from_json
+from p2pledger.node.home.home import Home, Layout, read_text
+from p2pledger.node.keys.key_erasure import renew_consensus_key
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import Code, Unavailable
 from p2pledger.primitives.ids import Millis
+from p2pledger.wallet.consents import events_of
 from tests.chaos.machines import LATER, READY_S, Machines
 from tests.node.health import until
 

@@ -10,23 +10,23 @@ from urllib.parse import parse_qsl
 import msgspec
 from nacl.secret import SecretBox
 
-from p2pledger.client.records.charts import Charts
-from p2pledger.client.records.ingest import Origin, prepare_bundle
-from p2pledger.client.wallet.keyring import Patient
+from p2pledger.custodian.ingest.seal import Origin, prepare_bundle
+from p2pledger.custodian.ingest.split_by_patient import Charts
 from p2pledger.fhir.code_tables import read_table, read_value_set
 from p2pledger.fhir.meta import with_meta
 from p2pledger.fhir.pcf import read_consent, read_ended
 from p2pledger.fhir.spans import extract_bundle, extract_ndjson
+from p2pledger.gateway.auth.scopes import Scopes
+from p2pledger.gateway.backends.overlay_write import parsed
 from p2pledger.gateway.bundles import Cursors, PageCursor
 from p2pledger.gateway.config import GatewayConfig, checked
-from p2pledger.gateway.consents import WrittenConsent
-from p2pledger.gateway.outcomes import Ended
-from p2pledger.gateway.overlay_writing import parsed
+from p2pledger.gateway.http.errors import Ended
 from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.requests import parse
-from p2pledger.gateway.scopes import Scopes
+from p2pledger.gateway.routes.consents import WrittenConsent
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.primitives.json_text import read_json
+from p2pledger.wallet.keyring import Patient
 from tests import consents
 from tests.fuzz.judging import Decoder
 from tests.fuzz.papers import text_in

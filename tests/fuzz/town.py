@@ -5,7 +5,7 @@ from io import BytesIO
 
 from p2pledger.chain.genesis import Founding, Parameters
 from p2pledger.client.export import of_reply, write_export, write_line
-from p2pledger.node import snapshot
+from p2pledger.node.maintenance import snapshot
 from p2pledger.primitives.errors import Code
 from p2pledger.sim.world import World
 from tests.unit.client.chain import Chain

@@ -13,18 +13,18 @@ from p2pledger.client import verify
 from p2pledger.consensus.anchor import ReceiptEvidence, check_receipt
 from p2pledger.consensus.journal import JournalRecord
 from p2pledger.execution.windows import UsedNumbers
-from p2pledger.health.catalogue import AnyOperation, decode_event, decode_operations
+from p2pledger.health.registry import AnyOperation, decode_event, decode_operations
 from p2pledger.messages import PeerMessage, parse_message
 from p2pledger.network import api
 from p2pledger.network.certificates import check_certificate, make_certificate
 from p2pledger.network.clients import NODE
 from p2pledger.network.frame import FrameDecoder, Tag, encode_frame
 from p2pledger.network.link import PeerHello, check_hello
-from p2pledger.node import snapshot
+from p2pledger.node.maintenance import snapshot
 from p2pledger.primitives.codec import Shape, decode, encode
 from p2pledger.primitives.errors import InvalidInput, PeerFault, ProofError, UnknownRules, UnusableStore
 from p2pledger.primitives.ids import NodeId
-from p2pledger.sim.founding import found
+from p2pledger.sim.consortium import found
 from p2pledger.storage.environment import seal as sealed
 from p2pledger.storage.environment import unseal
 from p2pledger.threshold.one_time import OneTimeCapsule, read_capsule

@@ -17,7 +17,7 @@ from bench.gateway.replay import Replay
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.gateway import RULES
-from p2pledger.demo.stage import MEMBERS
+from p2pledger.demo.participants import MEMBERS
 
 PATIENCE_S = 60.0
 WILL = Will("staff")

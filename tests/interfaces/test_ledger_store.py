@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.chain.batch import batch_id
-from p2pledger.chain.charter import NextCharter
+from p2pledger.chain.epoch_config import NextCharter
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.statement import Claim
 from p2pledger.chain.validators import Validator

@@ -12,10 +12,10 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, ru
 from p2pledger.chain.receipt import Executed
 from p2pledger.engine.ports import StateFlush, StateSnapshot
 from p2pledger.primitives.ids import Height
-from p2pledger.storage import waiting
+from p2pledger.storage import write_buffer
 from p2pledger.storage.memory import MemoryStateStore
 from p2pledger.storage.state_store import LmdbStateStore
-from p2pledger.storage.waiting import ROW_BYTES
+from p2pledger.storage.write_buffer import ROW_BYTES
 from tests.interfaces.chains import CHAIN, outcome
 
 KEYS = st.binary(min_size=1, max_size=3)
@@ -111,7 +111,7 @@ class StateStores(RuleBasedStateMachine):
 
 def test_stores_and_model_agree(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whatever is flushed, both stores show exactly that, and old snapshots do not move."""
-    monkeypatch.setattr(waiting, "LEAVING_MAX", 3)  # so that flushes have parts
+    monkeypatch.setattr(write_buffer, "LEAVING_MAX", 3)  # so that flushes have parts
     run_state_machine_as_test(
         StateStores,
         settings=settings(

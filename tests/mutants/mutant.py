@@ -21,7 +21,7 @@ ROOT = Path(__file__).resolve().parents[2]
 FOLDER = Path(__file__).resolve().parent
 SIMULATORS = {
     "core": "p2pledger.sim.core",  # replicas in a cluster: `p2pledger sim run --layer core`
-    "spares": "p2pledger.sim.core.spares",  # replicas of which each has a second copy, and a signer for both
+    "spares": "p2pledger.sim.core.standby",  # replicas of which each has a second copy, and a signer for both
     "world": "p2pledger.sim.campaign",  # engines in a cluster: `p2pledger sim run`
     "doors": "tests.seeded.doors",  # what verification lets in
     "counts": "tests.seeded.counts",  # votes, claims, timers, silence

@@ -29,7 +29,7 @@ TESTS = (
     "tests/unit/consensus",
     "tests/scenarios",
     "tests/unit/health",
-    "tests/unit/client/test_health.py",
+    "tests/unit/wallet/test_consents.py",
     "tests/unit/client/test_receipts.py",
 )
 LEFT_OUT = (

@@ -82,5 +82,5 @@ def test_what_is_wrong_with_explanations_is_said(monkeypatch: pytest.MonkeyPatch
 
 
 def test_the_score_counts_the_killed() -> None:
-    mutants = mutants_of("health.purposes")[:4]
+    mutants = mutants_of("health.consent.purposes")[:4]
     assert report.table(mutants, mutants[:1]).splitlines()[-1] == "| **all** | 4 | 3 | 1 | 75.0 % |"

@@ -13,7 +13,7 @@ def campaign(*arguments: str) -> subprocess.CompletedProcess[str]:
 
 def test_a_test_kills_what_it_notices_and_nothing_else() -> None:
     """All mutants of `covers` but those that its tests cannot tell from it; a test of something else kills none."""
-    judged = ["health.purposes", "--tests", "tests/unit/health/test_purposes.py"]
+    judged = ["health.consent.purposes", "--tests", "tests/unit/health/test_purposes.py"]
     done = campaign(*judged)
     assert done.returncode == 0, done.stdout + done.stderr
     total, killed, survived = _sums(done.stdout)
@@ -37,6 +37,6 @@ def test_attack_tests_judge_the_function_after_their_attack() -> None:
 
 
 def test_tests_that_fail_anyway_judge_nothing() -> None:
-    done = campaign("health.purposes", "--tests", "tests/unit/health/no_such_test.py")
+    done = campaign("health.consent.purposes", "--tests", "tests/unit/health/no_such_test.py")
     assert done.returncode == 1
     assert "must pass before they can judge" in done.stderr

@@ -15,8 +15,8 @@ from p2pledger.network.clients import ClientServer, ClientSettings
 from p2pledger.network.frame import FrameDecoder, encode_frame
 from p2pledger.network.link import Link, LinkCounters, LinkEvent, LinkSettings, PeerHello, encode_hello
 from p2pledger.network.link import check_hello as check_peer_hello
-from p2pledger.network.lobby import Lobby, MeteredStream
 from p2pledger.network.outbox import Outbox
+from p2pledger.network.pending_connections import Lobby, MeteredStream
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code, InvalidInput, PeerFault, Rejected, Unavailable

@@ -33,7 +33,7 @@ from p2pledger.network.api import (
 from p2pledger.network.budget import Rates
 from p2pledger.network.clients import ClientConnection, ClientServer, ClientSettings, Decided, Session, Taker, connect
 from p2pledger.network.frame import Tag, encode_frame
-from p2pledger.network.lobby import receive_first
+from p2pledger.network.pending_connections import receive_first
 from p2pledger.network.tls import TlsStream, pinning_client_context
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode

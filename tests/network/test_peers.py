@@ -17,8 +17,8 @@ from p2pledger.network.link import (
     PeerHello,
     encode_hello,
 )
-from p2pledger.network.lobby import receive_first
 from p2pledger.network.peers import Peer, PeerLinks, whom_to_dial
+from p2pledger.network.pending_connections import receive_first
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput

@@ -16,8 +16,8 @@ from p2pledger.primitives.crypto import SigningKey, verify
 from p2pledger.primitives.errors import ConfigError, Rejected
 from p2pledger.primitives.ids import BlockHash, Bytes16, Epoch, Height, ValidatorId, View
 from p2pledger.signer.connection import SignerConnection, open_signer
+from p2pledger.signer.journal_store import KeyRegister
 from p2pledger.signer.port import SignerPort
-from p2pledger.signer.register import KeyRegister
 from p2pledger.signer.wire import AwaitTurn, SignedReply, SignStatements, SpeakFor, TurnFree, VoiceGiven
 from tests.network.stage import CHAIN, Member, member
 

@@ -14,7 +14,7 @@ from typing import Any
 from p2pledger.cli.main import main
 from p2pledger.demo.cluster import Cluster
 from p2pledger.engine.node_account import NodeAccount
-from p2pledger.node.release import Releasing
+from p2pledger.node.keys.share_release import Releasing
 from p2pledger.storage.release_entries import ReleaseEntries
 from p2pledger.storage.share_files import ShareFiles
 

@@ -5,7 +5,8 @@ python -m tests.node.earlier refound assemble …
 
 import time
 
-from p2pledger.cli import clock, main
+from p2pledger.cli import main
+from p2pledger.cli.common import clock
 
 BEHIND_MS = 14 * 86_400_000 - 1_500
 

@@ -16,7 +16,7 @@ from p2pledger.network.connection import connect
 from p2pledger.network.frame import FrameDecoder, encode_frame
 from p2pledger.network.link import LinkSettings, exchange_hellos
 from p2pledger.network.tls import peer_contexts
-from p2pledger.node.home import Home
+from p2pledger.node.home.home import Home
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import PeerFault, Unavailable

@@ -9,8 +9,8 @@ from contextlib import contextmanager
 from dataclasses import replace
 
 from p2pledger.demo.cluster import Cluster, Member
-from p2pledger.node.ceremony import free_ports, render_config
 from p2pledger.node.config import Address
+from p2pledger.node.genesis.ceremony import free_ports, render_config
 
 SPARE = "the spare"
 

@@ -5,9 +5,9 @@ from itertools import pairwise
 import pytest
 import trio
 
-from p2pledger.chain.charter import Charters
+from p2pledger.chain.epoch_config import Charters
 from p2pledger.client.ledger import open_ledger
-from p2pledger.client.patience import Patience
+from p2pledger.client.timeouts import Patience
 from p2pledger.consensus.anchor import check_receipt
 from p2pledger.primitives.errors import Code, Unavailable
 from tests.node.health import agree, height, hospital, load, quiet, reaches, receipt_at

@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 import trio
 
-from p2pledger.client.records.vault import Vault
-from p2pledger.client.wallet.keyring import Custodian
 from p2pledger.demo.cluster import Cluster
 from p2pledger.primitives.codec import encode
+from p2pledger.records.vault import Vault
+from p2pledger.wallet.keyring import Custodian
 from tests.node.health import PATIENCE_S, until
 from tests.node.test_privacy import SAMPLES
 from tests.node.test_records import Clinic, clinic_of, ended

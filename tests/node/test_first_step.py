@@ -16,8 +16,8 @@ import pytest
 import trio
 
 from p2pledger.demo.cluster import Cluster, Member
-from p2pledger.node.ceremony import CreatedMember, _addresses, render_config
-from p2pledger.node.home import Home, Layout, load_founding
+from p2pledger.node.genesis.ceremony import CreatedMember, _addresses, render_config
+from p2pledger.node.home.home import Home, Layout, load_founding
 from p2pledger.primitives.ids import Height
 from p2pledger.storage.ledger import LmdbLedgerStore
 from tests.node.health import height, hospital, load, reaches, until

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 import trio
 
-from p2pledger.client.records.vault import Vault
-from p2pledger.client.wallet.keyring import Wallet
 from p2pledger.demo.cluster import Cluster
 from p2pledger.primitives.errors import Rejected
+from p2pledger.records.vault import Vault
+from p2pledger.wallet.keyring import Wallet
 from tests.node.health import PATIENCE_S
 from tests.node.readers import active_key, sharing_comes
 from tests.node.test_privacy import SAMPLES

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from p2pledger.cli.statuses import BAD_CONFIG
+from p2pledger.cli.common.exit_statuses import BAD_CONFIG
 from tests.node.health import height, hospital, load, votes_are_heard
 
 pytestmark = pytest.mark.process

@@ -20,7 +20,7 @@ from p2pledger.chain.transaction import Envelope, sign
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.consensus.messages import Certificate, Prepare, PrePrepare, ViewChange
 from p2pledger.demo.cluster import Cluster
-from p2pledger.health.credentials import CredentialIssue
+from p2pledger.health.identity.credentials import CredentialIssue
 from p2pledger.messages import (
     BatchAnnounce,
     BatchPush,
@@ -38,8 +38,8 @@ from p2pledger.network.api import Outcomes, SubmitMany
 from p2pledger.network.connection import connect
 from p2pledger.network.frame import Tag, encode_frame
 from p2pledger.network.link import encode_hello
-from p2pledger.network.lobby import receive_first
-from p2pledger.node.home import Home
+from p2pledger.network.pending_connections import receive_first
+from p2pledger.node.home.home import Home
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code, Refused, Rejected

@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from p2pledger.demo.cluster import Cluster
-from p2pledger.node.home import Home
-from p2pledger.node.ledgers import stopped_ledger
+from p2pledger.node.home.home import Home
+from p2pledger.node.home.ledger import stopped_ledger
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Height
 from tests.node.health import height, hospital, load, reaches

@@ -7,8 +7,8 @@ import pytest
 import trio
 
 from p2pledger.demo.cluster import Cluster, Member
-from p2pledger.node.ceremony import CreatedMember, render_config
 from p2pledger.node.config import Address
+from p2pledger.node.genesis.ceremony import CreatedMember, render_config
 from tests.node.governed import start_governed
 from tests.node.readers import secret_files, sharing_comes
 from tests.node.test_wallet import Terminal

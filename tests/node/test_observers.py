@@ -5,8 +5,8 @@ import secrets
 import pytest
 
 from p2pledger.client.ledger import open_ledger
-from p2pledger.client.wallet.keyring import Wallet
 from p2pledger.primitives.errors import Code
+from p2pledger.wallet.keyring import Wallet
 from tests.node.health import until
 from tests.node.observers import client_port, observe
 

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 import trio
 
-from p2pledger.client.joint_keys import newest_table
 from p2pledger.client.ledger import open_ledger
+from p2pledger.client.threshold_keys import newest_table
 from p2pledger.demo.cluster import Cluster
 from p2pledger.fhir.spans import extract_bundle
 from p2pledger.primitives.errors import Unavailable

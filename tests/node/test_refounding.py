@@ -9,8 +9,8 @@ import pytest
 import trio
 
 from p2pledger.demo.cluster import Cluster, Member
-from p2pledger.node.ceremony import CreatedMember, render_config
-from p2pledger.node.home import Layout, load_founding
+from p2pledger.node.genesis.ceremony import CreatedMember, render_config
+from p2pledger.node.home.home import Layout, load_founding
 from p2pledger.primitives.ids import Epoch, View
 from tests.node.test_wallet import Terminal
 

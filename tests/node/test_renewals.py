@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from p2pledger.chain.charter import Charters
+from p2pledger.chain.epoch_config import Charters
 from p2pledger.consensus.anchor import check_receipt
 from p2pledger.demo.cluster import Cluster
 from tests.node.health import agree, height, hospital, load, quiet, receipt_at, until, votes_are_heard

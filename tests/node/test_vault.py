@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 import trio
 
-from p2pledger.client.records.vault import Vault, names_of
 from p2pledger.demo.cluster import Cluster
+from p2pledger.records.vault import Vault, names_of
 from p2pledger.vault.objects import DirectoryStore
 from tests.node.health import PATIENCE_S, until
 from tests.node.test_records import Clinic, clinic_of, ended

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 import trio
 
-from p2pledger.client.wallet.keyring import Wallet
 from p2pledger.demo.cluster import Cluster
+from p2pledger.wallet.keyring import Wallet
 from tests.node.health import PATIENCE_S
 
 pytestmark = pytest.mark.process

@@ -9,16 +9,16 @@ import httpx2
 import pytest
 import trio
 
-from p2pledger.client.audit.balp import audit_bundle
-from p2pledger.health.purposes import Purpose
+from p2pledger.audit.balp import audit_bundle
+from p2pledger.health.consent.purposes import Purpose
 from tests.consents import KINDS
 from tests.peers.conftest import java
-from tests.unit.client import test_balp
+from tests.unit.audit import test_balp
 from tests.unit.client.papers import CHAIN, line
 from tests.unit.gateway.place import Place, observation, place_in
 from tests.unit.gateway.test_consents import asked, sign
 from tests.unit.gateway.test_export import finished, lines, ordered
-from tests.unit.gateway.test_subscriptions import subscribe
+from tests.unit.gateway.test_subscription_store import subscribe
 from tests.unit.gateway.vaults import VaultPlace, finding, vault_place
 
 pytestmark = pytest.mark.system

@@ -125,12 +125,12 @@ def replay(chain: Chain, state: Any) -> Iterator[bool]:
     from p2pledger.chain.batch import parse_batch
     from p2pledger.chain.genesis import Founding, parse_genesis
     from p2pledger.chain.transaction import parse
-    from p2pledger.execution import seats
+    from p2pledger.execution import validator_set
     from p2pledger.execution.execute import execute_block
     from p2pledger.health.application import HealthApplication
 
     founding, application = Founding(parse_genesis(chain[0])), HealthApplication()
-    state.apply(seats.genesis_writes(application, founding))
+    state.apply(validator_set.genesis_writes(application, founding))
     for height, time_ms, data, root in chain[1]:
         batch = parse_batch(data)
         header = replace(founding.header, height=height, time_ms=time_ms)

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from p2pledger.chain.charter import NextCharter, Opening
+from p2pledger.chain.epoch_config import NextCharter, Opening
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Height
 from p2pledger.rules import one, two

@@ -12,14 +12,14 @@ from msgspec.structs import replace
 
 from p2pledger.chain.batch import parse_batch
 from p2pledger.chain.block import Header
-from p2pledger.chain.charter import Charter, NextCharter, Opening
+from p2pledger.chain.epoch_config import Charter, NextCharter, Opening
 from p2pledger.chain.genesis import Founding, parse_genesis
 from p2pledger.chain.transaction import Transaction, parse
-from p2pledger.execution import seats
+from p2pledger.execution import validator_set
 from p2pledger.execution.contract import Rulebook
 from p2pledger.execution.execute import BlockEffects, execute_block
-from p2pledger.health.access import AccessDecided
-from p2pledger.health.catalogue import decode_event
+from p2pledger.health.access.contracts import AccessDecided
+from p2pledger.health.registry import decode_event
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code
@@ -63,7 +63,7 @@ def replay(chain: Chain, state: Overlay) -> Iterator[tuple[Block, Header, list[T
     """Each block with its transactions and what it does now, by the rules of its epoch; `state` begins empty."""
     founding = Founding(parse_genesis(chain.genesis))
     header = founding.header
-    state.apply(seats.genesis_writes(RULES[header.version], founding))
+    state.apply(validator_set.genesis_writes(RULES[header.version], founding))
     for block in chain.blocks:
         opening = None
         if block.opening is not None:

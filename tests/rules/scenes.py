@@ -2,11 +2,11 @@
 
 from msgspec.structs import replace
 
-from p2pledger.chain.charter import NextCharter
+from p2pledger.chain.epoch_config import NextCharter
 from p2pledger.execution.proposals import RulesChange, SeatsChange
-from p2pledger.health.medicines import LotRecall, PackPut, PackReceive, PackShip, PackShipVoid, UnitsMove
-from p2pledger.health.trade_keys import TradeKeyStop, sign_terms
-from p2pledger.health.versions import RecordSupersede, Revision
+from p2pledger.health.medicines.contracts import LotRecall, PackPut, PackReceive, PackShip, PackShipVoid, UnitsMove
+from p2pledger.health.medicines.trade_keys import TradeKeyStop, sign_terms
+from p2pledger.health.records.versions import RecordSupersede, Revision
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Epoch, Height

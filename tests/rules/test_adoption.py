@@ -7,18 +7,18 @@ from tempfile import TemporaryFile
 
 import pytest
 
-from p2pledger.chain.charter import Charter, first_charter
+from p2pledger.chain.epoch_config import Charter, first_charter
 from p2pledger.chain.transaction import parse, sign
 from p2pledger.consensus.journal import HaltRecord
 from p2pledger.consensus.recovery import Mark
 from p2pledger.engine.ports import AppendBlock, LedgerWrite, PutBody, PutJournal
-from p2pledger.execution import charters
+from p2pledger.execution import epoch_configs
 from p2pledger.execution.contract import Past
 from p2pledger.health import pruning
-from p2pledger.health.adoption import marker, next_charter
-from p2pledger.node import snapshot
-from p2pledger.node.home import Home
-from p2pledger.node.resync import stopped
+from p2pledger.health.upgrade import marker, next_charter
+from p2pledger.node.home.home import Home
+from p2pledger.node.maintenance import snapshot
+from p2pledger.node.maintenance.resync import stopped
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, UnknownRules
 from p2pledger.primitives.ids import AccountKey, Epoch, Height, Millis, Nonce, TransactionId, View
@@ -101,7 +101,7 @@ def test_the_chain_goes_on_by_rules_2(tmp_path: Path) -> None:
         assert node.register(901) == last + 1
         first = node.ledger.block(Height(last + 1))
         assert first is not None and (first.header.version, first.header.epoch) == (2, 1)
-        present = charters.present(node.engine.executor.executed, node.engine.executor.state)
+        present = epoch_configs.present(node.engine.executor.executed, node.engine.executor.state)
         assert (present.rules, present.first) == (2, last + 1)
     with stopped(home, BOTH) as stores:
         assert stores.rebuild(lambda *_: None).height > last

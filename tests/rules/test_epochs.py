@@ -5,19 +5,19 @@ from typing import Any
 
 import pytest
 
-from p2pledger.chain.charter import Charters, first_charter
+from p2pledger.chain.epoch_config import Charters, first_charter
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.engine.executor import Executor, genesis_flush
 from p2pledger.engine.ports import AppendBlock, PutBody
 from p2pledger.engine.proposals import Selection, build
 from p2pledger.execution.contract import Call, Outcome
 from p2pledger.health.application import HealthApplication
-from p2pledger.health.consent import ConsentRevoke
+from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import Epoch, Height
 from p2pledger.rules import one
 from p2pledger.sim.application import RegisterApplication
-from p2pledger.sim.founding import WALL_START_MS
+from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.state.view import StateView, Writes
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 from tests.unit.engine.test_checkpoints import BATCH, FOUNDING, pooled

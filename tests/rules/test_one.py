@@ -3,7 +3,7 @@
 from typing import get_args
 
 from p2pledger.execution.evidence import ValidatorEvidence
-from p2pledger.health.catalogue import AnyOperation
+from p2pledger.health.registry import AnyOperation
 from p2pledger.primitives.errors import Code
 from p2pledger.rules import one, two
 from tests.rules.replay import reached

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.chain.charter import Charters, adopted, first_charter
+from p2pledger.chain.epoch_config import Charters, adopted, first_charter
 from p2pledger.chain.genesis import parse_genesis
 from p2pledger.cli.main import exit_status
 from p2pledger.engine.executor import Executor, genesis_flush
@@ -11,7 +11,7 @@ from p2pledger.engine.proposals import Selection, build
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput, UnknownRules
 from p2pledger.sim.application import RegisterApplication
-from p2pledger.sim.founding import WALL_START_MS
+from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 from tests.unit.engine.test_checkpoints import FOUNDING
 

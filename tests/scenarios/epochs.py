@@ -3,14 +3,14 @@
 from msgspec.structs import replace
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.charter import Charter, NextCharter, first_charter
+from p2pledger.chain.epoch_config import Charter, NextCharter, first_charter
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.validators import ValidatorSet
 from p2pledger.consensus.certificates import build_certificate
+from p2pledger.consensus.epoch_change import Passage
 from p2pledger.consensus.messages import Certificate, Kind, ballot_statement
-from p2pledger.consensus.passage import Passage
 from p2pledger.primitives.ids import Epoch, Height, Millis, View
-from p2pledger.sim.founding import found
+from p2pledger.sim.consortium import found
 
 _EVERYBODY = found(8, Parameters())
 KEYS = {key.public: key for key in _EVERYBODY.consensus}

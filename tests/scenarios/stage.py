@@ -10,7 +10,7 @@ from collections.abc import Iterable
 import msgspec
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.charter import Charters, NextCharter, first_charter
+from p2pledger.chain.epoch_config import Charters, NextCharter, first_charter
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.statement import Claim
 from p2pledger.consensus import effects as do
@@ -38,7 +38,7 @@ from p2pledger.consensus.verification import verify_message
 from p2pledger.engine.ports import AppendBlock, PutJournal
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import Epoch, Height, Millis, ValidatorId, View
-from p2pledger.sim.founding import found
+from p2pledger.sim.consortium import found
 from p2pledger.storage.memory import MemoryLedgerStore
 
 LETTERS = "abcdefghijklm"

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.chain import statement as statements
-from p2pledger.chain.charter import Charters
+from p2pledger.chain.epoch_config import Charters
 from p2pledger.consensus import certificates, verification
 from p2pledger.consensus.messages import (
     Certificate,
@@ -25,7 +25,7 @@ from p2pledger.consensus.verification import verify_message
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import ChainId, Epoch, Height, Signature, ValidatorId, View
-from p2pledger.sim.founding import seeded_key
+from p2pledger.sim.consortium import seeded_key
 from tests.attack import Check, Without
 from tests.scenarios.stage import Stage
 

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from p2pledger.chain.charter import Charters
+from p2pledger.chain.epoch_config import Charters
 from p2pledger.consensus.messages import Message, NewView, Prepare, PrePrepare, Signed
 from p2pledger.consensus.verification import verify_message
 from p2pledger.messages import RangeReply, SyncBlock

@@ -12,12 +12,12 @@ from p2pledger.consensus import events as on
 from p2pledger.consensus.journal import BlockRecord
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import EngineEffect, Now, Transmit
-from p2pledger.engine.proposing import Proposing
+from p2pledger.engine.proposer import Proposing
 from p2pledger.messages import BatchAnnounce, parse_message
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Epoch, Height, Millis, Nonce, Signature, View
 from p2pledger.sim.application import Put
-from p2pledger.sim.founding import WALL_START_MS
+from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.sim.world import World
 from tests.unit.engine.test_proposals import pooled
 

@@ -1,9 +1,9 @@
 """P18 from outside: who knows nothing but the genesis believes what a running chain's later members have signed."""
 
-from p2pledger.chain.charter import Charters
+from p2pledger.chain.epoch_config import Charters
 from p2pledger.chain.genesis import Parameters
 from p2pledger.consensus.anchor import Anchor, check_anchor
-from p2pledger.consensus.passage import follow
+from p2pledger.consensus.epoch_change import follow
 from p2pledger.engine.catchup import passages
 from p2pledger.primitives.ids import Height
 from p2pledger.sim.members import adopt

@@ -5,12 +5,12 @@ from copy import deepcopy
 import pytest
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.charter import Charters
+from p2pledger.chain.epoch_config import Charters
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
 from p2pledger.consensus.messages import Commit, Message, Prepare, PrePrepare
 from p2pledger.consensus.repetition import newest_by
-from p2pledger.engine.inquiries import Inquiries
+from p2pledger.engine.restart_queries import Inquiries
 from p2pledger.messages import InquiryAnswer
 from tests.scenarios.stage import Stage
 

@@ -6,17 +6,17 @@ from collections.abc import Iterator
 from importlib.resources import files
 
 from p2pledger.chain.transaction import parse, sign
-from p2pledger.client.records.ingest import Origin, Prepared, prepare_bundle
-from p2pledger.client.records.manifest import compartments_of
-from p2pledger.client.wallet.consents import grant_consent, issue_credential, register_identity, request_access
-from p2pledger.client.wallet.keyring import OrganisationWallet, Persona, Wallet
+from p2pledger.custodian.ingest.seal import Origin, Prepared, prepare_bundle
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import Height, Millis, Nonce
+from p2pledger.records.manifest import compartments_of
 from p2pledger.rules import one
-from p2pledger.sim.founding import WALL_START_MS
+from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.sim.workload import Workload
 from p2pledger.sim.world import World
+from p2pledger.wallet.consents import grant_consent, issue_credential, register_identity, request_access
+from p2pledger.wallet.keyring import OrganisationWallet, Persona, Wallet
 
 SHORTEST = 7
 PUBLIC = {"transaction", "practitioner", "organisation", "hospital"}

@@ -8,11 +8,11 @@ from p2pledger.chain.genesis import Parameters
 from p2pledger.consensus import events as on
 from p2pledger.consensus.messages import ViewChange
 from p2pledger.consensus.recovery import FLOOR_LAG_HEIGHTS
-from p2pledger.engine.awaited import AT_ONCE, EVERY_MS, AwaitedHeights
+from p2pledger.engine.empty_blocks import AT_ONCE, EVERY_MS, AwaitedHeights
 from p2pledger.engine.events import EngineEffect, Note, Now, Transmit, Woke
-from p2pledger.engine.following import Following
-from p2pledger.engine.pulse import Pulse
+from p2pledger.engine.peer_activity import Pulse
 from p2pledger.engine.timers import Timers
+from p2pledger.engine.view_follower import Following
 from p2pledger.gossip import Router
 from p2pledger.messages import AWAITED, HeaderRequest, Status
 from p2pledger.primitives import limits

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from p2pledger.chain.batch import Batch, batch_id, check_batch, parse_batch, seal
 from p2pledger.chain.block import Header, transaction_root, unsettled_after
-from p2pledger.chain.charter import Charters, first_charter
+from p2pledger.chain.epoch_config import Charters, first_charter
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.transaction import Transaction, parse, sign
 from p2pledger.consensus.messages import Certificate, Vote, ballot_statement
@@ -26,8 +26,8 @@ from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import BatchId, BlockHash, ChainId, Height, Millis, NodeId, Nonce, Signature
 from p2pledger.sim.application import Put, RegisterApplication
+from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.sim.core.host import block_on
-from p2pledger.sim.founding import WALL_START_MS
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.sync import Syncer, Unproven, check_range
 from tests.seeded.voices import EPOCH, Voices, noise, require

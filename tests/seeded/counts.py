@@ -7,7 +7,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from random import Random
 
-from p2pledger.chain.charter import first_charter
+from p2pledger.chain.epoch_config import first_charter
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.statement import Claim
 from p2pledger.consensus import effects as do

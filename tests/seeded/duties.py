@@ -10,7 +10,7 @@ from random import Random
 from msgspec.structs import replace
 
 from p2pledger.chain.batch import Batch, JunkBatch, check_batch, parse_batch, seal
-from p2pledger.chain.charter import Charters, first_charter
+from p2pledger.chain.epoch_config import Charters, first_charter
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.receipt import executed
 from p2pledger.chain.transaction import Transaction, parse, sign
@@ -30,7 +30,7 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, InvalidInput
 from p2pledger.primitives.ids import BatchId, BlockHash, Height, Millis, NodeId, Nonce, View
 from p2pledger.sim.application import Put, RegisterApplication
-from p2pledger.sim.founding import WALL_START_MS, seeded_key
+from p2pledger.sim.consortium import WALL_START_MS, seeded_key
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 from tests.seeded.voices import CONSORTIUM, EPOCH, Voices, noise, require
 

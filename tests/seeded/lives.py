@@ -1,7 +1,7 @@
 """Consortia whose machines have mishaps, after each of which everybody votes again; each seed has one family."""
 
 from p2pledger.sim import campaign
-from p2pledger.sim.mishaps import ALL, FAMILIES, GAPS
+from p2pledger.sim.machine_faults import ALL, FAMILIES, GAPS
 
 PROFILES = (*FAMILIES, ALL)
 """Of the seeds below GAPS_FROM, in turn; those above have ledgers that lack certificates."""

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterable
 from random import Random
 
-from p2pledger.chain.charter import Charters, first_charter
+from p2pledger.chain.epoch_config import Charters, first_charter
 from p2pledger.chain.genesis import Parameters
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
@@ -22,8 +22,8 @@ from p2pledger.consensus.replica import Replica
 from p2pledger.consensus.verification import verify_message
 from p2pledger.engine.ports import AppendBlock, LedgerWrite, PutJournal
 from p2pledger.primitives.ids import BlockHash, Height, ValidatorId, View
+from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.core.host import block_on
-from p2pledger.sim.observer import InvariantBroken
 from p2pledger.storage.memory import MemoryLedgerStore
 from tests.seeded.story import Story
 from tests.seeded.voices import EPOCH, Voices, require

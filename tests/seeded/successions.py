@@ -8,9 +8,9 @@ from random import Random
 
 from msgspec.structs import replace
 
-from p2pledger.chain.charter import Charter, Charters
+from p2pledger.chain.epoch_config import Charter, Charters
 from p2pledger.chain.validators import ValidatorSet
-from p2pledger.consensus.passage import Passage, RivalPassage, follow
+from p2pledger.consensus.epoch_change import Passage, RivalPassage, follow
 from p2pledger.primitives.errors import Code, ProofError
 from p2pledger.primitives.ids import Epoch
 from tests.rules.test_adoption import Chain

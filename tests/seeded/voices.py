@@ -23,10 +23,10 @@ from p2pledger.consensus.messages import (
 )
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import Epoch, Signature, ValidatorId, View
+from p2pledger.sim.checker import InvariantBroken
+from p2pledger.sim.consortium import Consortium, found
 from p2pledger.sim.core.host import block_on
 from p2pledger.sim.core.signatures import Oracle
-from p2pledger.sim.founding import Consortium, found
-from p2pledger.sim.observer import InvariantBroken
 
 EPOCH = Epoch(0)
 CONSORTIUM = lru_cache(maxsize=64)(found)

@@ -7,7 +7,7 @@ from collections import Counter
 from typing import TYPE_CHECKING
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.charter import Charters
+from p2pledger.chain.epoch_config import Charters
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
 from p2pledger.consensus.journal import LockRecord, ViewRecord, VoteRecord
@@ -15,7 +15,7 @@ from p2pledger.consensus.messages import Certificate, Commit, Message, NewView, 
 from p2pledger.consensus.verification import verify_message
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import BlockHash
-from p2pledger.sim.observer import InvariantBroken
+from p2pledger.sim.checker import InvariantBroken
 from tests.seeded.voices import require
 
 if TYPE_CHECKING:

@@ -11,19 +11,19 @@ from typing import cast
 import structlog
 import trio
 
-from p2pledger.chain.charter import NextCharter
-from p2pledger.chain.newcomer import Newcomer
+from p2pledger.chain.epoch_config import NextCharter
+from p2pledger.chain.new_member import Newcomer
 from p2pledger.chain.validators import quorum
 from p2pledger.client.members import membership
-from p2pledger.client.wallet.consents import events_of
 from p2pledger.execution.contract import Application
 from p2pledger.execution.governance import CastVote, Periods, ProposalMade, Propose
 from p2pledger.execution.proposals import Change, SeatsChange
-from p2pledger.node.ceremony import init_member, install_genesis
-from p2pledger.node.home import Home
-from p2pledger.node.papers import card_from_json
+from p2pledger.node.genesis.ceremony import init_member, install_genesis
+from p2pledger.node.genesis.files import card_from_json
+from p2pledger.node.home.home import Home
 from p2pledger.rules import KNOWN, two
-from p2pledger.sim.founding import WALL_START_MS
+from p2pledger.sim.consortium import WALL_START_MS
+from p2pledger.wallet.consents import events_of
 from tests.simulation.homes import NAMES, Running, World
 
 NEWCOMERS = ("Hill", "Dale", "Moor")

@@ -12,13 +12,15 @@ from typing import Any
 from msgspec.structs import replace
 
 from p2pledger.chain.genesis import Founding
-from p2pledger.health import keys, medicine_stock, medicines, trials, vitals
-from p2pledger.health.catalogue import decode_event
+from p2pledger.health import state_keys, trials, vitals
+from p2pledger.health.medicines import contracts as medicines_contracts
+from p2pledger.health.medicines import stock
+from p2pledger.health.registry import decode_event
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import Code
 from p2pledger.rules import one
 from p2pledger.sim import Workload, World
-from p2pledger.sim.founding import WALL_START_MS
+from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.state.view import Writes
 from tests.unit.execution.ledger import hash32, id16
 from tests.unit.health.medicines import short
@@ -30,19 +32,21 @@ class WithProduct(type(one.RULES)):
     """Simulated founders are all hospitals, so the first one has its product from the genesis."""
 
     def genesis_writes(self, founding: Founding) -> Writes:
-        return {**super().genesis_writes(founding), keys.product(PRODUCT): founding.genesis.cards[0].organisation}
+        return {**super().genesis_writes(founding), state_keys.product(PRODUCT): founding.genesis.cards[0].organisation}
 
 
 class Cheats(Workload, ABC):
     """What the three have in common."""
 
     def __init__(self) -> None:
-        super().__init__(WithProduct({**one.CONTRACTS, **medicines.CONTRACTS, **trials.CONTRACTS, **vitals.CONTRACTS}))
+        super().__init__(
+            WithProduct({**one.CONTRACTS, **medicines_contracts.CONTRACTS, **trials.CONTRACTS, **vitals.CONTRACTS})
+        )
         self.reached = Counter[str]()
         self._sent: dict[bytes, tuple[int, Record]] = {}
 
     def operations(self, random: Random, round_: int) -> Sequence[Record]:
-        return [medicines.UnitSuspect(random.randbytes(16))]
+        return [medicines_contracts.UnitSuspect(random.randbytes(16))]
 
     def submit(self, world: World, round_: int) -> None:
         if executor_of(world) is not None:
@@ -80,15 +84,17 @@ class Dispensers(Cheats):
     def cheat(self, world: World, round_: int) -> None:
         chance, number = world.random, world.random.randrange(3)
         case, units = short(f"case {number}"), tuple(sorted(id16(f"{number} {serial}") for serial in range(6)))
-        if executor_of(world).state.get(keys.pack(case)) is None:
-            self.send(world, 0, medicines.UnitsCommission(PRODUCT, short("lot"), 2 * WALL_START_MS, case, units))
+        if executor_of(world).state.get(state_keys.pack(case)) is None:
+            self.send(
+                world, 0, medicines_contracts.UnitsCommission(PRODUCT, short("lot"), 2 * WALL_START_MS, case, units)
+            )
         elif chance.random() < 0.4:
-            left = medicine_stock.pack_of(case, executor_of(world).state).units
-            self.send(world, 0, medicines.PackShip(case, world.consortium.accounts[1].public, False))
-            self.send(world, 1, medicines.PackReceive(case, left, ()))
-            self.send(world, 0, medicines.PackShipVoid(case))
+            left = stock.pack_of(case, executor_of(world).state).units
+            self.send(world, 0, medicines_contracts.PackShip(case, world.consortium.accounts[1].public, False))
+            self.send(world, 1, medicines_contracts.PackReceive(case, left, ()))
+            self.send(world, 0, medicines_contracts.PackShipVoid(case))
         else:
-            scan = medicines.UnitsDispense((chance.choice(units),), hash32(f"round {round_}"))
+            scan = medicines_contracts.UnitsDispense((chance.choice(units),), hash32(f"round {round_}"))
             for sender in chance.sample([0, 0, 1, 1, 2], 4):
                 self.send(world, sender, scan)
 
@@ -96,23 +102,23 @@ class Dispensers(Cheats):
         cases, holders, given = {}, {}, {}
         for sender, operation, code, _ in self.decided(world):
             match operation, code:
-                case medicines.UnitsCommission(), Code.OK:
+                case medicines_contracts.UnitsCommission(), Code.OK:
                     assert cases.keys().isdisjoint(operation.units), "a package was made twice"
                     cases |= dict.fromkeys(operation.units, operation.pack)
                     holders[operation.pack] = sender
-                case medicines.PackShip(), Code.OK:
+                case medicines_contracts.PackShip(), Code.OK:
                     assert holders[operation.pack] == sender, "somebody else than its holder has used a case"
                     holders[operation.pack] = None
-                case medicines.PackReceive() | medicines.PackShipVoid(), Code.OK:
+                case medicines_contracts.PackReceive() | medicines_contracts.PackShipVoid(), Code.OK:
                     assert holders[operation.pack] is None, "a case has two holders"
                     holders[operation.pack] = sender
-                case medicines.UnitsDispense(units=(unit,)), Code.OK:
+                case medicines_contracts.UnitsDispense(units=(unit,)), Code.OK:
                     assert unit not in given, "a package was dispensed twice"
                     assert holders[cases[unit]] == sender, "somebody else than its holder has used a case"
                     given[unit] = operation.record
-                case medicines.UnitsDispense(units=(unit,)), Code.E_UNIT_GONE:
+                case medicines_contracts.UnitsDispense(units=(unit,)), Code.E_UNIT_GONE:
                     self.reached["two at once" if given[unit] == operation.record else "replayed scan"] += 1
-                case medicines.UnitsDispense(), Code.E_NOT_OWNER:
+                case medicines_contracts.UnitsDispense(), Code.E_NOT_OWNER:
                     self.reached["copy elsewhere"] += 1
 
 
@@ -175,5 +181,5 @@ class SwitchingSponsor(Cheats):
             else:
                 versions.append((operation.design, phase))
                 self.reached[f"design when {phase}"] += 1
-        kept = [trials.decode_version(data) for _, data in executor_of(world).state.scan(keys.STUDY_VERSION)]
+        kept = [trials.decode_version(data) for _, data in executor_of(world).state.scan(state_keys.STUDY_VERSION)]
         assert [(version.design, version.phase) for version in kept] == versions, "a version was lost or backdated"

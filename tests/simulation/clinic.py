@@ -9,9 +9,10 @@ from collections.abc import Callable, Sequence
 from random import Random
 from typing import TYPE_CHECKING
 
-from p2pledger.health import keys
-from p2pledger.health.access import Access
-from p2pledger.health.consent import (
+from p2pledger.health import state_keys
+from p2pledger.health.access.contracts import Access
+from p2pledger.health.access.log import LogLine, decode_head, decode_line, line_hash
+from p2pledger.health.consent.contracts import (
     AccessRequest,
     ActorOpening,
     Consent,
@@ -20,18 +21,17 @@ from p2pledger.health.consent import (
     actor_commit,
     sign_pop,
 )
-from p2pledger.health.credentials import CredentialIssue
-from p2pledger.health.directory import IdentityRegister, IdentityResume, IdentitySuspend
-from p2pledger.health.log import LogLine, decode_head, decode_line, line_hash
-from p2pledger.health.purposes import Purpose
-from p2pledger.health.records import RecordBatch
+from p2pledger.health.consent.purposes import Purpose
+from p2pledger.health.identity.credentials import CredentialIssue
+from p2pledger.health.identity.directory import IdentityRegister, IdentityResume, IdentitySuspend
+from p2pledger.health.records.batches import RecordBatch
 from p2pledger.health.vocabulary import IdentityKind
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import AccountKey, Bytes16, Millis
 from p2pledger.rules import one
-from p2pledger.sim.founding import WALL_START_MS, seeded_key
+from p2pledger.sim.consortium import WALL_START_MS, seeded_key
 from p2pledger.sim.workload import Workload
 
 if TYPE_CHECKING:
@@ -199,19 +199,19 @@ class Clinic(Workload):
         shown = 0
         for person in self.people[:PATIENTS]:
             shown += self._check_log(person.did, state)
-        accesses = sum(1 for _ in state.scan(keys.ACCESS))
+        accesses = sum(1 for _ in state.scan(state_keys.ACCESS))
         assert shown == accesses, f"I-9: {accesses} accesses were decided, the logs show {shown}"
 
     def _check_log(self, pid: bytes, state: "StateView") -> int:
         count, last = 0, b""
-        for _, data in state.scan(keys.log_lines(pid)):
+        for _, data in state.scan(state_keys.log_lines(pid)):
             count += 1
             assert self._lines.setdefault((pid, count), data) == data, f"I-9: line {count} of a log has changed"
             if count > self._judged.get(pid, 0):
                 self._judge(decode_line(data), state)
                 self._judged[pid] = count
             last = data
-        head = state.get(keys.log_head(pid))
+        head = state.get(state_keys.log_head(pid))
         if head is None:
             assert count == 0, "I-9: a log without a head"
             return 0
@@ -225,7 +225,7 @@ class Clinic(Workload):
         if line.decision != 0:
             return
         assert line.basis == "consent", f"nobody may read by {line.basis} in this clinic"
-        data = state.get(keys.consent(line.pid, line.consent_id or b""))
+        data = state.get(state_keys.consent(line.pid, line.consent_id or b""))
         assert data is not None, "F-01: allowed by a consent that is not there"
         consent = decode(Consent, data, limits.STATE_VALUE_BYTES_MAX)
         terms = consent.terms
@@ -233,7 +233,7 @@ class Clinic(Workload):
         assert consent.revoked is None or line.height <= consent.revoked, "F-06: allowed after it was revoked"
         assert line.purpose in COVERED[terms.purposes[0]], f"I-8: {terms.purposes[0]} gave {line.purpose}"
         assert set(line.compartments) <= set(terms.compartments or ()), "F-02: allowed beyond the scope"
-        stored = state.get(keys.access(line.access_id))
+        stored = state.get(state_keys.access(line.access_id))
         assert stored is not None
         request = decode(Access, stored, limits.STATE_VALUE_BYTES_MAX).request
         opening = request.actor_opening
@@ -243,7 +243,7 @@ class Clinic(Workload):
 
     def _count_uses(self, line: LogLine, terms: ConsentGrant, state: "StateView") -> None:
         if terms.max_uses:
-            lines = (decode_line(data) for _, data in state.scan(keys.log_lines(line.pid)))
+            lines = (decode_line(data) for _, data in state.scan(state_keys.log_lines(line.pid)))
             uses = sum(1 for other in lines if other.consent_id == line.consent_id and other.decision == 0)
             assert uses <= terms.max_uses, f"F-05: {uses} uses of {terms.max_uses}"
 

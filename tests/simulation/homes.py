@@ -12,18 +12,18 @@ import trio
 
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.client.links import Node
-from p2pledger.client.wallet.keyring import Persona, Wallet
 from p2pledger.engine.events import Now
-from p2pledger.node.ceremony import create_consortium
-from p2pledger.node.home import Home
+from p2pledger.node.environment import Surroundings
+from p2pledger.node.genesis.ceremony import create_consortium
+from p2pledger.node.home.home import Home
+from p2pledger.node.home.stores import opened_stores
 from p2pledger.node.node import MemberNode
-from p2pledger.node.stores import opened_stores
-from p2pledger.node.surroundings import Surroundings
 from p2pledger.primitives.crypto import SigningKey
-from p2pledger.sim.founding import WALL_START_MS
+from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.sim.whole import determinism
 from p2pledger.sim.whole.member_clients import PATIENCE
 from p2pledger.sim.whole.memory_network import MemoryNetwork, MemoryTransport
+from p2pledger.wallet.keyring import Persona, Wallet
 
 T = TypeVar("T")
 NAMES = ("North", "East", "South", "West")

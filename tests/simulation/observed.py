@@ -15,8 +15,8 @@ from p2pledger.engine.events import EngineEvent, LinkDown, LinkUp, ObserverLinke
 from p2pledger.messages import Certified, RangeReply, parse_message
 from p2pledger.observers import Guests, ObserverPass, Reception, ServingNode, Sources, is_stale
 from p2pledger.sim.adversaries import Adversary
+from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.node import SimNode
-from p2pledger.sim.observer import InvariantBroken
 from p2pledger.sim.world import World
 
 LOOK_MS = 1_000

@@ -12,17 +12,17 @@ from pathlib import Path
 import structlog
 import trio
 
-from p2pledger.chain.charter import Charters
 from p2pledger.chain.continuation import NextGenesis, SignedNextGenesis
+from p2pledger.chain.epoch_config import Charters
 from p2pledger.chain.genesis import Founding, encode, parse_genesis
-from p2pledger.client.wallet.following import check_known, check_offer
-from p2pledger.consensus.refounding import rival_tip, voters_of
-from p2pledger.node import refounding
-from p2pledger.node.ceremony import combine_signatures, init_member
-from p2pledger.node.closing import ClosingPaper, close
-from p2pledger.node.home import Home
+from p2pledger.consensus.chain_recovery import rival_tip, voters_of
+from p2pledger.node.chain_recovery import new_chain
+from p2pledger.node.chain_recovery.closing_statement import ClosingPaper, close
+from p2pledger.node.genesis.ceremony import combine_signatures, init_member
+from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.sim.founding import WALL_START_MS
+from p2pledger.sim.consortium import WALL_START_MS
+from p2pledger.wallet.chain_recovery import check_known, check_offer
 from tests.simulation.homes import NAMES, Running, World
 
 DAY_MS = 86_400_000
@@ -54,18 +54,18 @@ def refound(world: World, left: Sequence[Home], new: Sequence[str], begins_ms: i
     """Those who are left, and new members in the place of the others, as the manual says."""
     papers = [close(home) for home in left]
     highest = max(zip(papers, left, strict=True), key=lambda one: one[0].certificate.rank)[1]
-    cards = [refounding.member_card(home) for home in left]
+    cards = [new_chain.member_card(home) for home in left]
     cards += [init_member(world.folder / name.lower(), name, "hospital") for name in new]
     names = [*(home.card.name for home in left), *new]
-    made = refounding.prepare(highest, papers, cards, f"Again with {names[0]}", begins_ms)
+    made = new_chain.prepare(highest, papers, cards, f"Again with {names[0]}", begins_ms)
     file = world.folder / f"inheritance of {names[0]}"
     made.write_inheritance(file)
     roots = [world.folder / name.lower() for name in names]
-    signatures = [refounding.sign(root, made.genesis, file, WALL_START_MS) for root in roots]
+    signatures = [new_chain.sign(root, made.genesis, file, WALL_START_MS) for root in roots]
     signed = parse_genesis(encode(combine_signatures(made.genesis, signatures)))
     assert isinstance(signed, SignedNextGenesis)
     for root in roots:
-        refounding.install(root, signed, file, begins_ms)
+        new_chain.install(root, signed, file, begins_ms)
     return made.genesis, [world.home(name, names) for name in names]
 
 

@@ -5,7 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from p2pledger.health import medicine_stock, medicines, trials, vitals
+from p2pledger.health import trials, vitals
+from p2pledger.health.medicines import contracts as medicines_contracts
+from p2pledger.health.medicines import stock
 from p2pledger.sim import InvariantBroken, draw, run_plan
 from tests.simulation.cheats import Cheats, Dispensers, LyingGateway, SwitchingSponsor
 
@@ -32,7 +34,7 @@ def test_every_cheat_is_tried_and_fails(kind: type[Cheats], wanted: set[str]) ->
 @pytest.mark.parametrize(
     ("kind", "heedless", "noticed"),
     [
-        (Dispensers, (medicines, "_there", medicine_stock.unit_of), "dispensed twice"),
+        (Dispensers, (medicines_contracts, "_there", stock.unit_of), "dispensed twice"),
         (LyingGateway, (vitals, "_house_of", lambda call, state: bytes(16)), "another house"),
         (SwitchingSponsor, (trials, "_own_study", lambda study, _, state: trials.study_of(study, state)), "a rival"),
     ],

@@ -5,9 +5,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.health import evaluator
-from p2pledger.health.consent import Consent
-from p2pledger.health.evaluator import judge
+from p2pledger.health.consent import evaluator
+from p2pledger.health.consent.contracts import Consent
+from p2pledger.health.consent.evaluator import judge
 from p2pledger.primitives.errors import Code
 from p2pledger.sim import InvariantBroken, draw, run_plan
 from tests.simulation.clinic import Clinic

@@ -10,11 +10,11 @@ import pytest
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.validators import ValidatorSet
 from p2pledger.primitives import crypto
+from p2pledger.sim.checker import InvariantBroken
+from p2pledger.sim.consortium import found
 from p2pledger.sim.core import recovery_bound_ms, run_seed
 from p2pledger.sim.core.signatures import Ed25519, Oracle
 from p2pledger.sim.faults import AIMS
-from p2pledger.sim.founding import found
-from p2pledger.sim.observer import InvariantBroken
 
 REACHED = [
     "bad block",

@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from p2pledger.client.doctor import Diagnosis
-from p2pledger.client.visits import VISIT_S_MAX, visit_all
+from p2pledger.client.node_survey import VISIT_S_MAX, visit_all
 from p2pledger.sim.whole.machine import Hazards, Machine
 from tests.simulation.ward import HOUR_MS, NAMED_S, Ward, running
 

@@ -13,7 +13,7 @@ from p2pledger.messages import Agreement
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import BlockHash, Epoch, Height, ValidatorId, View
 from p2pledger.sim.adversaries import Adversary, Equivocator, Silent
-from p2pledger.sim.founding import WALL_START_MS, found
+from p2pledger.sim.consortium import WALL_START_MS, found
 from p2pledger.sim.world import World
 
 

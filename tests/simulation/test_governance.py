@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.chain.genesis import Card, Parameters, sign_card
-from p2pledger.chain.newcomer import Newcomer
+from p2pledger.chain.new_member import Newcomer
 from p2pledger.execution import proposals, readiness
 from p2pledger.execution.contract import Call
 from p2pledger.execution.governance import CastVote, Periods, Propose
@@ -17,8 +17,8 @@ from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import AccountKey, Bytes16, Height, Millis, NodeId, TransactionId
 from p2pledger.rules import two
 from p2pledger.sim.campaign import demand_progress, go_through_faults
+from p2pledger.sim.consortium import organisation
 from p2pledger.sim.faults import Faults
-from p2pledger.sim.founding import organisation
 from p2pledger.sim.workload import Workload
 from p2pledger.sim.world import World
 from tests.simulation.clinic import Clinic

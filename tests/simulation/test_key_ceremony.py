@@ -6,19 +6,20 @@ from random import Random
 import pytest
 
 from p2pledger.chain.validators import faults
-from p2pledger.health import joint_key, key_duties
+from p2pledger.health.threshold_key import contracts as threshold_key_contracts
+from p2pledger.health.threshold_key import key_duties
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import sha256
 from p2pledger.rules import one
 from p2pledger.sim import draw, run_plan
-from p2pledger.sim.founding import WALL_START_MS
+from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.sim.workload import Workload
 from p2pledger.sim.world import World
 from p2pledger.state.view import StateView
 from p2pledger.threshold.dkg import CeremonyId
 from p2pledger.threshold.group import Scalar, base_times
 from p2pledger.threshold.participant import Participant
-from p2pledger.threshold.sharing import combine
+from p2pledger.threshold.shamir import combine
 from tests.simulation.clinic import Clinic
 
 
@@ -56,9 +57,11 @@ class KeyCeremonies(Workload):
 
     def _late(self, world: World, following: CeremonyId, validator: bytes, state: StateView) -> bytes | None:
         """The share that t others did not wait for."""
-        active = joint_key.active_key(following.key_epoch, state)
+        active = threshold_key_contracts.active_key(following.key_epoch, state)
         assert active is not None
-        ceremony = joint_key.ceremony_of(CeremonyId(following.key_epoch, active.key.share_epoch, 0), state)
+        ceremony = threshold_key_contracts.ceremony_of(
+            CeremonyId(following.key_epoch, active.key.share_epoch, 0), state
+        )
         assert ceremony is not None
         participant = self._participant(world, ceremony.id, validator)
         share = key_duties.late_share(ceremony.id, participant, validator, state)
@@ -73,12 +76,16 @@ class KeyCeremonies(Workload):
 
     def _wanted(self, state: StateView, now: int) -> CeremonyId:
         """The first key, then one refresh after the other."""
-        active = joint_key.newest_key(state)
-        return joint_key.next_key(state, now) if active is None else joint_key.next_sharing(active, state, now)
+        active = threshold_key_contracts.newest_key(state)
+        return (
+            threshold_key_contracts.next_key(state, now)
+            if active is None
+            else threshold_key_contracts.next_sharing(active, state, now)
+        )
 
     def check(self, state: StateView) -> None:
         """One joint key for each epoch, at every node and through every refresh, and its shares on t disks at least."""
-        active = joint_key.newest_key(state)
+        active = threshold_key_contracts.newest_key(state)
         if active is None:
             return
         key = active.key

@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from p2pledger.sim.mishaps import LIVES
+from p2pledger.sim.machine_faults import LIVES
 from p2pledger.sim.plan import Plan, draw
 from tests.mutants.mutant import load_all
 from tests.seeded.lives import CAMPAIGN, NODES, profile_of, run_seed

@@ -15,11 +15,11 @@ from msgspec.structs import replace
 
 from p2pledger.engine.events import EngineEffect, Write
 from p2pledger.engine.ports import LedgerWrite, PutJournal
+from p2pledger.node.client_port.receipts import Receipts
 from p2pledger.node.driver import Driver
-from p2pledger.node.receipts import Receipts
 from p2pledger.primitives.errors import Divergence
+from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.faults import AIMS
-from p2pledger.sim.observer import InvariantBroken
 from p2pledger.sim.whole.machine import Hazards
 from p2pledger.sim.whole.nodes import Trouble, draw, run_seed, run_trouble
 from p2pledger.storage.ledger import LmdbLedgerStore

@@ -6,7 +6,7 @@ import pytest
 
 from p2pledger.consensus.window import Window
 from p2pledger.sim.campaign import run_plan, run_seed
-from p2pledger.sim.observer import InvariantBroken
+from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.plan import Plan
 from tests.attack import Without
 

@@ -8,11 +8,12 @@ import trio
 
 from p2pledger.chain.block import Header
 from p2pledger.chain.genesis import Parameters
-from p2pledger.engine import history, retention, showing
+from p2pledger.engine import retention
 from p2pledger.engine.archive import ArchiveReader
-from p2pledger.engine.condition import ProblemKind
+from p2pledger.engine.diagnosis import ProblemKind
 from p2pledger.engine.retention import Retention
-from p2pledger.node.archives import verify_archive
+from p2pledger.engine.statesync import pruned_blocks, serve
+from p2pledger.node.maintenance.archives import verify_archive
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import Height
@@ -34,8 +35,8 @@ def short_lives(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "PRUNE_DISTANCE_HEIGHTS", 2 * limits.WINDOW_MAX)
     monkeypatch.setattr(retention, "STEP_HEIGHTS", 9)
     monkeypatch.setattr(retention, "LOOK_MS", 300)
-    monkeypatch.setattr(history, "PAST_BYTES_MAX", 3_000)
-    monkeypatch.setattr(showing, "PARTS_EACH", 32)
+    monkeypatch.setattr(pruned_blocks, "PAST_BYTES_MAX", 3_000)
+    monkeypatch.setattr(serve, "PARTS_EACH", 32)
 
 
 def archived_by(node: SimNode) -> set[int]:
@@ -98,7 +99,7 @@ def test_who_comes_back_when_nobody_has_the_blocks_takes_headers_and_state() -> 
     assert min(world.nodes[index].ledger.gone() for index in (0, 1, 2)) > away.ledger.tip()
     world.restart(AWAY)
     lives(world, 180)
-    world.run_until(world.now + 2 * showing.IDLE_MS)  # the first checkpoint shown may be too near to what is gone
+    world.run_until(world.now + 2 * serve.IDLE_MS)  # the first checkpoint shown may be too near to what is gone
     world.observer.concluded(world.now)
     assert world.observer.reached["state taken"] == 1
     assert away.ledger.tip() >= max(world.heights()) - 1

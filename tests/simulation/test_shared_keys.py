@@ -12,11 +12,11 @@ from msgspec.structs import replace
 
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.transaction import parse
-from p2pledger.client import numbers
+from p2pledger.client import nonces
 from p2pledger.client.ledger import LedgerClient, Receipt
-from p2pledger.health.credentials import CredentialRevoke
-from p2pledger.health.directory import IdentityRegister
-from p2pledger.sim.founding import seeded_key
+from p2pledger.health.identity.credentials import CredentialRevoke
+from p2pledger.health.identity.directory import IdentityRegister
+from p2pledger.sim.consortium import seeded_key
 from p2pledger.sim.whole import determinism
 from p2pledger.sim.whole.member_clients import MemberClients, _issue
 from p2pledger.sim.whole.nodes import Nodes, Trouble, _fast_folder
@@ -69,8 +69,8 @@ class Gateways(MemberClients):
 def test_programs_with_one_key_do_not_hinder_each_other(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Even where all of them begin in the same lane."""
     chance = Random(seed)
-    choose = SimpleNamespace(randbelow=lambda most: 0 if most == numbers.LANES else chance.randrange(most))
-    monkeypatch.setattr(numbers, "secrets", choose)
+    choose = SimpleNamespace(randbelow=lambda most: 0 if most == nonces.LANES else chance.randrange(most))
+    monkeypatch.setattr(nonces, "secrets", choose)
     folder = Path(tempfile.mkdtemp(prefix="p2pledger-keys-", dir=_fast_folder()))
     try:
         trouble = Trouble(lasts_s=8.0, slow=5.0)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import trio
 
-from p2pledger.node import snapshot
+from p2pledger.node.maintenance import snapshot
 from tests.simulation.test_watch import Ward, running
 
 

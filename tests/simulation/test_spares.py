@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from p2pledger.sim.core.spares import run_seed
+from p2pledger.sim.core.standby import run_seed
 
 REACHED = [
     "blocks synced",

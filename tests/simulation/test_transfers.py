@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.pruned import prunable
-from p2pledger.engine import history, showing
 from p2pledger.engine.ports import PutPruned
+from p2pledger.engine.statesync import pruned_blocks, serve
 from p2pledger.messages import (
     PairsReply,
     PastBlock,
@@ -92,10 +92,10 @@ def lives(world: World, until: int) -> None:
 @pytest.fixture
 def small_answers(monkeypatch: pytest.MonkeyPatch) -> None:
     """A small state takes as many questions as a large one."""
-    monkeypatch.setattr(history, "PAST_BYTES_MAX", 2_000)
-    monkeypatch.setattr(showing, "PARTS_EACH", 4)
-    monkeypatch.setattr(showing, "ROWS_SEEN", 2)
-    monkeypatch.setattr(showing, "VIEW_MS", 400)
+    monkeypatch.setattr(pruned_blocks, "PAST_BYTES_MAX", 2_000)
+    monkeypatch.setattr(serve, "PARTS_EACH", 4)
+    monkeypatch.setattr(serve, "ROWS_SEEN", 2)
+    monkeypatch.setattr(serve, "VIEW_MS", 400)
 
 
 def comes_back(world: World, crash: float) -> None:

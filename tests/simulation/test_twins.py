@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from p2pledger.sim.observer import InvariantBroken
+from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.twins import Round, Scenario, count, draw, enumerate_scenarios, partitions, run_scenario
 
 ALONE: tuple[int, ...] = (0, 0, 1, 1, 2)

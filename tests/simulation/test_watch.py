@@ -7,8 +7,8 @@ from msgspec.structs import replace
 from structlog.testing import capture_logs
 
 from p2pledger.chain.transaction import parse, sign
-from p2pledger.engine.condition import ProblemKind
-from p2pledger.health.release import ReleaseEntry
+from p2pledger.engine.diagnosis import ProblemKind
+from p2pledger.health.key_release.policy import ReleaseEntry
 from p2pledger.node.verifier import Submission
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import Bytes16, Bytes32, Millis, Nonce, Signature

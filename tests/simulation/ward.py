@@ -10,7 +10,7 @@ from prometheus_client import CollectorRegistry
 from p2pledger.chain.genesis import Parameters
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.client.links import Node
-from p2pledger.engine.condition import Problem
+from p2pledger.engine.diagnosis import Problem
 from p2pledger.node.node import MemberNode
 from p2pledger.sim.whole import determinism
 from p2pledger.sim.whole.machine import Hazards, Machine

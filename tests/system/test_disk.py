@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from p2pledger.chain.block import Header
-from p2pledger.node.home import Home
+from p2pledger.node.home.home import Home
 from p2pledger.node.node import opened as opened_node
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.storage.ledger import LmdbLedgerStore

@@ -10,7 +10,7 @@ import pytest
 
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.gateway import DOCTOR, RULES, hospital
-from p2pledger.demo.stage import MEMBERS
+from p2pledger.demo.participants import MEMBERS
 from tests.hospital.readers import ward
 
 pytestmark = pytest.mark.system

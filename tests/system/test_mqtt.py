@@ -9,11 +9,11 @@ import pytest
 import trio
 from paho.mqtt import publish
 
-from p2pledger.client.vitals.mqtt import BrokerFeed, broker_at
-from p2pledger.client.vitals.serving import VitalsService
-from tests.unit.client.vitals.test_collecting import START
-from tests.unit.client.vitals.test_minutes import folder_in
-from tests.unit.client.vitals.test_serving import LINE
+from p2pledger.vitals.mqtt import BrokerFeed, broker_at
+from p2pledger.vitals.server import VitalsService
+from tests.unit.vitals.test_collector import START
+from tests.unit.vitals.test_minutes import folder_in
+from tests.unit.vitals.test_server import LINE
 
 pytestmark = pytest.mark.system
 PROGRAMS = Path(__file__).parents[2] / ".venv" / "bin"

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.node.ceremony import create_consortium
+from p2pledger.node.genesis.ceremony import create_consortium
 from tests.system.consortium import sh
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]

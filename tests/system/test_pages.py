@@ -12,7 +12,7 @@ import pytest
 pytestmark = [pytest.mark.system, pytest.mark.timeout(360)]
 
 ROOT = Path(__file__).parents[2]
-SHORTEST = "tests/pages/test_first_visit.py::test_a_patient_registers_allows_and_stops[2]"
+SHORTEST = "tests/browser/test_first_visit.py::test_a_patient_registers_allows_and_stops[2]"
 
 
 def test_a_patient_registers_allows_and_stops_in_a_browser(tmp_path: Path) -> None:

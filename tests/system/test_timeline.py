@@ -14,24 +14,24 @@ import trio
 from msgspec.structs import replace
 
 from p2pledger.client.ledger import open_ledger
-from p2pledger.client.wallet.consents import ConsentCard, Scope, grant_consent
-from p2pledger.client.wallet.keyring import Persona, Wallet, create_wallet
+from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.gateway import RULES
+from p2pledger.demo.participants import DAY_MS, MEMBERS, A, B, now_ms
 from p2pledger.demo.service import Served, vault_service
-from p2pledger.demo.stage import DAY_MS, MEMBERS, A, B, now_ms
+from p2pledger.gateway.access.query import WHOLE, Enquiry
+from p2pledger.gateway.auth.scopes import Scopes
+from p2pledger.gateway.auth.tokens import Bearer
 from p2pledger.gateway.config import VaultsSection, load_config
-from p2pledger.gateway.enquiries import WHOLE, Enquiry
 from p2pledger.gateway.folder import Addresses, create
-from p2pledger.gateway.house import GatewaySetup, Neighbour, office_of, opened
-from p2pledger.gateway.outcomes import NOT_FOUND, Ended
-from p2pledger.gateway.scopes import Scopes
-from p2pledger.gateway.tokens import Bearer
-from p2pledger.office.people import PeopleTable, Person
-from p2pledger.office.tables import Tables
+from p2pledger.gateway.http.errors import NOT_FOUND, Ended
+from p2pledger.gateway.wiring import GatewaySetup, Neighbour, office_of, opened
 from p2pledger.primitives.errors import Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.vault.connection import VaultAddress
+from p2pledger.wallet.consents import ConsentCard, Scope, grant_consent
+from p2pledger.wallet.keyring import Persona, Wallet, create_wallet
 from tests.unit.gateway.place import ids
 
 pytestmark = pytest.mark.system

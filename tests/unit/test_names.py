@@ -5,7 +5,7 @@ from collections import defaultdict
 from pathlib import Path
 
 PRODUCT = Path(__file__).parents[2] / "p2pledger"
-APART = ("sim/observer/", "client/records/standalone_verify.py")
+APART = ("sim/checker/", "records/standalone_verify.py")
 """They judge the product, so they share neither code nor care for its names."""
 
 

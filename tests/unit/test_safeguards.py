@@ -27,7 +27,7 @@ SAFEGUARDS = {
         "unit/cli/test_wallet.py": ("test_a_sealed_wallet_asks_for_its_passphrase",),
     },
     "164.312(a)(2)(iv) encryption": {
-        "unit/client/test_sealing.py": ("test_what_is_encrypted_opens_with_all_of_it_alone",),
+        "unit/client/test_encryption.py": ("test_what_is_encrypted_opens_with_all_of_it_alone",),
         "node/test_privacy.py": ("test_no_string_of_any_record_leaves_the_vault_in_the_clear",),
     },
     "164.312(b) audit controls": {

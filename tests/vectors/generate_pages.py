@@ -21,14 +21,14 @@ from nacl.bindings import (
 )
 
 from p2pledger.chain.transaction import parse, sign
-from p2pledger.client.records.manifest import seal_record
-from p2pledger.client.wallet.consents import Compartment, ConsentCard, grant_consent, revoke_consent
-from p2pledger.client.wallet.keyring import Custodian, Patient, Persona, Wallet
-from p2pledger.health.commitments import RecordRef
-from p2pledger.health.consent import role_handle
+from p2pledger.health.consent.contracts import role_handle
+from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import BoxKey, SigningKey, sha256, verify
 from p2pledger.primitives.ids import ChainId, Millis, Nonce
+from p2pledger.records.manifest import seal_record
+from p2pledger.wallet.consents import Compartment, ConsentCard, grant_consent, revoke_consent
+from p2pledger.wallet.keyring import Custodian, Patient, Persona, Wallet
 from tests.unit.threshold.stage import CONTENT_KEY, LABEL
 
 PATH = Path(__file__).with_name("pages.json")
@@ -45,7 +45,7 @@ def chance(random: Random) -> Iterator[list[bytes]]:
         given.append(random.randbytes(count))
         return given[-1]
 
-    with mock.patch("p2pledger.client.wallet.consents.secrets.token_bytes", token):
+    with mock.patch("p2pledger.wallet.consents.secrets.token_bytes", token):
         yield given
 
 

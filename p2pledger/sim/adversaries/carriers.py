@@ -20,7 +20,7 @@ from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import BlockHash, Height, Millis, Nonce, Signature, View
 from p2pledger.sim.adversaries.base import Adversary
 from p2pledger.sim.application import Put
-from p2pledger.sim.founding import seeded_key
+from p2pledger.sim.consortium import seeded_key
 
 
 class BadBatch(Adversary):

@@ -15,10 +15,10 @@ from hashlib import sha256
 
 from p2pledger.chain.genesis import Parameters
 from p2pledger.primitives.errors import P2PLedgerError
-from p2pledger.sim.core.misdeeds import MISDEEDS
+from p2pledger.sim.checker import InvariantBroken
+from p2pledger.sim.core.byzantine import MISDEEDS
 from p2pledger.sim.core.world import Core, CoreFaults
 from p2pledger.sim.faults import AIMS
-from p2pledger.sim.observer import InvariantBroken
 
 HEIGHTS = 30
 """Committed heights after which a world is healed, if it gets there at all before FAULTY_MS."""

@@ -12,7 +12,7 @@ from typing import Protocol, TypeAlias, assert_never
 from msgspec.structs import replace
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.charter import Charters, first_charter
+from p2pledger.chain.epoch_config import Charters, first_charter
 from p2pledger.chain.genesis import Founding
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
@@ -27,11 +27,11 @@ from p2pledger.consensus.verification import verify_message
 from p2pledger.engine.ports import AppendBlock, LedgerWrite, PutJournal
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import BlockHash, Height, Millis, ValidatorId
-from p2pledger.sim.core.judge import Witness
+from p2pledger.sim.byzantine_engine import make_heedless
+from p2pledger.sim.checker import InvariantBroken
+from p2pledger.sim.consortium import WALL_START_MS
+from p2pledger.sim.core.checker import Witness
 from p2pledger.sim.core.signatures import Signatures
-from p2pledger.sim.founding import WALL_START_MS
-from p2pledger.sim.heedless import make_heedless
-from p2pledger.sim.observer import InvariantBroken
 from p2pledger.storage.memory import MemoryLedgerStore
 
 TURN_EVENTS_MAX = 1_000

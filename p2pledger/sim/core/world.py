@@ -23,11 +23,11 @@ from p2pledger.consensus.messages import Certificate, Message, Signed, statement
 from p2pledger.engine.ports import AppendBlock, LedgerWrite, PutJournal
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import BlockHash, Height, ValidatorId
+from p2pledger.sim.consortium import Consortium, found
+from p2pledger.sim.core.byzantine import MISDEEDS, DeceivingHost, Misdeed
+from p2pledger.sim.core.checker import Witness
 from p2pledger.sim.core.host import Door, Host, HostAnswer, Wire, block_on
-from p2pledger.sim.core.judge import Witness
-from p2pledger.sim.core.misdeeds import MISDEEDS, DeceivingHost, Misdeed
 from p2pledger.sim.core.signatures import Ed25519, Oracle
-from p2pledger.sim.founding import Consortium, found
 
 SYNC_BLOCKS_MAX = 64
 BUILD_MS = 10

@@ -8,13 +8,13 @@ from p2pledger.chain.batch import parse_batch
 from p2pledger.chain.receipt import Executed
 from p2pledger.chain.transaction import parse
 from p2pledger.execution import keys
-from p2pledger.node.home import Home
+from p2pledger.node.home.home import Home
+from p2pledger.node.home.stores import opened_stores
 from p2pledger.node.node import MemberNode
-from p2pledger.node.stores import opened_stores
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.ids import AccountKey, Height, Nonce, TransactionId
-from p2pledger.sim.observer import InvariantBroken
-from p2pledger.sim.whole.testimony import Testimony
+from p2pledger.sim.checker import InvariantBroken
+from p2pledger.sim.whole.trace import Testimony
 from p2pledger.state import tree
 
 

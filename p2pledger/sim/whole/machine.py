@@ -13,26 +13,26 @@ from random import Random
 
 import trio
 
-from p2pledger.chain.charter import NextCharter
+from p2pledger.chain.epoch_config import NextCharter
 from p2pledger.chain.pruned import PrunedBatch
 from p2pledger.consensus.journal import CommittedRecord, JournalRecord
 from p2pledger.engine.events import BlockExecuted, EngineEvent, FromPeer, Now
 from p2pledger.engine.ports import LedgerStore, LedgerWrite, StateFlush, StateSnapshot, StateStore
 from p2pledger.network.link import RECEIVE_BYTES
+from p2pledger.node.client_port.submissions import SUBMISSIONS_MAX
 from p2pledger.node.driver import INBOX_HIGH, Driver
-from p2pledger.node.home import Home
-from p2pledger.node.intake import SUBMISSIONS_MAX
+from p2pledger.node.environment import Surroundings
+from p2pledger.node.home.home import Home
+from p2pledger.node.home.stores import opened_stores
 from p2pledger.node.node import MemberNode
-from p2pledger.node.stores import opened_stores
-from p2pledger.node.surroundings import Surroundings
 from p2pledger.node.verifier import BATCHES_PER_NODE, VOTES_PER_NODE
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.primitives.ids import BatchId, Height
-from p2pledger.sim.founding import WALL_START_MS
-from p2pledger.sim.observer import InvariantBroken
+from p2pledger.sim.checker import InvariantBroken
+from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.sim.whole.memory_network import TICK_S, MemoryNetwork, MemoryTransport
-from p2pledger.sim.whole.testimony import Testimony, kind_of
+from p2pledger.sim.whole.trace import Testimony, kind_of
 
 
 @dataclass(frozen=True, slots=True)

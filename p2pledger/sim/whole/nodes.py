@@ -27,19 +27,19 @@ from p2pledger.network.certificates import make_certificate
 from p2pledger.network.frame import Tag
 from p2pledger.network.link import LinkSettings
 from p2pledger.node.config import ClientSection, Config, NodeSection, P2PSection, VerifySection
-from p2pledger.node.home import Home, Layout, NodeKeys
+from p2pledger.node.home.home import Home, Layout, NodeKeys
 from p2pledger.primitives import signatures
 from p2pledger.primitives.errors import P2PLedgerError
+from p2pledger.sim.checker import InvariantBroken
+from p2pledger.sim.checker.violations import liveness_bound_ms
+from p2pledger.sim.consortium import Consortium, found
 from p2pledger.sim.faults import AIMS
-from p2pledger.sim.founding import Consortium, found
-from p2pledger.sim.observer import InvariantBroken
-from p2pledger.sim.observer.judgement import liveness_bound_ms
 from p2pledger.sim.whole import determinism
 from p2pledger.sim.whole.audit import audit_stores, same_receipts, same_states
 from p2pledger.sim.whole.machine import CALM, RUNNING, Hazards, Machine, name_of
 from p2pledger.sim.whole.member_clients import MemberClients
 from p2pledger.sim.whole.memory_network import MemoryNetwork, MemoryStream
-from p2pledger.sim.whole.testimony import Testimony
+from p2pledger.sim.whole.trace import Testimony
 
 PEER_PORT, CLIENT_PORT = 7420, 7421
 LOOK_EVERY_S = 0.25

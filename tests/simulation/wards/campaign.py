@@ -6,7 +6,7 @@ from random import Random
 import msgspec
 
 from p2pledger.sim.campaign import Result, run_plan
-from p2pledger.sim.observer import InvariantBroken
+from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.plan import Plan, draw
 from tests.simulation.wards import liars
 from tests.simulation.wards.ward import Ward

@@ -3,11 +3,11 @@
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, assert_never
 
-from p2pledger.health import deposit_check
-from p2pledger.health.deposit_keeper import DepositKeeper, WriteDepositKey
-from p2pledger.health.deposits import DepositTable
-from p2pledger.health.key_keeper import Send, Tell
-from p2pledger.health.release import RecordOpening
+from p2pledger.health.key_release import deposit_check
+from p2pledger.health.key_release.deposit_keeper import DepositKeeper, WriteDepositKey
+from p2pledger.health.key_release.deposits import DepositTable
+from p2pledger.health.key_release.policy import RecordOpening
+from p2pledger.health.threshold_key.key_keeper import Send, Tell
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.state.view import StateView

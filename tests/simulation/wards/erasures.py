@@ -2,8 +2,8 @@
 
 from typing import TYPE_CHECKING
 
-from p2pledger.health.commitments import RecordRef, scope_commit
-from p2pledger.health.erasure import EraseDecision, ErasedPart, EraseRequest
+from p2pledger.health.records.commitments import RecordRef, scope_commit
+from p2pledger.health.records.erasure import EraseDecision, ErasedPart, EraseRequest
 from p2pledger.primitives.ids import TransactionId
 from tests.simulation.wards.questions import Chart
 

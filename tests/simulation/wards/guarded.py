@@ -8,8 +8,8 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from p2pledger.health import directory, guardian_state
-from p2pledger.health.guardian_state import (
+from p2pledger.health.identity import directory, guardian_state
+from p2pledger.health.identity.guardian_state import (
     Approval,
     Freeze,
     GuardianSet,
@@ -25,17 +25,17 @@ from p2pledger.health.guardian_state import (
     sorted_commits,
     unfreeze_bytes,
 )
-from p2pledger.health.recovery_release import RecoverRequest, RecoveryOpening, recovery_label
+from p2pledger.health.key_release.recovery_release import RecoverRequest, RecoveryOpening, recovery_label
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Bytes16, Millis, TransactionId
-from p2pledger.sim.founding import seeded_key
+from p2pledger.sim.consortium import seeded_key
 from p2pledger.state.view import StateView
 from p2pledger.threshold import key_release
 from p2pledger.threshold.capsule import Label
+from p2pledger.threshold.encryption import BoxSecret
 from p2pledger.threshold.participant import seeded
-from p2pledger.threshold.sealing import BoxSecret
 from tests.simulation.clinic import HOUR_MS, PATIENTS, Person, hospital_of
 from tests.simulation.wards.questions import Question, ask_all, ask_some, some_state
 

@@ -11,10 +11,14 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, assert_never
 
 from p2pledger.execution.contract import Duty
-from p2pledger.health import access, deposit_check, deposits, joint_key, recovery_release, release
-from p2pledger.health.deposit_check import ToCheck
-from p2pledger.health.joint_key import LtsDeal
-from p2pledger.health.key_keeper import (
+from p2pledger.health.access import contracts as access_contracts
+from p2pledger.health.key_release import deposit_check, deposits, policy, recovery_release
+from p2pledger.health.key_release.deposit_check import ToCheck
+from p2pledger.health.key_release.policy import Moment, ReleaseEntry
+from p2pledger.health.key_release.recovery_release import ShareRequest
+from p2pledger.health.threshold_key import contracts as threshold_key_contracts
+from p2pledger.health.threshold_key.contracts import LtsDeal
+from p2pledger.health.threshold_key.key_keeper import (
     DeleteSecret,
     DropWish,
     KeeperEffect,
@@ -27,10 +31,8 @@ from p2pledger.health.key_keeper import (
     Wish,
     WriteSecret,
 )
-from p2pledger.health.recovery_release import ShareRequest
-from p2pledger.health.release import Moment, ReleaseEntry
 from p2pledger.primitives.errors import Code, InvalidInput, Refused
-from p2pledger.sim.observer.releases import Ref, Share
+from p2pledger.sim.checker.releases import Ref, Share
 from p2pledger.state.view import StateView
 from p2pledger.threshold.dkg import CeremonyId
 from p2pledger.threshold.long_term import LongTermHolder
@@ -293,7 +295,7 @@ class KeyHolder:
         """Judge and write down."""
         engine = self.node.engine
         assert engine is not None
-        decided = access.access_of(request.access_id, engine.executor.state)
+        decided = access_contracts.access_of(request.access_id, engine.executor.state)
         if recovery_release.asker_of(request, engine.executor.state) not in (None, asker):
             return Code.E_ROLE
         entries = self.judged(request)
@@ -335,7 +337,7 @@ class KeyHolder:
         capsules = recovery_release.capsules_of(promise.request)
         try:
             sealed = tuple(
-                release.share_of(entry, capsule, holder, seeded(self.chance.randbytes(32)))
+                policy.share_of(entry, capsule, holder, seeded(self.chance.randbytes(32)))
                 for entry, capsule in zip(promise.entries, capsules, strict=True)
             )
         except Refused as refused:
@@ -366,7 +368,7 @@ class KeyHolder:
         """This validator with its share of the newest sharing of a key, if it has that."""
         engine = self.node.engine
         assert engine is not None
-        active = joint_key.active_key(key_epoch, engine.executor.state)
+        active = threshold_key_contracts.active_key(key_epoch, engine.executor.state)
         if active is None:
             return None
         found = self.keeper().holder(active)

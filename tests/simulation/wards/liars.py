@@ -5,12 +5,16 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from p2pledger.execution.contract import Duty
-from p2pledger.health import access, guardian_state, joint_key, records, recovery_release, release
-from p2pledger.health.commitments import RecordRef
-from p2pledger.health.deposit_check import ToCheck
-from p2pledger.health.joint_key import LtsComplaint, LtsDeal, LtsInit, LtsJustify
-from p2pledger.health.recovery_release import RecoverRequest, ShareRequest
-from p2pledger.health.release import ReleaseEntry
+from p2pledger.health.access import contracts as access_contracts
+from p2pledger.health.identity import guardian_state
+from p2pledger.health.key_release import policy, recovery_release
+from p2pledger.health.key_release.deposit_check import ToCheck
+from p2pledger.health.key_release.policy import ReleaseEntry
+from p2pledger.health.key_release.recovery_release import RecoverRequest, ShareRequest
+from p2pledger.health.records import batches
+from p2pledger.health.records.commitments import RecordRef
+from p2pledger.health.threshold_key import contracts as threshold_key_contracts
+from p2pledger.health.threshold_key.contracts import LtsComplaint, LtsDeal, LtsInit, LtsJustify
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError
@@ -18,13 +22,13 @@ from p2pledger.state.view import StateView
 from p2pledger.threshold import key_release
 from p2pledger.threshold.capsule import check_capsule
 from p2pledger.threshold.dkg import Deal
+from p2pledger.threshold.encryption import BoxSecret, seal
 from p2pledger.threshold.group import base_times, random_scalar, times
 from p2pledger.threshold.key_release import ShareHolder, share_context
 from p2pledger.threshold.long_term import LongTermHolder, ReleasedShare
 from p2pledger.threshold.one_time import OneTimeHolder
 from p2pledger.threshold.participant import seeded
 from p2pledger.threshold.proofs import prove_equal_logs
-from p2pledger.threshold.sealing import BoxSecret, seal
 from tests.simulation.clinic import hospital_of
 from tests.simulation.wards.holder import Answer, KeyHolder, sharing_of
 
@@ -56,17 +60,17 @@ class LyingHolder(KeyHolder):
         """Of whatever is asked for, with or without a right."""
         if isinstance(request, RecoverRequest):
             return self._recovered(request, state)
-        decided = access.access_of(request.access_id, state)
+        decided = access_contracts.access_of(request.access_id, state)
         if decided is None:
             return []
         found = []
         for opening in request.openings:
-            batch = records.batch_of(opening.batch_id, state)
+            batch = batches.batch_of(opening.batch_id, state)
             if batch is None:
                 return []
             ref = RecordRef(opening.batch_id, opening.proof.leaf.index)
             chain = self.world.consortium.founding.chain
-            label = release.label_of(ref, batch.terms.pid, batch.terms.custodian, chain, opening.key_epoch)
+            label = policy.label_of(ref, batch.terms.pid, batch.terms.custodian, chain, opening.key_epoch)
             reader = key_release.AccessContext(request.access_id, decided.request.reader_eph_x25519)
             found.append(ReleaseEntry(reader, label, opening.proof.leaf.capsule or bytes(32)))
         return found
@@ -156,7 +160,7 @@ class ComplaintSpammer(KeyHolder):
     def _accusing(self, honest: LtsComplaint) -> LtsComplaint:
         engine = self.node.engine
         assert engine is not None
-        ceremony = joint_key.ceremony_of(honest.ceremony, engine.executor.state)
+        ceremony = threshold_key_contracts.ceremony_of(honest.ceremony, engine.executor.state)
         assert ceremony is not None
         return replace(honest, cheats=tuple(dealer for dealer in ceremony.dealt if dealer != self.index_of_share))
 

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from p2pledger.health import deposits
-from p2pledger.health.deposits import DepositTable
+from p2pledger.health.key_release import deposits
+from p2pledger.health.key_release.deposits import DepositTable
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Bytes16

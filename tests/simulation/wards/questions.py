@@ -5,23 +5,24 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING
 
-from p2pledger.health import deposits, joint_key
-from p2pledger.health.commitments import RecordLeaf, prove_record
-from p2pledger.health.consent import AccessRequest
-from p2pledger.health.recovery_release import ShareRequest
-from p2pledger.health.release import RecordOpening, ReleaseRequest
+from p2pledger.health.consent.contracts import AccessRequest
+from p2pledger.health.key_release import deposits
+from p2pledger.health.key_release.policy import RecordOpening, ReleaseRequest
+from p2pledger.health.key_release.recovery_release import ShareRequest
+from p2pledger.health.records.commitments import RecordLeaf, prove_record
+from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError
 from p2pledger.primitives.ids import Bytes16
-from p2pledger.sim.observer import InvariantBroken
-from p2pledger.sim.observer.releases import Ref
+from p2pledger.sim.checker import InvariantBroken
+from p2pledger.sim.checker.releases import Ref
 from p2pledger.state.view import StateView
 from p2pledger.threshold import key_release
 from p2pledger.threshold.capsule import Label
+from p2pledger.threshold.encryption import BoxSecret
 from p2pledger.threshold.key_release import TooFewShares
 from p2pledger.threshold.long_term import LongTerm
 from p2pledger.threshold.one_time import ONE_TIME_EPOCH, OneTime
-from p2pledger.threshold.sealing import BoxSecret
 from tests.simulation.wards.holder import Answer, Reply
 
 if TYPE_CHECKING:
@@ -169,7 +170,7 @@ def _key_of(world: "World", sharing: tuple[int, int]) -> LongTerm | OneTime | No
         return None if table is None else table.release
     for node in world.nodes:
         if node.engine is not None and node.is_honest:
-            active = joint_key.active_key(sharing[0], node.engine.executor.state)
+            active = threshold_key_contracts.active_key(sharing[0], node.engine.executor.state)
             if active is not None and active.key.share_epoch == sharing[1]:
                 return LongTerm(active.key)
     return None

@@ -6,15 +6,15 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from p2pledger.health import release
-from p2pledger.health.commitments import RecordRef
-from p2pledger.health.release import ReleaseRequest
+from p2pledger.health.key_release import policy
+from p2pledger.health.key_release.policy import ReleaseRequest
+from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import ChainId
+from p2pledger.threshold.encryption import BoxSecret
 from p2pledger.threshold.long_term import LongTerm
 from p2pledger.threshold.participant import seeded
-from p2pledger.threshold.sealing import BoxSecret
 from tests.simulation.clinic import hospital_of
 from tests.simulation.wards.holder import Answer
 from tests.simulation.wards.one_time_charts import newest_dealt_to
@@ -78,7 +78,7 @@ class SwappingReader:
             return None
         ref = RecordRef(own.batch_id, visit.index)
         elsewhere = ChainId(sha256(b"another chain"))
-        label = release.label_of(ref, visit.chart.pid, hospital_of(world), elsewhere, own.key_epoch)
+        label = policy.label_of(ref, visit.chart.pid, hospital_of(world), elsewhere, own.key_epoch)
         capsule = key.wrap(world.random.randbytes(32), label, seeded(world.random.randbytes(32)))
         return replace(visit.release, openings=(replace(own, capsule=capsule),))
 

@@ -1,7 +1,7 @@
 """A clinic whose records are sealed to a joint key: custodians seal, readers ask, patients take back, keys are renewed.
 
 The validators' part is `holder.KeyHolder`, that of those who lie `liars`. What must be true is judged outside, by
-`p2pledger/sim/observer/releases.py`; here readers check what they open, and a healed world must let them.
+`p2pledger/sim/checker/releases.py`; here readers check what they open, and a healed world must let them.
 """
 
 from collections.abc import Callable, Mapping
@@ -10,26 +10,28 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from p2pledger.health import joint_key, keys, release
-from p2pledger.health.commitments import RecordLeaf, RecordRef, record_root, scope_commit
-from p2pledger.health.consent import AccessRequest, ActorOpening, ConsentGrant, ConsentRevoke, sign_pop
-from p2pledger.health.directory import IdentityResume
-from p2pledger.health.key_keeper import Wish
-from p2pledger.health.log import LogLine
-from p2pledger.health.records import CompartmentCount, RecordBatch
+from p2pledger.health import state_keys
+from p2pledger.health.access.log import LogLine
+from p2pledger.health.consent.contracts import AccessRequest, ActorOpening, ConsentGrant, ConsentRevoke, sign_pop
+from p2pledger.health.identity.directory import IdentityResume
+from p2pledger.health.key_release import policy
+from p2pledger.health.records.batches import CompartmentCount, RecordBatch
+from p2pledger.health.records.commitments import RecordLeaf, RecordRef, record_root, scope_commit
+from p2pledger.health.threshold_key import contracts as threshold_key_contracts
+from p2pledger.health.threshold_key.key_keeper import Wish
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Bytes16, Millis, TransactionId
-from p2pledger.sim.observer import InvariantBroken
+from p2pledger.sim.checker import InvariantBroken
 from p2pledger.state.view import StateView
 from p2pledger.threshold import key_release
 from p2pledger.threshold.dkg import Ceremony, Phase
+from p2pledger.threshold.encryption import BoxSecret
 from p2pledger.threshold.long_term import LongTerm
 from p2pledger.threshold.one_time import ONE_TIME_EPOCH, OneTime
 from p2pledger.threshold.participant import seeded
-from p2pledger.threshold.sealing import BoxSecret
 from tests.simulation.clinic import COMPARTMENTS, HOUR_MS, PATIENTS, Clinic, Person, hospital_of
 from tests.simulation.wards import erasures
 from tests.simulation.wards.guarded import Guarding
@@ -106,7 +108,7 @@ class Ward(Clinic):
 
         In the middle of a run not before there were some accesses, so that shares of two sharings are about.
         """
-        active = joint_key.newest_key(state)
+        active = threshold_key_contracts.newest_key(state)
         if active is None or active.key.share_epoch >= self.goal:
             return None
         is_first = node == active.key.share_epoch % len(active.holders) and len(self.visits) >= 4
@@ -139,7 +141,7 @@ class Ward(Clinic):
     def newest_key(self, world: "World") -> LongTerm | None:
         """What somebody who asks around finds to be the newest key."""
         state = some_state(world)
-        active = None if state is None else joint_key.newest_key(state)
+        active = None if state is None else threshold_key_contracts.newest_key(state)
         return None if active is None else LongTerm(active.key)
 
     def _seal(self, world: "World") -> None:
@@ -186,7 +188,7 @@ class Ward(Clinic):
         chart = Chart(pid, batch_id, [], [], [], epoch)
         chain = world.consortium.founding.chain
         for index in range(RECORDS):
-            label = release.label_of(RecordRef(batch_id, index), pid, hospital_of(world), chain, chart.key_epoch)
+            label = policy.label_of(RecordRef(batch_id, index), pid, hospital_of(world), chain, chart.key_epoch)
             content_key = random(32)
             capsule = spoil(key.wrap(content_key, label, random))
             place = (label.purpose, label.chain, label.custodian, pid, batch_id, index, label.key_epoch)
@@ -266,10 +268,10 @@ class Ward(Clinic):
         visit = Visit(
             asker=reader,
             secret=secret,
-            request=release.ReleaseRequest(access_id, salt, (ref,), (chart.opening(index),)),
+            request=policy.ReleaseRequest(access_id, salt, (ref,), (chart.opening(index),)),
             access=key_release.AccessContext(access_id, secret.public),
             capsule=chart.capsules[index],
-            label=release.label_of(ref, chart.pid, hospital_of(world), chain, chart.key_epoch),
+            label=policy.label_of(ref, chart.pid, hospital_of(world), chain, chart.key_epoch),
             ref=(chart.batch_id, index),
             chart=chart,
             index=index,
@@ -350,7 +352,7 @@ class Ward(Clinic):
         """What came of complaints, for the campaign's counters."""
         engine = next(node.engine for node in world.nodes if node.is_honest and node.engine is not None)
         reached = world.observer.reached
-        for _, data in engine.executor.state.scan(keys.CEREMONY):
+        for _, data in engine.executor.state.scan(state_keys.CEREMONY):
             ceremony = decode(Ceremony, data, limits.CEREMONY_BYTES_MAX)
             reached["complaint justified"] += len(ceremony.justified)
             reached["dealer excluded"] += len(ceremony.excluded)

@@ -10,9 +10,9 @@ from bench.town import Town
 from p2pledger.chain.batch import check_batch, parse_batch
 from p2pledger.consensus.certificates import check_certificate
 from p2pledger.demo.cluster import Cluster
-from p2pledger.node.home import Home
-from p2pledger.node.resync import stopped
-from p2pledger.node.stores import opened_stores
+from p2pledger.node.home.home import Home
+from p2pledger.node.home.stores import opened_stores
+from p2pledger.node.maintenance.resync import stopped
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.primitives.ids import Height
 from p2pledger.rules import KNOWN

@@ -9,9 +9,9 @@ from bench.book import ClientPlan, LanePlan, read_plan, write_plan
 from bench.town import HEALTH_MIX, KINDS, Planned, Town
 from p2pledger.chain.transaction import check_signatures, parse
 from p2pledger.demo.cluster import Cluster
-from p2pledger.health.catalogue import decode_operations
-from p2pledger.health.consent import AccessRequest
-from p2pledger.health.records import RecordBatch
+from p2pledger.health.consent.contracts import AccessRequest
+from p2pledger.health.records.batches import RecordBatch
+from p2pledger.health.registry import decode_operations
 from p2pledger.primitives.errors import InvalidInput
 
 NOW_MS = 1_800_000_000_000

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.closing import Closing, sign_closing
+from p2pledger.chain.closing_statement import Closing, sign_closing
 from p2pledger.chain.continuation import (
     Continuation,
     FormerMember,

@@ -4,9 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.chain import genesis as geneses
-from p2pledger.chain.charter import NextCharter
-from p2pledger.chain.closing import check_closing
+from p2pledger.chain.closing_statement import check_closing
 from p2pledger.chain.continuation import Continuation, FormerMember, _check_closings, check_enough
+from p2pledger.chain.epoch_config import NextCharter
 from p2pledger.chain.genesis import Founding, parse_genesis
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput, UnknownRules

@@ -6,8 +6,8 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.cli import clock
-from p2pledger.health.access import access_of
+from p2pledger.cli.common import clock
+from p2pledger.health.access.contracts import access_of
 from tests.unit.cli.town import NAMES, Town, run, said
 
 ALLERGY, NOTES = "a1" * 16, "b2" * 16

@@ -7,8 +7,8 @@ import sys
 import pytest
 
 from p2pledger.cli.main import main
-from p2pledger.node.home import Home, Layout
-from p2pledger.node.stores import opened_stores
+from p2pledger.node.home.home import Home, Layout
+from p2pledger.node.home.stores import opened_stores
 from p2pledger.storage.environment import Environment
 
 

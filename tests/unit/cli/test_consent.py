@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from p2pledger.client.wallet.consents import ConsentCard
+from p2pledger.wallet.consents import ConsentCard
 from tests.unit.cli.town import NAMES, Town, run, said
 
 ALLERGY = "a1" * 16

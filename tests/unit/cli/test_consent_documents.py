@@ -5,10 +5,10 @@ import re
 
 import pytest
 
-from p2pledger.client.records.chart_index import ChartIndex, IndexEntry
-from p2pledger.client.records.names import Names
 from p2pledger.fhir.sensitivity import SENSITIVE
-from p2pledger.health.commitments import RecordRef
+from p2pledger.health.records.commitments import RecordRef
+from p2pledger.records.chart_index import ChartIndex, IndexEntry
+from p2pledger.records.consent_names import Names
 from tests.consents import KINDS, consent, data, deny, document, permit
 from tests.unit.cli.town import NAMES, run, said
 

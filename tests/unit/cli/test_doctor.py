@@ -13,11 +13,11 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.consensus.journal import HaltRecord
-from p2pledger.engine.condition import Problem, ProblemKind
+from p2pledger.engine.diagnosis import Problem, ProblemKind
 from p2pledger.engine.ports import PutJournal
-from p2pledger.node.ceremony import create_consortium, default_members
-from p2pledger.node.home import Home
-from p2pledger.node.stores import opened_stores
+from p2pledger.node.genesis.ceremony import create_consortium, default_members
+from p2pledger.node.home.home import Home
+from p2pledger.node.home.stores import opened_stores
 from p2pledger.primitives.errors import Code, Rejected
 from tests.unit.cli import town as stage
 from tests.unit.cli.town import NAMES, run, said

@@ -5,12 +5,12 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.chain.charter import NextCharter
-from p2pledger.cli.gateway import house_in
-from p2pledger.cli.output import CommandContext
+from p2pledger.chain.epoch_config import NextCharter
+from p2pledger.cli.common.output import CommandContext
+from p2pledger.cli.services.gateway import house_in
 from p2pledger.gateway.folder import Addresses, create
-from p2pledger.node.ceremony import create_consortium
-from p2pledger.node.home import Home
+from p2pledger.node.genesis.ceremony import create_consortium
+from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.primitives.ids import Height
 from tests.unit.cli.test_later_members import joins_later

@@ -2,9 +2,9 @@
 
 import json
 
-from p2pledger.client.signing import Draft
-from p2pledger.health.directory import OrganisationRegister
-from p2pledger.health.membership import OrganisationSuspend
+from p2pledger.client.drafts import Draft
+from p2pledger.health.identity.directory import OrganisationRegister
+from p2pledger.health.identity.membership import OrganisationSuspend
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey

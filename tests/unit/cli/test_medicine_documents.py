@@ -11,24 +11,24 @@ from typing import Any
 import pytest
 import trio
 
-from p2pledger.cli import medicine, medicine_documents
-from p2pledger.cli.connect import Connection
-from p2pledger.cli.output import CommandContext
-from p2pledger.client import medicines
-from p2pledger.client.medicines import PackageNames
-from p2pledger.client.wallet.keyring import OrganisationWallet
-from p2pledger.epcis.documents import read_document, write_document
-from p2pledger.epcis.event_hash import event_id
-from p2pledger.epcis.xml import read_xml, write_xml
-from p2pledger.health.medicine_stock import Fate, unit_of
-from p2pledger.health.medicines import ProductRegister
-from p2pledger.node.layout import Layout
+from p2pledger.cli.applications import medicine, medicine_documents
+from p2pledger.cli.common.connection import Connection
+from p2pledger.cli.common.output import CommandContext
+from p2pledger.health.medicines.contracts import ProductRegister
+from p2pledger.health.medicines.stock import Fate, unit_of
+from p2pledger.medicines import client
+from p2pledger.medicines.client import PackageNames
+from p2pledger.medicines.epcis.documents import read_document, write_document
+from p2pledger.medicines.epcis.event_hash import event_id
+from p2pledger.medicines.epcis.xml import read_xml, write_xml
+from p2pledger.node.home.layout import Layout
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Unavailable
-from tests.unit.epcis.samples import CASE, COOLED, FITTED, MADE, PACKAGES, PACKED, SENT, document, event
+from p2pledger.wallet.keyring import OrganisationWallet
 from tests.unit.execution.ledger import id16, key
 from tests.unit.health.medicines import CORNER, MAKER, Trade
+from tests.unit.medicines.samples import CASE, COOLED, FITTED, MADE, PACKAGES, PACKED, SENT, document, event
 
 NAMES = PackageNames(b"n" * 32)
 GTIN = "09504000054007"
@@ -86,7 +86,7 @@ class House(Connection):
 def houses(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, House]:
     """A maker and a pharmacy."""
     monkeypatch.setattr(medicine, "_names", lambda _: NAMES)
-    monkeypatch.setattr(medicines, "KEYS_PER_PERIOD", 1)
+    monkeypatch.setattr(client, "KEYS_PER_PERIOD", 1)
     trade = Trade()
     trade.does(MAKER, ProductRegister(NAMES.product(GTIN)))
     found = {}

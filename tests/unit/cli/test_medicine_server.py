@@ -10,19 +10,19 @@ import httpx2
 import pytest
 import trio
 
-from p2pledger.cli.medicine_documents import now, tables
-from p2pledger.cli.medicine_server import plan
-from p2pledger.client.medicine_documents import Unsaid, read_partners
-from p2pledger.epcis.documents import CONTEXT, read_document
-from p2pledger.epcis.event_hash import event_id
-from p2pledger.epcis_server import app, capturing
-from p2pledger.epcis_server.querying import QueryDesk
-from p2pledger.health.medicine_stock import Fate
+from p2pledger.cli.applications.medicine_documents import now, tables
+from p2pledger.cli.applications.medicine_server import plan
+from p2pledger.health.medicines.stock import Fate
+from p2pledger.medicines.capture import Unsaid, read_partners
+from p2pledger.medicines.epcis.documents import CONTEXT, read_document
+from p2pledger.medicines.epcis.event_hash import event_id
+from p2pledger.medicines.server import app, capture
+from p2pledger.medicines.server.query import QueryDesk
 from tests.attack import Without
 from tests.unit.cli import test_medicine_documents
 from tests.unit.cli.test_medicine_documents import GIVEN, TAKEN, House, fate
-from tests.unit.epcis.samples import ALL, COOLED, MADE, PACKAGES, PACKED, SENT, document
 from tests.unit.health.medicines import CORNER
+from tests.unit.medicines.samples import ALL, COOLED, MADE, PACKAGES, PACKED, SENT, document
 
 houses = test_medicine_documents.houses
 
@@ -30,7 +30,7 @@ houses = test_medicine_documents.houses
 @asynccontextmanager
 async def served(house: House) -> AsyncIterator[httpx2.AsyncClient]:
     partners = read_partners(f"gln,address\n0614141000012,{CORNER.public.hex()}\n", "partners.csv")
-    desk = capturing.CaptureDesk(partial(plan, house, Unsaid(partners=partners)), now)
+    desk = capture.CaptureDesk(partial(plan, house, Unsaid(partners=partners)), now)
     transport = httpx2.ASGITransport(app.epcis_app(desk, QueryDesk(tables(house), now), b"token"))
     headers = {"Authorization": "Bearer token", "Content-Type": "application/ld+json"}
     async with (
@@ -97,7 +97,7 @@ async def test_events_come_by_resource_and_by_named_query(houses: dict[str, Hous
 
 async def test_what_cannot_be_done_is_an_exception_of_the_standard(houses: dict[str, House], monkeypatch) -> None:
     """And nothing of it is kept."""
-    monkeypatch.setattr(capturing, "BYTES_MAX", 5_000)
+    monkeypatch.setattr(capture, "BYTES_MAX", 5_000)
     async with served(houses["Maker"]) as client:
         post = partial(client.post, "/capture", content=document(COOLED))
         deep = COOLED | {"@context": CONTEXT, "acme:deep": json.loads("[" * 30 + "]" * 30)}
@@ -107,7 +107,7 @@ async def test_what_cannot_be_done_is_an_exception_of_the_standard(houses: dict[
             (await post(params={"keeponly": "true"}), 400, "Validation"),
             (await post(content=bytes(5_001)), 413, "CaptureLimitExceeded"),
             (await post(headers={"Content-Type": "text/plain"}), 415, "UnsupportedMediaType"),
-            (await post(headers={capturing.BEHAVIOUR: "rollback"}), 501, "Implementation"),
+            (await post(headers={capture.BEHAVIOUR: "rollback"}), 501, "Implementation"),
             (await client.get("/events?colour=red"), 400, "QueryParameter"),
             (await client.get("/events?nextPageToken=x"), 400, "QueryParameter"),
             (await client.get("/capture/none"), 404, "NoSuchName"),

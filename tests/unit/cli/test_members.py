@@ -8,9 +8,9 @@ from typing import Any
 import pytest
 
 from p2pledger.execution.governance import Ready
-from p2pledger.health import keys
-from p2pledger.health.deposits import DepositTable
-from p2pledger.health.table_use import TableUse
+from p2pledger.health import state_keys
+from p2pledger.health.key_release.deposit_usage import TableUse
+from p2pledger.health.key_release.deposits import DepositTable
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
@@ -183,7 +183,7 @@ def test_whose_records_a_proposal_waits_for_is_named(governed: Town) -> None:
     table = DepositTable(1, holders, tuple(hash32(f"box {one}") for one in range(4)), 4, Height(1), Millis(1))
     needs = TableUse(((1, 7),))
     organisation = governed.homes[0].card.organisation
-    writes = {keys.deposit_table(1): encode(table), keys.table_use(organisation): encode(needs)}
+    writes = {state_keys.deposit_table(1): encode(table), state_keys.table_use(organisation): encode(needs)}
     chain.state.apply(writes)
     chain._grow(writes)
     chain.tick()

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.cli.patients import patients_given
-from p2pledger.office.people import read_people
-from p2pledger.office.staff_list import read_staff
+from p2pledger.cli.records.patients import patients_given
+from p2pledger.custodian.service.patient_index import read_people
+from p2pledger.custodian.service.staff_list import read_staff
 from p2pledger.primitives.errors import InvalidInput
 
 ONE, TWO = "01" * 16, "02" * 16

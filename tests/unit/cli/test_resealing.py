@@ -9,16 +9,16 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger import rules
-from p2pledger.cli import erase_asking
-from p2pledger.client.records import custody
-from p2pledger.client.records.lineage import last_versions
-from p2pledger.client.records.lost_labels import dump
-from p2pledger.client.records.vault import Vault
-from p2pledger.client.wallet.keyring import Custodian
-from p2pledger.health.erasure import unfinished
+from p2pledger.cli.records import erase_request
+from p2pledger.custodian.ingest import commit
+from p2pledger.health.records.erasure import unfinished
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Unavailable
+from p2pledger.records.lost_labels import dump
+from p2pledger.records.vault import Vault
+from p2pledger.records.version_history import last_versions
 from p2pledger.rules import two
+from p2pledger.wallet.keyring import Custodian
 from tests.unit.cli.test_record import BUNDLE, INGEST
 from tests.unit.cli.town import NAMES, Town, run, said, town_in
 
@@ -48,7 +48,7 @@ def test_versions_that_an_interruption_has_left_are_committed(town: Town) -> Non
     labels.mkdir()
     (labels / "own.csv").write_text("http://snomed.info/sct,300916003,HIV\n")  # for the test, latex allergy
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(custody, "commit_kept", interrupted)
+        patch.setattr(commit, "commit_kept", interrupted)
         run("record", "relabel", "--renew", *home, expect=75)
     done = run("record", "reseal", *home)
     assert "1 record is sealed anew, proven" in done.stderr
@@ -61,8 +61,8 @@ def test_versions_that_an_interruption_has_left_are_committed(town: Town) -> Non
 def test_two_versions_of_a_record_are_compared(town: Town, monkeypatch: pytest.MonkeyPatch) -> None:
     """F-28: status 5 where its custodian has said nothing of a label that it took away."""
     patient, home = town.enrol("patient.wallet", "patient"), town.as_organisation()
-    honest = custody.succession_of
-    monkeypatch.setattr(custody, "succession_of", lambda *found: (replace(one, lost=()) for one in honest(*found)))
+    honest = commit.succession_of
+    monkeypatch.setattr(commit, "succession_of", lambda *found: (replace(one, lost=()) for one in honest(*found)))
     mark = {"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}
     for value, marks in (("70 kg", [mark]), ("71 kg", [])):
         weight = {"resourceType": "Observation", "id": "w", "subject": {"reference": "Patient/p"}, "valueString": value}
@@ -106,8 +106,8 @@ def test_an_erased_record_leaves_in_all_its_versions(town: Town, monkeypatch: py
     decide = decision(town, monkeypatch)
     if sent < 2:
         with monkeypatch.context() as patched:
-            left, submit = [None] * sent, erase_asking.submit
-            patched.setattr(erase_asking, "submit", lambda *said: submit(*said) if left and not left.pop() else fail())
+            left, submit = [None] * sent, erase_request.submit
+            patched.setattr(erase_request, "submit", lambda *said: submit(*said) if left and not left.pop() else fail())
             run(*decide, expect=75)
     assert "2 other versions of these records" in run(*decide).stderr
     assert_erased(town)
@@ -115,7 +115,7 @@ def test_an_erased_record_leaves_in_all_its_versions(town: Town, monkeypatch: py
 
 def test_a_decision_that_arrives_late_is_finished_as_well(town: Town, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nobody proved it in time, and it reached the chain only after the same command had begun again."""
-    decide, submit = decision(town, monkeypatch), erase_asking.submit
+    decide, submit = decision(town, monkeypatch), erase_request.submit
     late: list[tuple[Any, ...]] = []
 
     def unheard(*said: Any) -> NoReturn:
@@ -128,7 +128,7 @@ def test_a_decision_that_arrives_late_is_finished_as_well(town: Town, monkeypatc
 
     for sending, status in ((unheard, 75), (overtaken, 4)):
         with monkeypatch.context() as patched:
-            patched.setattr(erase_asking, "submit", sending)
+            patched.setattr(erase_request, "submit", sending)
             run(*decide, expect=status)
     run(*decide)
     assert_erased(town)

@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.client.upgrade import signers
-from p2pledger.health import adoption, pruning
-from p2pledger.node.stores import has_promised
+from p2pledger.health import pruning, upgrade
+from p2pledger.node.home.stores import has_promised
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.rules import two
@@ -73,7 +73,7 @@ def test_members_adopt_the_next_rules_without_one_that_was_forgotten(upgraded, t
         draft = signed
     run("tx", "submit", draft, "--home", homes[0])
     approved = pruning.approved(1, upgraded.chain.state)
-    assert approved is not None and approved.subject == adoption.marker(upgraded.chain.chain, 2).subject
+    assert approved is not None and approved.subject == upgrade.marker(upgraded.chain.chain, 2).subject
 
 
 def test_several_drafts_of_an_adoption_have_different_nonces(upgraded, tmp_path, monkeypatch):

@@ -6,10 +6,10 @@ import socket
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.cli import block
+from p2pledger.cli.governance import block
 from p2pledger.consensus.journal import EvidenceRecord
 from p2pledger.consensus.messages import Prepare, Signed, statement
-from p2pledger.engine.condition import Problem
+from p2pledger.engine.diagnosis import Problem
 from p2pledger.engine.evidence import evidence_of
 from p2pledger.network.status_api import Equivocation
 from p2pledger.primitives.errors import Code, Rejected

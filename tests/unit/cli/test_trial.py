@@ -9,16 +9,16 @@ from typing import Any
 import pytest
 import trio
 
-from p2pledger.cli import trial
-from p2pledger.cli.connect import Connection
-from p2pledger.cli.output import CommandContext
-from p2pledger.client.trials.papers import StudyFolder
-from p2pledger.client.wallet.keyring import OrganisationWallet
-from p2pledger.health import keys
+from p2pledger.cli.applications import trial
+from p2pledger.cli.common.connection import Connection
+from p2pledger.cli.common.output import CommandContext
+from p2pledger.health import state_keys
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput
-from tests.unit.client.trials.sponsor import PAIN
+from p2pledger.trials.study_folder import StudyFolder
+from p2pledger.wallet.keyring import OrganisationWallet
 from tests.unit.execution.ledger import id16
+from tests.unit.trials.sponsor import PAIN
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +48,7 @@ def test_a_registration_that_failed_is_made_again(tmp_path: Path) -> None:
     (tmp_path / "plan.pdf").write_text("another plan")
     study, paper = trial._begun(desk, files)
     assert study != first[0], "the first one may still arrive, with its own design"
-    desk.values[keys.study(study)] = b"registered"
+    desk.values[state_keys.study(study)] = b"registered"
     with pytest.raises(InvalidInput, match="'trial amend'"):
         trial._begun(desk, files)
     assert (files.study, files.design(1)) == (study, paper)

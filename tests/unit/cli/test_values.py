@@ -6,8 +6,8 @@ from datetime import UTC, datetime
 import click
 import pytest
 
-from p2pledger.cli.consent import purpose_of
-from p2pledger.cli.values import Instant, MonthsValue, Span
+from p2pledger.cli.common.values import Instant, MonthsValue, Span
+from p2pledger.cli.consents.consent import purpose_of
 from p2pledger.primitives.errors import InvalidInput
 
 HOUR_MS, DAY_MS = 3_600_000, 86_400_000

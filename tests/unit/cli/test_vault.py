@@ -10,21 +10,21 @@ from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
 from p2pledger.cli.main import exit_status, root
-from p2pledger.client.records.ingest import Prepared, prepare_bundle
-from p2pledger.client.records.vault import names_of
-from p2pledger.client.wallet.keyring import OrganisationWallet
+from p2pledger.custodian.daemon import VaultMetrics, own_store
+from p2pledger.custodian.ingest.seal import Prepared, prepare_bundle
 from p2pledger.engine.ports import StateFlush
-from p2pledger.health import keys
-from p2pledger.health.records import RecordedBatch
+from p2pledger.health import state_keys
+from p2pledger.health.records.batches import RecordedBatch
 from p2pledger.network.port import ClientCounters
-from p2pledger.node.home import Home
-from p2pledger.node.vault import VaultMetrics, own_store
+from p2pledger.node.home.home import Home
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.ids import Height
+from p2pledger.records.vault import names_of
 from p2pledger.storage.state_store import LmdbStateStore
+from p2pledger.wallet.keyring import OrganisationWallet
 from tests.alerts import shows
-from tests.unit.client.test_ingest import PATIENT, Origin
+from tests.unit.custodian.test_ingest import PATIENT, Origin
 from tests.unit.fhir.samples import bundle
 from tests.unit.node.test_home import consortium
 
@@ -102,7 +102,7 @@ def test_an_audit_misses_the_batches_that_the_chain_has(home: Path, prepared: Pr
     """A vault that was lost as a whole lists nothing; what the house has committed to says what should be there."""
     loaded = Home.load(home, {})
     other = replace(prepared.operation, batch_id=bytes(16), custodian=bytes(16))
-    batches = {keys.batch(one.batch_id): encode(RecordedBatch(one, 1, 1)) for one in (prepared.operation, other)}
+    batches = {state_keys.batch(one.batch_id): encode(RecordedBatch(one, 1, 1)) for one in (prepared.operation, other)}
     loaded.data.mkdir()
     state = LmdbStateStore(loaded.state, loaded.founding.chain, 1 << 24)
     state.flush(StateFlush(Height(0), batches, (), (), {}, ()))

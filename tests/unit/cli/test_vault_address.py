@@ -5,13 +5,13 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.chain.charter import Charter
+from p2pledger.chain.epoch_config import Charter
 from p2pledger.chain.validators import ValidatorSet
-from p2pledger.cli.connect import Connection
-from p2pledger.cli.output import CommandContext
-from p2pledger.cli.vault import vault_address
+from p2pledger.cli.common.connection import Connection
+from p2pledger.cli.common.output import CommandContext
+from p2pledger.cli.records.vault import vault_address
 from p2pledger.client.epochs import Epochs
-from p2pledger.node.home import Home
+from p2pledger.node.home.home import Home
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Epoch, NodeId

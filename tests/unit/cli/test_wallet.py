@@ -7,9 +7,10 @@ from typing import get_args
 
 import pytest
 
-from p2pledger.cli import clock, identity
-from p2pledger.client.wallet.keyring import Wallet
+from p2pledger.cli.common import clock
+from p2pledger.cli.identities import identity
 from p2pledger.health.vocabulary import IdentityKind, Role
+from p2pledger.wallet.keyring import Wallet
 from tests.unit.cli.town import NAMES, Town, run, said
 
 

@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
-from p2pledger.cli import wallet as cli_wallet
-from p2pledger.client.wallet import identities, keyring
-from p2pledger.client.wallet.keyring import Wallet, open_wallet
+from p2pledger.cli.identities import wallet as cli_wallet
 from p2pledger.primitives.errors import Unavailable
+from p2pledger.wallet import identities, keyring
+from p2pledger.wallet.keyring import Wallet, open_wallet
 from tests.unit.cli.town import NAMES, Town, run, said
 
 

@@ -14,10 +14,10 @@ from msgspec.structs import replace
 
 from p2pledger.chain.genesis import Founding
 from p2pledger.chain.transaction import parse
-from p2pledger.cli import clock
+from p2pledger.cli.common import clock
 from p2pledger.cli.main import exit_status, root
-from p2pledger.engine.condition import Seen
-from p2pledger.execution import seats
+from p2pledger.engine.diagnosis import Seen
+from p2pledger.execution import validator_set
 from p2pledger.execution.contract import Application
 from p2pledger.health import queries
 from p2pledger.network.api import (
@@ -35,8 +35,8 @@ from p2pledger.network.api import (
 )
 from p2pledger.network.clients import ClientServer, Session
 from p2pledger.network.status_api import MachineFacts, Report, ValidatorStatus
-from p2pledger.node.ceremony import create_consortium
-from p2pledger.node.home import Home
+from p2pledger.node.genesis.ceremony import create_consortium
+from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import Height
 from p2pledger.rules import KNOWN, one, two
@@ -61,7 +61,7 @@ class HomesChain(MovingChain):
         self.on_block = []
         self._tree = {}
         Ledger.__init__(self, rules, homes[0].founding)
-        self._grow(seats.genesis_writes(rules, self.founding))
+        self._grow(validator_set.genesis_writes(rules, self.founding))
 
 
 class TownNode(HonestNode):

@@ -9,12 +9,12 @@ from p2pledger.chain.block import Header, StateRoot
 from p2pledger.chain.receipt import Executed, ReceiptProof
 from p2pledger.consensus.anchor import Anchor, ReceiptEvidence
 from p2pledger.consensus.certificates import build_certificate
+from p2pledger.consensus.epoch_change import Passage
 from p2pledger.consensus.messages import Certificate, ballot_statement
-from p2pledger.consensus.passage import Passage
-from p2pledger.execution import seats
+from p2pledger.execution import validator_set
 from p2pledger.execution.execute import BlockEffects
 from p2pledger.health import queries
-from p2pledger.health.log import decode_line
+from p2pledger.health.access.log import decode_line
 from p2pledger.network.api import LineReply, LogReply, StateReply
 from p2pledger.primitives import merkle
 from p2pledger.primitives.ids import Epoch, Height, View
@@ -52,7 +52,7 @@ class Chain(World):
 
     def run(self, *transactions: bytes) -> BlockEffects:
         if not self._tree:
-            self._grow(seats.genesis_writes(self.application, self.founding))
+            self._grow(validator_set.genesis_writes(self.application, self.founding))
         self.headers.append(self.header())
         effects = super().run(*transactions)
         self._grow(effects.writes)

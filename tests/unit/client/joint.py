@@ -4,7 +4,7 @@ from p2pledger.primitives.crypto import sha256
 from p2pledger.threshold.group import random_scalar
 from p2pledger.threshold.long_term import JointKey, LongTerm, LongTermHolder
 from p2pledger.threshold.participant import seeded
-from p2pledger.threshold.sharing import Polynomial
+from p2pledger.threshold.shamir import Polynomial
 
 
 def shared_key(n: int, key_epoch: int = 1) -> tuple[LongTerm, list[LongTermHolder]]:

@@ -3,12 +3,12 @@
 from msgspec.structs import replace
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.charter import Charter, NextCharter, first_charter
+from p2pledger.chain.epoch_config import Charter, NextCharter, first_charter
 from p2pledger.client.epochs import Epochs
 from p2pledger.consensus.anchor import Anchor
 from p2pledger.consensus.certificates import build_certificate
+from p2pledger.consensus.epoch_change import Passage
 from p2pledger.consensus.messages import Certificate, ballot_statement
-from p2pledger.consensus.passage import Passage
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Epoch, Height, ValidatorId, View

@@ -11,11 +11,12 @@ from p2pledger.chain.transaction import check_signatures, parse
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.client.links import Node
-from p2pledger.client.patience import Patience
+from p2pledger.client.timeouts import Patience
 from p2pledger.execution import keys as ledger_keys
 from p2pledger.execution.execute import NOT_INDEXED
 from p2pledger.execution.windows import EMPTY, UsedNumbers
-from p2pledger.health import integrity, queries
+from p2pledger.health import queries
+from p2pledger.health.records import integrity
 from p2pledger.network.api import (
     Accepted,
     AccountReply,
@@ -53,7 +54,7 @@ from p2pledger.network.certificates import make_certificate
 from p2pledger.network.clients import ClientServer, Decided, Session
 from p2pledger.network.epoch_api import GetPassages, PassagesReply
 from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
-from p2pledger.node.feed import Feed
+from p2pledger.node.client_port.feed import Feed
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Nonce

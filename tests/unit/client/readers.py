@@ -10,22 +10,25 @@ import trio
 
 from p2pledger.client.ledger import LedgerClient, Patience, open_ledger
 from p2pledger.client.links import Node
-from p2pledger.client.records.chart_index import ChartIndex
-from p2pledger.client.records.ingest import Capsules, Origin, Prepared, prepare_bundle
-from p2pledger.client.records.reading import OwnVault, ask_for
-from p2pledger.client.records.tickets import Ticket
-from p2pledger.client.records.vault import Vault
-from p2pledger.client.wallet.consents import decision_of
-from p2pledger.client.wallet.keyring import Custodian, Patient, Persona
-from p2pledger.health import access, key_duties, queries, release
-from p2pledger.health.release import Moment
+from p2pledger.custodian.ingest.seal import Capsules, Origin, Prepared, prepare_bundle
+from p2pledger.health import queries
+from p2pledger.health.access import contracts as access_contracts
+from p2pledger.health.key_release import policy
+from p2pledger.health.key_release.policy import Moment
+from p2pledger.health.threshold_key import key_duties
 from p2pledger.network.api import GetShares, GetState, Reply, Request, SharesReply
 from p2pledger.network.certificates import make_certificate
 from p2pledger.network.clients import ClientServer, Session
 from p2pledger.primitives.crypto import BoxKey, SigningKey, sha256
 from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.records.chart_index import ChartIndex
+from p2pledger.records.reader import OwnVault, ask_for
+from p2pledger.records.tickets import Ticket
+from p2pledger.records.vault import Vault
 from p2pledger.threshold.dkg import CeremonyId
 from p2pledger.threshold.participant import seeded
+from p2pledger.wallet.consents import decision_of
+from p2pledger.wallet.keyring import Custodian, Patient, Persona
 from tests.unit.client.chain import Chain
 from tests.unit.client.nodes import QUICK, HonestNode
 from tests.unit.execution.ledger import id16, key
@@ -41,7 +44,9 @@ Twist = Callable[["Holder", SharesReply], Awaitable[SharesReply]]
 
 
 class Holder(HonestNode):
-    """A node with its validator's share: releases what the rule allows on this chain, as `node/release.py` does."""
+    """A node with its validator's share: releases what the rule allows on this chain, as
+    `node/keys/share_release.py` does.
+    """
 
     def __init__(self, chain: Chain, keeper: Keeper, name: str, twist: Twist | None = None) -> None:
         super().__init__(chain)
@@ -59,17 +64,17 @@ class Holder(HonestNode):
 
     def _shares(self, session: Session, question: GetShares) -> SharesReply:
         chain, request = self.chain, question.request
-        decided = access.access_of(request.access_id, chain.state)
+        decided = access_contracts.access_of(request.access_id, chain.state)
         if decided is None or decided.author != session.account:
             raise Rejected(Code.E_ROLE, "not your access")
         parameters = chain.founding.parameters
         moment = Moment(chain.now_ms - 1_000, chain.now_ms - 1_000, parameters.drift_ms, parameters.heartbeat_ms)
-        entries = release.may_release(chain.state, chain.chain, request, moment)
+        entries = policy.may_release(chain.state, chain.chain, request, moment)
         if isinstance(entries, Code):
             raise Rejected(entries, "no share")
         holder = self.keeper.holder(request.openings[0].key_epoch)
         shares = tuple(
-            release.share_of(entry, opening.capsule, holder, self._random)
+            policy.share_of(entry, opening.capsule, holder, self._random)
             for entry, opening in zip(entries, request.openings, strict=True)
         )
         epochs = holder.key.key_epoch, holder.key.share_epoch

@@ -4,7 +4,7 @@ from itertools import product
 from typing import Any
 from unittest.mock import patch
 
-from p2pledger.health.consent import AccessRequest, ConsentGrant, PolicyException
+from p2pledger.health.consent.contracts import AccessRequest, ConsentGrant, PolicyException
 from tests.reference import consent as reference
 
 _HANDLES = ("compartments", "classes", "records", "authors", "encounters")

@@ -6,21 +6,23 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.chain.charter import Charters
+from p2pledger.chain.epoch_config import Charters
 from p2pledger.chain.receipt import Executed
 from p2pledger.chain.transaction import parse
 from p2pledger.client import export
 from p2pledger.client.export import Export, of_reply, verify_export, write_export
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.client.records import custody
 from p2pledger.client.verify import check_founding, check_log_reply, check_state_reply
 from p2pledger.consensus import anchor as anchors
 from p2pledger.consensus.anchor import Anchor, ReceiptEvidence, check_anchor, check_receipt
 from p2pledger.consensus.certificates import build_certificate
 from p2pledger.consensus.messages import Certificate, ballot_statement
-from p2pledger.health import commitments, keys, log
-from p2pledger.health.commitments import FHIR_JSON, RecordRef, check_commitment, check_record, commit
-from p2pledger.health.log import LogHead, decode_line, line_hash
+from p2pledger.custodian.ingest import commit as custody
+from p2pledger.health import state_keys
+from p2pledger.health.access import log
+from p2pledger.health.access.log import LogHead, decode_line, line_hash
+from p2pledger.health.records import commitments
+from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, check_commitment, check_record, commit
 from p2pledger.network.api import AwaitReceipt, ReceiptReply, Reply, Request
 from p2pledger.primitives import merkle
 from p2pledger.primitives.codec import encode
@@ -209,12 +211,12 @@ async def test_a_forged_receipt_is_not_believed(chain: Chain, without: Without) 
 @pytest.mark.attack("T38")
 def test_a_value_is_the_one_under_the_root(chain: Chain, without: Without) -> None:
     """A suspended doctor shown as active, a consent shown as absent."""
-    reply = chain.state_reply(keys.identity(PID))
+    reply = chain.state_reply(state_keys.identity(PID))
     for lie in (reply.value and reply.value + b"\0", None):
         false = replace(reply, value=lie)
         with without(check_state_proof, "if found != wanted"):
-            assert check_state_reply(false, chain.founding, keys.identity(PID)) == lie
-        assert is_refused(lambda false=false: check_state_reply(false, chain.founding, keys.identity(PID)))
+            assert check_state_reply(false, chain.founding, state_keys.identity(PID)) == lie
+        assert is_refused(lambda false=false: check_state_reply(false, chain.founding, state_keys.identity(PID)))
 
 
 def of_another_state(proof: StateProof) -> StateProof:

@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from p2pledger.client.doctor import CAUGHT_HEIGHTS, LAG_HEIGHTS, Ailment, Diagnosis
 from p2pledger.client.links import Node
-from p2pledger.client.visits import Visit
-from p2pledger.engine.condition import Check, Problem, ProblemKind, Seen
+from p2pledger.client.node_survey import Visit
+from p2pledger.engine.diagnosis import Check, Problem, ProblemKind, Seen
 from p2pledger.network.status_api import ConditionReply, Equivocation, MachineFacts, StatusReply, ValidatorStatus
 from p2pledger.primitives.ids import ChainId, Height, NodeId
 

@@ -11,7 +11,7 @@ from p2pledger.client.feed import open_feed
 from p2pledger.client.receipts import proven_receipt
 from p2pledger.client.verify import check_line, check_log_reply, check_present
 from p2pledger.consensus.anchor import check_anchor
-from p2pledger.health.versions import RecordSupersede
+from p2pledger.health.records.versions import RecordSupersede
 from p2pledger.network.api import Reply, Request
 from p2pledger.network.epoch_api import GetPassages
 from p2pledger.network.status_api import GetStatus

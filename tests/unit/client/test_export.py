@@ -25,8 +25,8 @@ from p2pledger.client.verify import (
 from p2pledger.consensus.anchor import Anchor
 from p2pledger.consensus.certificates import build_certificate
 from p2pledger.consensus.messages import Certificate, Vote, ballot_statement
-from p2pledger.health import keys
-from p2pledger.health.log import LogHead, decode_line, line_hash
+from p2pledger.health import state_keys as keys
+from p2pledger.health.access.log import LogHead, decode_line, line_hash
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, ProofError

@@ -2,7 +2,7 @@
 
 import pytest
 
-from p2pledger.chain.charter import NextCharter
+from p2pledger.chain.epoch_config import NextCharter
 from p2pledger.chain.genesis import Parameters
 from p2pledger.client.members import membership
 from p2pledger.execution import keys

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from p2pledger.client import receipts
 from p2pledger.client.links import Node
 from p2pledger.client.receipts import proven_receipt
-from p2pledger.health.consent import ConsentRevoke
+from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.network.api import Accepted, AwaitReceipt, Failure, ReceiptReply
 from p2pledger.network.certificates import make_certificate
 from p2pledger.network.clients import ClientServer

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from p2pledger.client.export import of_reply, read_export, verify_export, write_export
 from p2pledger.client.releases import Release
 from p2pledger.client.verify import check_log_page, check_log_reply
-from p2pledger.health import release_log
-from p2pledger.health.release_log import decode_line, line_hash
-from p2pledger.health.release_receipts import Released, ReleaseReceipt
+from p2pledger.health.key_release import release_log
+from p2pledger.health.key_release.release_log import decode_line, line_hash
+from p2pledger.health.key_release.release_receipts import Released, ReleaseReceipt
 from p2pledger.network.api import GetLog, Reply, Request
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code, ProofError

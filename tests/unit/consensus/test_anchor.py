@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.charter import Charters
+from p2pledger.chain.epoch_config import Charters
 from p2pledger.consensus.anchor import Anchor, check_anchor, check_receipt, effects_root_in
 from p2pledger.primitives.errors import ProofError
 from p2pledger.primitives.ids import ChainId, Epoch, Height

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.chain.charter import first_charter
+from p2pledger.chain.epoch_config import first_charter
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
 from p2pledger.consensus.messages import Commit, Prepare, PrePrepare, Signed, ViewChange

@@ -29,15 +29,15 @@ from p2pledger.engine.events import (
 from p2pledger.engine.events import Write as WriteEffect
 from p2pledger.engine.executor import genesis_flush
 from p2pledger.engine.ports import AppendBlock, PutBody
-from p2pledger.engine.taken import take_in
+from p2pledger.engine.statesync.install import take_in
 from p2pledger.messages import PeerMessage, parse_message
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Height, NodeId
+from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.sim.faults import Faults
-from p2pledger.sim.founding import WALL_START_MS
 from p2pledger.sim.world import World
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
-from p2pledger.storage.shelf import MemoryShelf
+from p2pledger.storage.staging import MemoryShelf
 
 TIP = 200
 STEP_MS = 50

@@ -7,7 +7,7 @@ from p2pledger.gossip import Router, Transmission
 from p2pledger.messages import Inquiry, LiveLinks, Relay, parse_message
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import ChainId, NodeId
-from p2pledger.sim.founding import seeded_key
+from p2pledger.sim.consortium import seeded_key
 
 CHAIN = ChainId(bytes(32))
 Edges = set[tuple[int, int]]

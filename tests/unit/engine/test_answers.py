@@ -17,7 +17,7 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import BatchId, Bytes32, Epoch, Height, NodeId, View
-from p2pledger.sim.founding import WALL_START_MS
+from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.sim.world import World
 from p2pledger.storage.memory import MemoryLedgerStore
 from p2pledger.sync import RETRY_MS

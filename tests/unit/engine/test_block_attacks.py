@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from p2pledger import sync
 from p2pledger.chain.batch import batch_id
 from p2pledger.chain.block import Header
-from p2pledger.chain.charter import Charters, first_charter
+from p2pledger.chain.epoch_config import Charters, first_charter
 from p2pledger.engine import proposals
 from p2pledger.engine.executor import Executor, genesis_flush
 from p2pledger.engine.proposals import OriginWindows, Verdict, judge

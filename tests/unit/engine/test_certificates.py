@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from p2pledger import sync
 from p2pledger.chain.block import Header
-from p2pledger.chain.charter import Charters
+from p2pledger.chain.epoch_config import Charters
 from p2pledger.engine.catchup import range_reply
 from p2pledger.engine.certificates import REACH
 from p2pledger.messages import Certified, HeaderReply, PeerMessage, RangeReply

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from p2pledger.chain.batch import batch_id, parse_batch, seal
 from p2pledger.chain.block import Header, is_checkpoint, unsettled_after
-from p2pledger.chain.charter import Charters, first_charter
+from p2pledger.chain.epoch_config import Charters, first_charter
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.transaction import parse, sign
 from p2pledger.consensus.journal import CommittedRecord
@@ -17,7 +17,7 @@ from p2pledger.gossip import PooledBatch
 from p2pledger.primitives.ids import Height, Millis, Nonce
 from p2pledger.primitives.limits import CHECKPOINT_TRANSACTIONS
 from p2pledger.sim.application import Put, RegisterApplication
-from p2pledger.sim.founding import WALL_START_MS, found
+from p2pledger.sim.consortium import WALL_START_MS, found
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 
 CONSORTIUM = found(4, Parameters())

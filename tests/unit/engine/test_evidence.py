@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.chain.batch import check_batch, parse_batch, seal
-from p2pledger.chain.charter import Charter, Charters, first_charter
+from p2pledger.chain.epoch_config import Charter, Charters, first_charter
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.transaction import Transaction, parse, sign
 from p2pledger.chain.validators import ValidatorSet
@@ -25,7 +25,7 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import BlockHash, Epoch, Height, Millis, NodeId, Nonce, ValidatorId, View
 from p2pledger.sim.application import Put, RegisterApplication
-from p2pledger.sim.founding import WALL_START_MS, found
+from p2pledger.sim.consortium import WALL_START_MS, found
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 
 CONSORTIUM = found(4, Parameters(timeout_ms=300))

@@ -19,7 +19,7 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import ChainId, Millis, NodeId, Nonce, Signature
 from p2pledger.sim.application import Put
-from p2pledger.sim.founding import WALL_START_MS, seeded_key
+from p2pledger.sim.consortium import WALL_START_MS, seeded_key
 from p2pledger.sim.world import World
 from tests.attack import Check, Without
 from tests.unit.engine.routers import Graph, line

@@ -4,7 +4,7 @@ from p2pledger.engine.events import DutiesOwed, Note
 from p2pledger.engine.node_account import OFFER_MS
 from p2pledger.mempool import Mempool
 from p2pledger.sim.application import Put
-from p2pledger.sim.founding import WALL_START_MS
+from p2pledger.sim.consortium import WALL_START_MS
 from tests.unit.engine.test_evidence import FOUNDING, Desk, evidence_of, pair
 
 

@@ -19,7 +19,7 @@ from p2pledger.observers import (
     issue_pass,
 )
 from p2pledger.primitives.ids import ChainId, Height, Millis, NodeId
-from p2pledger.sim.founding import seeded_key
+from p2pledger.sim.consortium import seeded_key
 from tests.attack import Without
 
 CHAIN = ChainId(bytes(32))

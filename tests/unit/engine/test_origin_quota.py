@@ -17,7 +17,7 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, InvalidInput
 from p2pledger.primitives.ids import BatchId, ChainId, Height, Millis, NodeId, Nonce
 from p2pledger.sim.application import Put
-from p2pledger.sim.founding import seeded_key
+from p2pledger.sim.consortium import seeded_key
 from p2pledger.sim.world import World
 from tests.attack import Without
 

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from p2pledger.engine.proposing import Pace
+from p2pledger.engine.proposer import Pace
 from p2pledger.mempool import UNDECIDED_LEAST, Mempool
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Height, Nonce

@@ -15,7 +15,7 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import ChainId, Millis, Nonce
 from p2pledger.sim.application import Put
-from p2pledger.sim.founding import WALL_START_MS, seeded_key
+from p2pledger.sim.consortium import WALL_START_MS, seeded_key
 from p2pledger.sim.world import World
 from tests.unit.engine.test_proposals import pooled
 

@@ -5,7 +5,7 @@ import pytest
 
 from p2pledger.chain.batch import Batch, batch_id, parse_batch, seal
 from p2pledger.chain.block import Header
-from p2pledger.chain.charter import Charters, first_charter
+from p2pledger.chain.epoch_config import Charters, first_charter
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.transaction import Transaction, parse, sign
 from p2pledger.engine.executor import Executor, genesis_flush
@@ -14,7 +14,7 @@ from p2pledger.execution.windows import WINDOW, UsedNumbers
 from p2pledger.gossip import BatchPool, PooledBatch
 from p2pledger.primitives.ids import Millis, NodeId, Nonce
 from p2pledger.sim.application import Put, RegisterApplication
-from p2pledger.sim.founding import WALL_START_MS, found
+from p2pledger.sim.consortium import WALL_START_MS, found
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 
 CONSORTIUM = found(4, Parameters())

@@ -2,10 +2,10 @@
 
 import pytest
 
-from p2pledger.chain.charter import Charters
+from p2pledger.chain.epoch_config import Charters
+from p2pledger.consensus.epoch_change import follow
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.consensus.messages import Certificate
-from p2pledger.consensus.passage import follow
 from p2pledger.engine.catchup import passages, range_reply
 from p2pledger.engine.ports import AppendBlock, KeepCharter
 from p2pledger.messages import RangeReply

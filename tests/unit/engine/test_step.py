@@ -14,7 +14,7 @@ from p2pledger.engine.executor import genesis_flush
 from p2pledger.primitives import limits
 from p2pledger.primitives.ids import Epoch, Height, Millis, Nonce, View
 from p2pledger.sim.application import Put, RegisterApplication
-from p2pledger.sim.founding import WALL_START_MS, found
+from p2pledger.sim.consortium import WALL_START_MS, found
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 
 PRIMARY = 0

@@ -7,9 +7,9 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.chain.pruned import prunable
-from p2pledger.engine import history, showing, taken
-from p2pledger.engine.held_state import HeldState
 from p2pledger.engine.ports import PutBody, PutPruned, StateFlush
+from p2pledger.engine.statesync import install, pruned_blocks, serve
+from p2pledger.engine.statesync.received import HeldState
 from p2pledger.messages import (
     STATE_WANTED,
     HeaderRequest,
@@ -81,9 +81,9 @@ def arrives(around: Street, within_ms: int = 30_000) -> Neighbour:
 @pytest.fixture
 def small_answers(monkeypatch: pytest.MonkeyPatch) -> None:
     """A small state takes as many questions as a large one."""
-    monkeypatch.setattr(history, "PAST_BYTES_MAX", 2_000)
-    monkeypatch.setattr(showing, "PARTS_EACH", 4)
-    monkeypatch.setattr(showing, "ROWS_SEEN", 2)
+    monkeypatch.setattr(pruned_blocks, "PAST_BYTES_MAX", 2_000)
+    monkeypatch.setattr(serve, "PARTS_EACH", 4)
+    monkeypatch.setattr(serve, "ROWS_SEEN", 2)
 
 
 def test_it_ends_with_the_state_and_the_receipts_of_the_others() -> None:
@@ -104,8 +104,8 @@ def test_it_ends_with_the_state_and_the_receipts_of_the_others() -> None:
 
 def test_it_goes_into_the_store_a_piece_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """However large a state is, a node can take it: no write has more rows, records or receipts than a bound."""
-    monkeypatch.setattr(taken, "ROWS_EACH", 3)
-    monkeypatch.setattr(taken, "BLOCKS_EACH", 7)
+    monkeypatch.setattr(install, "ROWS_EACH", 3)
+    monkeypatch.setattr(install, "BLOCKS_EACH", 7)
     genuine, sizes = MemoryStateStore.install, list[int]()
 
     def watched(store: MemoryStateStore, pieces: Iterable[StateFlush], gone: Height) -> None:

@@ -17,7 +17,7 @@ from p2pledger.chain.genesis import (
     sign_genesis,
 )
 from p2pledger.chain.transaction import Transaction, sign
-from p2pledger.execution import seats
+from p2pledger.execution import validator_set
 from p2pledger.execution.contract import Application
 from p2pledger.execution.execute import BlockEffects, execute_block
 from p2pledger.primitives.codec import Record
@@ -78,7 +78,7 @@ class Ledger:
         self.founding = founding
         self.chain = founding.chain
         self.state = Overlay(NOTHING)
-        self.state.apply(seats.genesis_writes(application, founding))
+        self.state.apply(validator_set.genesis_writes(application, founding))
         self.height = 0
         self.now_ms = GENESIS_MS + 1_000
         self.sequence = 0

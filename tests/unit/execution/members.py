@@ -2,10 +2,10 @@
 
 from msgspec.structs import replace
 
-from p2pledger.chain.charter import NextCharter, Opening
+from p2pledger.chain.epoch_config import NextCharter, Opening
 from p2pledger.chain.genesis import Card, sign_card
-from p2pledger.chain.newcomer import Newcomer
-from p2pledger.execution import charters, proposals
+from p2pledger.chain.new_member import Newcomer
+from p2pledger.execution import epoch_configs, proposals
 from p2pledger.execution.execute import execute_block
 from p2pledger.execution.governance import CastVote, Propose, Ready
 from p2pledger.execution.proposals import Change, Proposal, SeatsChange
@@ -60,11 +60,11 @@ class Members(Ledger):
 
     @property
     def present(self) -> NextCharter:
-        return charters.present(Height(self.height + 1), self.state)
+        return epoch_configs.present(Height(self.height + 1), self.state)
 
     @property
     def adopted(self) -> NextCharter | None:
-        return charters.adopted(self.state)
+        return epoch_configs.adopted(self.state)
 
     @property
     def newest(self) -> int:

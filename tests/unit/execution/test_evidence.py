@@ -18,7 +18,7 @@ from p2pledger.chain.statement import (
 from p2pledger.consensus.messages import NewView, SignedClaim, ViewChange, statement_of
 from p2pledger.execution import evidence, keys
 from p2pledger.execution.evidence import EquivocationRecorded, ValidatorEvidence
-from p2pledger.health.catalogue import decode_event
+from p2pledger.health.registry import decode_event
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code

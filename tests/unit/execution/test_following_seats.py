@@ -5,18 +5,19 @@ from msgspec.structs import replace
 
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.statement import BlockStatement, Statement
-from p2pledger.execution import charters, seats
+from p2pledger.execution import epoch_configs, validator_set
 from p2pledger.execution.evidence import ValidatorEvidence
 from p2pledger.execution.proposals import ParametersChange
-from p2pledger.health import deposits, keys, rules
-from p2pledger.health.deposits import DepositKey
-from p2pledger.health.table_use import TableUse
+from p2pledger.health import parameters, state_keys
+from p2pledger.health.key_release import deposits
+from p2pledger.health.key_release.deposit_usage import TableUse
+from p2pledger.health.key_release.deposits import DepositKey
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Epoch
-from p2pledger.threshold.sealing import BoxSecret
+from p2pledger.threshold.encryption import BoxSecret
 from tests.unit.execution.ledger import id16, key
 from tests.unit.execution.members import NAMES, Members, admission, removal, validator
 from tests.unit.execution.test_evidence import PREPARES, proof
@@ -51,9 +52,9 @@ def evidence(epoch: int, name: str) -> ValidatorEvidence:
 
 def test_seats_follow_the_charter(three: Members) -> None:
     """Whoever has left has no duties, and its key is known for ever."""
-    assert set(seats.members(three.state)) == {validator(name) for name in NAMES[:3]}
-    assert seats.validator_of(AccountKey(key("node of Wald").public), three.state) is None
-    assert charters.sat(validator("Wald"), three.state) is not None
+    assert set(validator_set.members(three.state)) == {validator(name) for name in NAMES[:3]}
+    assert validator_set.validator_of(AccountKey(key("node of Wald").public), three.state) is None
+    assert epoch_configs.sat(validator("Wald"), three.state) is not None
 
 
 def test_evidence_counts_for_the_epochs_in_which_its_author_sat(three: Members) -> None:
@@ -78,9 +79,9 @@ def test_contracts_read_the_parameters_of_the_epoch(three: Members) -> None:
     assert three.vote("Tal") == Code.OK
     three.now_ms += limits.PROPOSAL_NOTICE_MS
     assert [three.ready(name) for name in ("Tal", "See")] == [Code.OK, Code.OK]
-    assert rules.of(three.state).refusals_max == limits.REFUSALS_MAX_DEFAULT
+    assert parameters.of(three.state).refusals_max == limits.REFUSALS_MAX_DEFAULT
     three.enter()
-    assert rules.of(three.state).refusals_max == 7
+    assert parameters.of(three.state).refusals_max == 7
 
 
 def test_a_candidate_stays_one_while_another_change_comes_first(three: Members) -> None:
@@ -96,7 +97,7 @@ def test_a_candidate_stays_one_while_another_change_comes_first(three: Members) 
 
 def test_the_last_shares_of_records_stay_unless_the_members_give_them_up(three: Members) -> None:
     """G5: one record needs a table of which Wald has left already."""
-    three.state.apply({keys.table_use(id16("Berg")): encode(TableUse(((4, 1),)))})
+    three.state.apply({state_keys.table_use(id16("Berg")): encode(TableUse(((4, 1),)))})
     assert three.propose("See", removal("See")) == Code.OK
     assert three.ready("Berg") == Code.E_DEAL
     assert three.vote("See", agrees=False) == Code.OK
@@ -113,7 +114,7 @@ def test_nobody_waits_for_the_shares_of_those_who_have_left() -> None:
     assert members.propose("Feld", removal("Feld")) == Code.OK
     assert [members.ready(name) for name in ("Berg", "Tal", "See")] == [Code.OK] * 3
     members.enter()
-    run(members, [node for node in nodes if node.validator in seats.members(members.state)])
+    run(members, [node for node in nodes if node.validator in validator_set.members(members.state)])
     assert active(members).key.share_epoch == 1
 
 
@@ -127,7 +128,7 @@ def test_a_joint_key_is_shared_anew_before_the_next_holder_goes() -> None:
     members.enter()
     assert members.propose("See", removal("See")) == Code.OK
     assert members.ready("Berg") == Code.E_NO_SHARE
-    staying = [node for node in nodes if node.validator in seats.members(members.state)]
+    staying = [node for node in nodes if node.validator in validator_set.members(members.state)]
     assert set(until_active(members, staying, 1, 1).holders) == {validator(name) for name in NAMES[:4]}
     assert members.ready("Berg") == Code.OK
 

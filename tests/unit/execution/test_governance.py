@@ -4,11 +4,11 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.chain.genesis import Parameters, sign_card
-from p2pledger.chain.newcomer import Newcomer
+from p2pledger.chain.new_member import Newcomer
 from p2pledger.execution import governance, proposals
 from p2pledger.execution.governance import CastVote, Propose, candidates_in_vain
 from p2pledger.execution.proposals import Change, ParametersChange, RulesChange, SeatsChange
-from p2pledger.health.membership import OrganisationSuspend
+from p2pledger.health.identity.membership import OrganisationSuspend
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Height, NodeId

@@ -9,16 +9,16 @@ from pathlib import Path
 import httpx2
 import trio
 
-from p2pledger.client.wallet.keyring import OrganisationWallet
+from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.gateway.config import checked
+from p2pledger.gateway.federation.client import OtherHouse
 from p2pledger.gateway.folder import Addresses, create
-from p2pledger.gateway.house import GatewaySetup, Running, opened
-from p2pledger.gateway.other_house import OtherHouse
 from p2pledger.gateway.serve import public_app
-from p2pledger.office.people import PeopleTable, Person
-from p2pledger.office.tables import Tables
+from p2pledger.gateway.wiring import GatewaySetup, Running, opened
 from p2pledger.primitives.ids import Bytes16
+from p2pledger.wallet.keyring import OrganisationWallet
 from tests.unit.gateway.place import AUDIENCE, Place, office_of
 
 SYSTEM = "urn:city:patients"

@@ -16,39 +16,41 @@ from msgspec.structs import replace
 
 from p2pledger.client.ledger import open_ledger
 from p2pledger.client.links import Node
-from p2pledger.client.records.vault import Vault
-from p2pledger.client.wallet.consents import ConsentCard, Scope, grant_consent, revoke_consent
-from p2pledger.client.wallet.keyring import OrganisationWallet, Persona, Wallet
+from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.dispatch import Desk
+from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.issuer import Issuer
 from p2pledger.demo.r4_server import BASE, R4Server
 from p2pledger.fhir.spans import Extracted
 from p2pledger.gateway.config import GatewayConfig, LimitsSection, checked
 from p2pledger.gateway.folder import Addresses, create
-from p2pledger.gateway.house import GatewaySetup, Running, opened
-from p2pledger.gateway.http import client
+from p2pledger.gateway.http.client import client
 from p2pledger.gateway.serve import public_app
-from p2pledger.health import log, queries, release
-from p2pledger.health.log import LogLine
-from p2pledger.health.release import Moment
+from p2pledger.gateway.wiring import GatewaySetup, Running, opened
+from p2pledger.health import queries
+from p2pledger.health.access import log
+from p2pledger.health.access.log import LogLine
+from p2pledger.health.key_release import policy
+from p2pledger.health.key_release.policy import Moment
 from p2pledger.network.api import JudgeReply, Reply, Request, Submit, SubmitMany
 from p2pledger.network.clients import ClientServer, Decided, Session
-from p2pledger.network.judge_api import JudgeAccess
-from p2pledger.node.ceremony import create_consortium
-from p2pledger.node.home import Home
-from p2pledger.office.desk import Desk
-from p2pledger.office.people import PeopleTable, Person
-from p2pledger.office.tables import Tables
+from p2pledger.network.dry_run_api import JudgeAccess
+from p2pledger.node.genesis.ceremony import create_consortium
+from p2pledger.node.home.home import Home
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16
+from p2pledger.records.vault import Vault
 from p2pledger.vault.connection import VaultAddress
+from p2pledger.vault.custodian_wire import OfficeQuestion
 from p2pledger.vault.objects import MemoryStore
-from p2pledger.vault.office_wire import OfficeQuestion
 from p2pledger.vault.replicas import Replicas
 from p2pledger.vault.service import Caller, vault_port
 from p2pledger.vault.wire import Answer, Question
+from p2pledger.wallet.consents import ConsentCard, Scope, grant_consent, revoke_consent
+from p2pledger.wallet.keyring import OrganisationWallet, Persona, Wallet
 from tests.unit.cli.town import NAMES, HomesChain, TownNode
 from tests.unit.client.nodes import QUICK
 from tests.unit.execution.ledger import GENESIS_MS
@@ -82,7 +84,7 @@ class StoppableNode(TownNode):
             return await super()._answer(session, request)
         now_ms, parameters = self.chain.now_ms - 1_000, self.chain.founding.parameters
         moment = Moment(now_ms, now_ms, parameters.drift_ms, parameters.heartbeat_ms)
-        return JudgeReply(request.id, int(release.judge_access(self.chain.state, request.access_id, moment)))
+        return JudgeReply(request.id, int(policy.judge_access(self.chain.state, request.access_id, moment)))
 
 
 class HospitalServer(R4Server):

@@ -7,10 +7,10 @@ from joserfc import jwt
 from joserfc.jwk import ECKey
 
 from p2pledger.demo.issuer import Issuer
+from p2pledger.gateway.auth.scopes import Scopes
+from p2pledger.gateway.auth.tokens import Provider
 from p2pledger.gateway.config import TokensSection
-from p2pledger.gateway.outcomes import Ended
-from p2pledger.gateway.scopes import Scopes
-from p2pledger.gateway.tokens import Provider
+from p2pledger.gateway.http.errors import Ended
 from tests.unit.gateway.place import AUDIENCE, Place, ids, observation
 
 

@@ -6,7 +6,7 @@ from typing import Any
 import httpx2
 import pytest
 
-from p2pledger.client.signing import Draft
+from p2pledger.client.drafts import Draft
 from tests.consents import KINDS, actors, also, consent, data, deny, labels, permit, purposes
 from tests.unit.gateway.place import Place, ids, observation
 

@@ -6,8 +6,8 @@ import httpx2
 import pytest
 import trio
 
-from p2pledger.client.records.emergency import EmergencyShelf, seal_summary
 from p2pledger.primitives.errors import Code
+from p2pledger.records.emergency import EmergencyShelf, seal_summary
 from tests.unit.gateway.place import Place
 
 SUMMARY = b'{"resourceType":"Bundle","type":"document"}'

@@ -2,9 +2,9 @@
 
 from pathlib import Path
 
-from p2pledger.client.signing import Draft
-from p2pledger.gateway.journal import Journal
-from p2pledger.health.directory import IdentitySuspend
+from p2pledger.client.drafts import Draft
+from p2pledger.gateway.access.journal import Journal
+from p2pledger.health.identity.directory import IdentitySuspend
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import AccountKey, Bytes16, ChainId, Millis, Nonce
 

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from p2pledger.gateway import context
+from p2pledger.gateway.access import chart_labels
+from p2pledger.gateway.access.timing import DecisionPace
 from p2pledger.gateway.health import ops_app
-from p2pledger.gateway.pace import DecisionPace
 from tests.unit.gateway.place import Place, observation
 from tests.unit.gateway.test_export import finished
 from tests.unit.gateway.test_export import lines as lines_of
@@ -45,7 +45,7 @@ def requests(kind: str, deeds: set[str]) -> list[tuple[str, str, Any]]:
 
 
 async def test_hidden_records_leave_no_trace_in_any_interaction(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(context, "KEPT_S", 3600)  # however long the test takes
+    monkeypatch.setattr(chart_labels, "KEPT_S", 3600)  # however long the test takes
 
     async def wait(_: DecisionPace) -> None:
         place.node.asked["waited as long as a decision"] += 1

@@ -6,9 +6,9 @@ import re
 import httpx2
 import pytest
 
+from p2pledger.custodian.service import staff
 from p2pledger.fhir.spans import Extracted
-from p2pledger.gateway.sending import send_once
-from p2pledger.office import staff
+from p2pledger.gateway.access.journal_sender import send_once
 from p2pledger.primitives.errors import Code
 from tests.unit.gateway.place import Place, ids, observation
 

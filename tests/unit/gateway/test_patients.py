@@ -1,6 +1,6 @@
 """Finding a patient, as clients do it first: by an identifier, or by the token."""
 
-from p2pledger.office.people import PeopleTable, Person
+from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.primitives.ids import Bytes16
 from tests.unit.gateway.place import Place, ids, observation
 

@@ -4,23 +4,23 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.client.wallet.keyring import Persona
+from p2pledger.gateway.access.decisions import Decisions
+from p2pledger.gateway.access.journal import Journal
+from p2pledger.gateway.access.ledgers import Ledgers
+from p2pledger.gateway.access.precheck import Requester
+from p2pledger.gateway.auth.role_limits import Remits
+from p2pledger.gateway.backends.vault_sessions import VaultSessions
 from p2pledger.gateway.config import checked
-from p2pledger.gateway.deciding import Decisions
-from p2pledger.gateway.journal import Journal
-from p2pledger.gateway.judging import Requester
-from p2pledger.gateway.ledgers import Ledgers
-from p2pledger.gateway.remits import Remits
-from p2pledger.gateway.vault_sessions import VaultSessions
-from p2pledger.health import directory
-from p2pledger.health.evaluator import Reader
+from p2pledger.health.consent.evaluator import Reader
+from p2pledger.health.identity import directory
 from p2pledger.primitives.crypto import BoxKey, sha256
 from p2pledger.primitives.errors import Code, ConfigError
+from p2pledger.wallet.keyring import Persona
 from tests.unit.client.readers import Ward
+from tests.unit.custodian.stage import PARTNER, House
 from tests.unit.execution.ledger import id16, key
 from tests.unit.gateway.place import AUDIENCE, Place, ids, observation
 from tests.unit.health.world import DAY_MS, PID, TAL
-from tests.unit.office.stage import PARTNER, House
 
 
 def claim(name: str, created: str) -> dict[str, object]:

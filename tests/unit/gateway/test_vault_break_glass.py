@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from p2pledger.client.audit.disclosures import Slip
+from p2pledger.audit.disclosures import Slip
 from tests.unit.gateway.test_overlay import HIV
 from tests.unit.gateway.vaults import finding, vault_place
 from tests.unit.health.world import PID

@@ -5,30 +5,30 @@ from pathlib import Path
 
 import trio
 
-from p2pledger.client.records import lost_labels
-from p2pledger.client.records.labelling import Judges
+from p2pledger.custodian.ingest.labelling import Judges
+from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.patient_index import PeopleTable, Person
+from p2pledger.gateway.access.decisions import Decisions
+from p2pledger.gateway.access.handles import Marking
+from p2pledger.gateway.access.journal import Journal
+from p2pledger.gateway.access.ledgers import Ledgers
+from p2pledger.gateway.access.member_directory import FrontDesk
+from p2pledger.gateway.access.query import Enquiry
+from p2pledger.gateway.auth.scopes import Scopes
+from p2pledger.gateway.auth.staff_keys import StaffKeys
+from p2pledger.gateway.auth.tokens import Bearer
+from p2pledger.gateway.backends.vault_read import VaultHouse, VaultReading
+from p2pledger.gateway.backends.vault_sessions import VaultSessions
 from p2pledger.gateway.bundles import Writer
-from p2pledger.gateway.deciding import Decisions
-from p2pledger.gateway.enquiries import Enquiry
-from p2pledger.gateway.export_files import ExportFolder
-from p2pledger.gateway.exporting import Exports, Order
-from p2pledger.gateway.front_desk import FrontDesk
-from p2pledger.gateway.journal import Journal
-from p2pledger.gateway.ledgers import Ledgers
-from p2pledger.gateway.marking import Marking
-from p2pledger.gateway.scopes import Scopes
-from p2pledger.gateway.staff import StaffKeys
-from p2pledger.gateway.tokens import Bearer
-from p2pledger.gateway.vault_reading import VaultHouse, VaultReading
-from p2pledger.gateway.vault_sessions import VaultSessions
-from p2pledger.health.commitments import commit
-from p2pledger.office.people import PeopleTable, Person
-from p2pledger.office.tables import Tables
+from p2pledger.gateway.routes.export_files import ExportFolder
+from p2pledger.gateway.routes.export_jobs import Exports, Order
+from p2pledger.health.records.commitments import commit
 from p2pledger.primitives.ids import AccountKey, Bytes16
+from p2pledger.records import lost_labels
 from tests.unit.client.readers import CUSTODIAN, Ward
+from tests.unit.custodian.stage import GATEWAY, House
 from tests.unit.execution.ledger import id16
 from tests.unit.health.world import BERG, PID
-from tests.unit.office.stage import GATEWAY, House
 
 SYSTEM = "urn:berg:patients"
 DOCTOR = Bearer("https://login", "dr-weber", Scopes.parse("user/*.rs"), None, False, None, 2.0**40)

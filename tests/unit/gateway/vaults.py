@@ -11,36 +11,36 @@ import httpx2
 import trio
 from prometheus_client import CollectorRegistry
 
-from p2pledger.client.house_office import HouseOffice
-from p2pledger.client.records.labelling import Judges
+from p2pledger.custodian.client import HouseOffice
+from p2pledger.custodian.ingest.labelling import Judges
+from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.issuer import Issuer
-from p2pledger.gateway.app import Fhir
+from p2pledger.gateway.access.decisions import Decisions
+from p2pledger.gateway.access.handles import Marking
+from p2pledger.gateway.access.journal import Journal
+from p2pledger.gateway.access.ledgers import Ledgers
+from p2pledger.gateway.access.member_directory import FrontDesk
+from p2pledger.gateway.auth.staff_keys import StaffKeys
+from p2pledger.gateway.auth.tokens import Provider
+from p2pledger.gateway.backends.vault_read import VaultHouse, VaultReading
+from p2pledger.gateway.backends.vault_sessions import VaultSessions
+from p2pledger.gateway.backends.vault_write import ChainRules, VaultWriting
 from p2pledger.gateway.bundles import Cursors, Writer
 from p2pledger.gateway.config import LimitsSection, TokensSection
-from p2pledger.gateway.deciding import Decisions
-from p2pledger.gateway.door import Gate
-from p2pledger.gateway.front_desk import FrontDesk
-from p2pledger.gateway.http import client
-from p2pledger.gateway.journal import Journal
-from p2pledger.gateway.ledgers import Ledgers
-from p2pledger.gateway.marking import Marking
-from p2pledger.gateway.pix import PixDesk
+from p2pledger.gateway.http.client import client
+from p2pledger.gateway.http.middleware import Gate
 from p2pledger.gateway.r4 import VAULT
-from p2pledger.gateway.staff import StaffKeys
-from p2pledger.gateway.tokens import Provider
-from p2pledger.gateway.vault_reading import VaultHouse, VaultReading
-from p2pledger.gateway.vault_sessions import VaultSessions
-from p2pledger.gateway.vault_writing import ChainRules, VaultWriting
-from p2pledger.office.people import PeopleTable, Person
-from p2pledger.office.tables import Tables
+from p2pledger.gateway.routes.pix import PixDesk
+from p2pledger.gateway.routes.read import Fhir
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from tests.unit.client.chain import Chain
 from tests.unit.client.readers import CUSTODIAN, Ward
+from tests.unit.custodian.stage import GATEWAY, House
 from tests.unit.execution.ledger import id16
 from tests.unit.health.world import BERG, PID
-from tests.unit.office.stage import GATEWAY, House
 
 SYSTEM = "urn:berg:patients"
 ANN = ("ann", PID)

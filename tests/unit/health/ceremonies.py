@@ -4,9 +4,10 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 
 from p2pledger.execution import keys as execution_keys
-from p2pledger.execution import seats
-from p2pledger.health import joint_key, key_duties
-from p2pledger.health.joint_key import ActiveKey
+from p2pledger.execution import validator_set
+from p2pledger.health.threshold_key import contracts as threshold_key_contracts
+from p2pledger.health.threshold_key import key_duties
+from p2pledger.health.threshold_key.contracts import ActiveKey
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code
@@ -47,7 +48,7 @@ class Keeper:
         return self.ledger.submit(self.node, *operations) if operations else None
 
     def holder(self, key_epoch: int = 1) -> LongTermHolder:
-        active = joint_key.active_key(key_epoch, self.ledger.state)
+        active = threshold_key_contracts.active_key(key_epoch, self.ledger.state)
         assert active is not None
         index = active.index_of(self.validator)
         assert index is not None
@@ -57,14 +58,14 @@ class Keeper:
 def keepers_of(ledger: Ledger) -> list[Keeper]:
     """In the order of the seats."""
     nodes = [key(f"node of {card.name}") for card in ledger.founding.genesis.cards]
-    found = {seats.validator_of(AccountKey(node.public), ledger.state): node for node in nodes}
-    return [Keeper(ledger, found[validator], validator) for validator in seats.members(ledger.state)]
+    found = {validator_set.validator_of(AccountKey(node.public), ledger.state): node for node in nodes}
+    return [Keeper(ledger, found[validator], validator) for validator in validator_set.members(ledger.state)]
 
 
 def seat_at(ledger: Ledger, validators: Collection[ValidatorId]) -> None:
     """These and no others have a seat from now on; every node's account goes on speaking for its validator."""
-    gone = set(seats.members(ledger.state)) - set(validators)
-    seat = encode(seats.Seat(Epoch(0)))
+    gone = set(validator_set.members(ledger.state)) - set(validators)
+    seat = encode(validator_set.Seat(Epoch(0)))
     ledger.state.apply({execution_keys.seat(validator): None for validator in gone})
     ledger.state.apply({execution_keys.seat(validator): seat for validator in validators})
 
@@ -74,10 +75,10 @@ def hold(ledger: Ledger, identifier: CeremonyId, keepers: Sequence[Keeper]) -> A
     for _ in range(10):
         answers = [keeper.speak(identifier) for keeper in keepers]
         assert set(answers) <= {None, Code.OK}, answers
-        active = joint_key.active_key(identifier.key_epoch, ledger.state)
+        active = threshold_key_contracts.active_key(identifier.key_epoch, ledger.state)
         if active is not None and active.key.share_epoch == identifier.share_epoch:
             return active
-        ceremony = joint_key.ceremony_of(identifier, ledger.state)
+        ceremony = threshold_key_contracts.ceremony_of(identifier, ledger.state)
         assert ceremony is not None
         if answers == [None] * len(keepers):
             ledger.now_ms = ceremony.since_ms + ceremony.phase_ms

@@ -3,16 +3,16 @@
 import random
 from collections.abc import Iterable, Sequence
 
-from p2pledger.health import medicine_stock, trade_keys
-from p2pledger.health.medicine_stock import Fate
-from p2pledger.health.medicines import (
+from p2pledger.health.medicines import stock, trade_keys
+from p2pledger.health.medicines.contracts import (
     PackReceive,
     PackShip,
     ProductRegister,
     UnitsCommission,
     UnitsDispense,
 )
-from p2pledger.health.trade_keys import PERIOD_MS, TradeKeyTerms
+from p2pledger.health.medicines.stock import Fate
+from p2pledger.health.medicines.trade_keys import PERIOD_MS, TradeKeyTerms
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey
@@ -54,7 +54,7 @@ class Trade(Ledger):
     def hand_over(self, case: str, sender: SigningKey, receiver: SigningKey) -> None:
         """Sent, counted and taken."""
         self.does(sender, PackShip(short(case), account(receiver), False))
-        pack = medicine_stock.pack_of(short(case), self.state)
+        pack = stock.pack_of(short(case), self.state)
         assert pack is not None
         self.does(receiver, PackReceive(short(case), pack.units, ()))
 
@@ -62,7 +62,7 @@ class Trade(Ledger):
         return self.submit(pharmacy, UnitsDispense(units(*numbers), None))
 
     def fate(self, number: int) -> Fate:
-        unit = medicine_stock.unit_of(units(number)[0], self.state)
+        unit = stock.unit_of(units(number)[0], self.state)
         assert unit is not None
         return unit.fate
 

@@ -4,9 +4,9 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
 from p2pledger.execution.contract import Duty
-from p2pledger.health import joint_key
-from p2pledger.health.joint_key import ActiveKey
-from p2pledger.health.key_keeper import (
+from p2pledger.health.threshold_key import contracts as threshold_key_contracts
+from p2pledger.health.threshold_key.contracts import ActiveKey
+from p2pledger.health.threshold_key.key_keeper import (
     STEP_MS,
     DeleteSecret,
     DropWish,
@@ -106,7 +106,7 @@ class Seat:
         return sorted(map(str, self.secrets))
 
     def is_holder(self, key_epoch: int = 1) -> bool:
-        active = joint_key.active_key(key_epoch, self.ledger.state)
+        active = threshold_key_contracts.active_key(key_epoch, self.ledger.state)
         return active is not None and self.keeper.holder(active) is not None
 
 
@@ -126,13 +126,15 @@ def run(ledger: Ledger, seats: list[Seat], rounds: int = 60) -> None:
 
 def wait_out_the_phase(ledger: Ledger, key_epoch: int, share_epoch: int) -> None:
     """Let block time pass until whoever is silent is not waited for any more."""
-    ceremony = joint_key.ceremony_of(joint_key.CeremonyId(key_epoch, share_epoch, 0), ledger.state)
+    ceremony = threshold_key_contracts.ceremony_of(
+        threshold_key_contracts.CeremonyId(key_epoch, share_epoch, 0), ledger.state
+    )
     assert ceremony is not None
     ledger.now_ms = max(ledger.now_ms, ceremony.since_ms + ceremony.phase_ms)
 
 
 def active(ledger: Ledger, key_epoch: int = 1) -> ActiveKey:
-    found = joint_key.active_key(key_epoch, ledger.state)
+    found = threshold_key_contracts.active_key(key_epoch, ledger.state)
     assert found is not None, f"no joint key of epoch {key_epoch}"
     return found
 
@@ -141,7 +143,7 @@ def until_active(ledger: Ledger, seats: list[Seat], key_epoch: int = 1, share_ep
     """Run, and wait for the silent, until the sharing is there and everybody has done what follows."""
     for _ in _patiently():
         run(ledger, seats)
-        found = joint_key.active_key(key_epoch, ledger.state)
+        found = threshold_key_contracts.active_key(key_epoch, ledger.state)
         if found is not None and found.key.share_epoch == share_epoch:
             return found
         wait_out_the_phase(ledger, key_epoch, share_epoch)

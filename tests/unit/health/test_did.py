@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from p2pledger.health.did import Did, parse_did, parse_key_url
+from p2pledger.health.identity.did import Did, parse_did, parse_key_url
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import ChainId
 

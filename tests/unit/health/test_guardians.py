@@ -3,11 +3,18 @@
 import pytest
 
 from p2pledger.chain.genesis import Parameters
-from p2pledger.health.consent import ConsentRevoke
-from p2pledger.health.directory import KeyRotate
-from p2pledger.health.guardian_state import Freeze, GuardianSet, Unfreeze, freeze_bytes, sorted_commits, unfreeze_bytes
-from p2pledger.health.guardians import GuardiansChanged, PatientFrozen, PatientUnfrozen
-from p2pledger.health.proxies import DeceasedMark, ProxyGrant
+from p2pledger.health.consent.contracts import ConsentRevoke
+from p2pledger.health.consent.proxies import DeceasedMark, ProxyGrant
+from p2pledger.health.identity.directory import KeyRotate
+from p2pledger.health.identity.guardian_state import (
+    Freeze,
+    GuardianSet,
+    Unfreeze,
+    freeze_bytes,
+    sorted_commits,
+    unfreeze_bytes,
+)
+from p2pledger.health.identity.guardians import GuardiansChanged, PatientFrozen, PatientUnfrozen
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Millis

@@ -5,10 +5,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from p2pledger.health import medicine_stock, medicines
-from p2pledger.health.catalogue import decode_event
-from p2pledger.health.medicine_stock import Fate
-from p2pledger.health.medicines import (
+from p2pledger.health.medicines import contracts as medicines_contracts
+from p2pledger.health.medicines import stock
+from p2pledger.health.medicines.contracts import (
     LotRecall,
     PackPut,
     PackReceive,
@@ -22,6 +21,8 @@ from p2pledger.health.medicines import (
     UnitSuspect,
     UnitSuspected,
 )
+from p2pledger.health.medicines.stock import Fate
+from p2pledger.health.registry import decode_event
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code
 from tests.attack import Without
@@ -54,7 +55,7 @@ def test_from_the_maker_to_a_patient(trade: Trade) -> None:
     assert trade.dispense(CORNER, 0) == Code.E_UNIT_GONE
     assert trade.dispense(CORNER, 5) == Code.E_NOT_OWNER
     assert [trade.fate(number) for number in range(3)] == [Fate.DISPENSED, Fate.DISPENSED, Fate.THERE]
-    assert {pack.owner: n for _, pack, n in medicine_stock.holders(short("lot"), trade.state)} == {
+    assert {pack.owner: n for _, pack, n in stock.holders(short("lot"), trade.state)} == {
         account(TRADER): 7,
         account(CORNER): 1,
     }
@@ -116,14 +117,12 @@ def test_what_is_recalled_goes_only_back(trade: Trade) -> None:
     assert trade.submit(AGENCY, LotRecall(short("no lot"), True)) == Code.E_NOT_FOUND
     trade.does(MAKER, LotRecall(short("lot"), True))
     assert trade.submit(MAKER, LotRecall(short("lot"), True)) == Code.E_STATE
-    assert [(pack.owner, n) for _, pack, n in medicine_stock.holders(short("lot"), trade.state)] == [
-        (account(TRADER), 10)
-    ]
+    assert [(pack.owner, n) for _, pack, n in stock.holders(short("lot"), trade.state)] == [(account(TRADER), 10)]
     assert trade.submit(TRADER, PackShip(short("case"), account(CORNER), False)) == Code.E_RECALLED
     trade.does(TRADER, PackShip(short("case"), account(MAKER), True))
     trade.does(MAKER, PackReceive(short("case"), 10, ()))
     trade.does(MAKER, UnitsEnd(units(*range(10)), "destroyed"))
-    assert list(medicine_stock.holders(short("lot"), trade.state)) == []
+    assert list(stock.holders(short("lot"), trade.state)) == []
 
 
 def test_a_recall_finds_who_has_it_now(trade: Trade) -> None:
@@ -135,7 +134,7 @@ def test_a_recall_finds_who_has_it_now(trade: Trade) -> None:
     trade.does(TRADER, PackPut(short("case"), short("pallet")))
 
     def told() -> dict[bytes, tuple[bytes, ...]]:
-        return {handle: pack.contacts for handle, pack, _ in medicine_stock.holders(short("lot"), trade.state)}
+        return {handle: pack.contacts for handle, pack, _ in stock.holders(short("lot"), trade.state)}
 
     assert told() == {short("pallet"): (trader,)}
     trade.does(TRADER, PackShip(short("pallet"), account(CORNER), False))
@@ -156,9 +155,9 @@ def test_packs_in_packs_move_as_one(trade: Trade) -> None:
     assert trade.submit(MAKER, PackShip(short("case"), account(CORNER), False)) == Code.E_STATE
     trade.hand_over("container", MAKER, CORNER)
     assert trade.dispense(CORNER, 20) == Code.OK
-    assert [n for _, _, n in medicine_stock.holders(short("second lot"), trade.state)] == [1]
+    assert [n for _, _, n in stock.holders(short("second lot"), trade.state)] == [1]
     trade.does(CORNER, PackPut(short("case"), None))
-    assert {handle: pack.units for handle, pack, _ in medicine_stock.holders(short("third lot"), trade.state)} == {
+    assert {handle: pack.units for handle, pack, _ in stock.holders(short("third lot"), trade.state)} == {
         short("case"): 12,
         short("container"): 2,
         short("ship"): 1,
@@ -193,7 +192,7 @@ def test_a_copied_number_is_given_out_once(trade: Trade, without: Without) -> No
     """Without the rule every copy of a code would find its patient."""
     trade.hand_over("case", MAKER, CORNER)
     assert trade.dispense(CORNER, 0) == Code.OK
-    with without(medicines._there, "raise Refused(Code.E_UNIT_GONE)"):
+    with without(medicines_contracts._there, "raise Refused(Code.E_UNIT_GONE)"):
         assert trade.dispense(CORNER, 0) == Code.OK
     assert trade.dispense(CORNER, 0) == Code.E_UNIT_GONE
 
@@ -201,7 +200,7 @@ def test_a_copied_number_is_given_out_once(trade: Trade, without: Without) -> No
 @pytest.mark.attack("T111")
 def test_nobody_makes_another_s_product(trade: Trade, without: Without) -> None:
     """Without the rule any member could add units to a product that others trust."""
-    with without(medicines.commission, "raise Refused(Code.E_NOT_OWNER)"):
+    with without(medicines_contracts.commission, "raise Refused(Code.E_NOT_OWNER)"):
         assert trade.submit(TRADER, trade.commission("false lot", "box", units("false"))) == Code.OK
     assert trade.submit(TRADER, trade.commission("another", "box", units("another"))) == Code.E_NOT_OWNER
 
@@ -210,7 +209,7 @@ def test_nobody_makes_another_s_product(trade: Trade, without: Without) -> None:
 def test_a_rival_stops_no_sale(trade: Trade, without: Without) -> None:
     """Handles are seen by all members: without the rule each could hold back whatever others sell."""
     trade.hand_over("case", MAKER, CORNER)
-    with without(medicines.hold, "raise Refused(Code.E_ROLE)"):
+    with without(medicines_contracts.hold, "raise Refused(Code.E_ROLE)"):
         assert trade.submit(MARKET, UnitsHold(units(1), True)) == Code.OK
     assert trade.submit(MARKET, UnitsHold(units(2), True)) == Code.E_ROLE
 
@@ -254,11 +253,11 @@ def test_nothing_is_ever_in_two_hands(data: st.DataObject) -> None:
         assert (trade.submit(sender, operation) == Code.OK) == is_good, operation
         if is_good:
             note()
-        counted = {pack: medicine_stock.pack_of(pack, trade.state) for pack in shelf.place}
+        counted = {pack: stock.pack_of(pack, trade.state) for pack in shelf.place}
         assert {pack: found.units for pack, found in counted.items()} == {
             pack: len(shelf.content(pack)) for pack in shelf.place
         }
-        assert {handle: n for handle, _, n in medicine_stock.holders(short("lot"), trade.state)} == {
+        assert {handle: n for handle, _, n in stock.holders(short("lot"), trade.state)} == {
             pack: len(shelf.content(pack))
             for pack, place in shelf.place.items()
             if not isinstance(place, bytes) and shelf.content(pack)

@@ -6,7 +6,7 @@ from typing import Any, get_args
 
 import pytest
 
-from p2pledger.health.purposes import PARENTS, STOPS, Purpose, covers
+from p2pledger.health.consent.purposes import PARENTS, STOPS, Purpose, covers
 
 SHIPPED = Path(__file__).parent / "fixtures" / "CodeSystem-v3-ActReason.json"
 

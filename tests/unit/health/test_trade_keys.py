@@ -3,10 +3,10 @@
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.health import trade_keys
-from p2pledger.health.medicines import PackShip
-from p2pledger.health.membership import OrganisationResume, OrganisationSuspend
-from p2pledger.health.trade_keys import KEYS_PER_PERIOD, PERIOD_MS, TradeKeyStop, may_dispense, may_trade
+from p2pledger.health.identity.membership import OrganisationResume, OrganisationSuspend
+from p2pledger.health.medicines import trade_keys
+from p2pledger.health.medicines.contracts import PackShip
+from p2pledger.health.medicines.trade_keys import KEYS_PER_PERIOD, PERIOD_MS, TradeKeyStop, may_dispense, may_trade
 from p2pledger.primitives.errors import Code
 from tests.attack import Without
 from tests.unit.execution.ledger import id16, key

@@ -5,7 +5,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from p2pledger.health import keys, trials
+from p2pledger.health import state_keys, trials
 from p2pledger.health.trials import (
     PHASES,
     AnalysisRun,
@@ -69,11 +69,11 @@ def test_a_study_from_its_design_to_its_report(ledger: Ledger) -> None:
         assert ledger.submit(SPONSOR, late) in (Code.E_STATE, Code.E_WINDOW)
     study, state = study_of(STUDY, ledger.state), ledger.state
     assert study == trials.Study(id16("Berg"), "reported", 2, 2, 1)
-    version = decode_version(state.get(keys.study_version(STUDY, 2)) or b"")
+    version = decode_version(state.get(state_keys.study_version(STUDY, 2)) or b"")
     assert (version.design, version.phase, version.reason) == (AMENDED, "unblinded", hash32("reason"))
-    cuts = [decode_cut(state.get(keys.data_cut(STUDY, number)) or b"") for number in (1, 2)]
+    cuts = [decode_cut(state.get(state_keys.data_cut(STUDY, number)) or b"") for number in (1, 2)]
     assert [one.phase for one in cuts] == ["enrolling", "unblinded"]
-    assert decode_run(state.get(keys.analysis(STUDY, 1)) or b"").run.cut == 2
+    assert decode_run(state.get(state_keys.analysis(STUDY, 1)) or b"").run.cut == 2
 
 
 def test_what_is_refused(ledger: Ledger) -> None:
@@ -104,7 +104,7 @@ def test_nothing_that_was_said_ever_goes(steps: list[object]) -> None:
         ledger.submit(SPONSOR, step)
         now = {
             key: data
-            for prefix in (keys.STUDY_VERSION, keys.DATA_CUT, keys.ANALYSIS)
+            for prefix in (state_keys.STUDY_VERSION, state_keys.DATA_CUT, state_keys.ANALYSIS)
             for key, data in ledger.state.scan(prefix)
         }
         assert written.items() <= now.items()

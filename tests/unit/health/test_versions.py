@@ -8,13 +8,14 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from p2pledger.health import release, versions
-from p2pledger.health.access import AccessDecided
-from p2pledger.health.commitments import RecordRef, record_handle, scope_commit
-from p2pledger.health.consent import PolicyException
-from p2pledger.health.erasure import EraseDecision, ErasedPart, EraseRequest
-from p2pledger.health.records import BatchRecorded
-from p2pledger.health.versions import RecordsSuperseded, RecordSupersede, Revision, Version, version_of
+from p2pledger.health.access.contracts import AccessDecided
+from p2pledger.health.consent.contracts import PolicyException
+from p2pledger.health.key_release import policy
+from p2pledger.health.records import versions
+from p2pledger.health.records.batches import BatchRecorded
+from p2pledger.health.records.commitments import RecordRef, record_handle, scope_commit
+from p2pledger.health.records.erasure import EraseDecision, ErasedPart, EraseRequest
+from p2pledger.health.records.versions import RecordsSuperseded, RecordSupersede, Revision, Version, version_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code
@@ -232,7 +233,7 @@ def test_an_earlier_version_opens_only_for_records_management_and_courts(chart: 
 
 @pytest.mark.attack("T94")
 def test_without_the_check_an_earlier_version_is_read_for_treatment(chart: Chart, without: Without) -> None:
-    with without(release._entry, "if versions.is_outdated("):
+    with without(policy._entry, "if versions.is_outdated("):
         assert opens(chart, OLD) == Code.OK
     assert opens(chart, OLD, name="again") == Code.E_SUPERSEDED
 

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.health import vitals
-from p2pledger.health.catalogue import decode_event
+from p2pledger.health.registry import decode_event
 from p2pledger.health.vitals import AHEAD_MS_MAX, VitalsAnchor, VitalsAnchored, anchor_hash, gateway_of
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Bytes32, Millis

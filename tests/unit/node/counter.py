@@ -27,19 +27,19 @@ from p2pledger.engine.executor import genesis_flush
 from p2pledger.engine.ports import LedgerStore
 from p2pledger.network import api
 from p2pledger.network.clients import Session
+from p2pledger.node.client_port.receipts import Receipts
+from p2pledger.node.client_port.server import Server
+from p2pledger.node.client_port.submissions import Intake
 from p2pledger.node.driver import Answered, ConsensusSigner
-from p2pledger.node.intake import Intake
-from p2pledger.node.metrics import make_metrics
-from p2pledger.node.receipts import Receipts
-from p2pledger.node.reports import OwnReport, Reports
-from p2pledger.node.server import Server
+from p2pledger.node.monitoring.health_check import Watch
+from p2pledger.node.monitoring.metrics import make_metrics
+from p2pledger.node.monitoring.peer_reports import OwnReport, Reports
 from p2pledger.node.verifier import Submission
-from p2pledger.node.watch import Watch
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import AccountKey, Millis, Nonce, ValidatorId
 from p2pledger.sim.application import Put, RegisterApplication
-from p2pledger.sim.founding import WALL_START_MS, found
+from p2pledger.sim.consortium import WALL_START_MS, found
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 
 CONSORTIUM = found(1, Parameters(heartbeat_ms=0))

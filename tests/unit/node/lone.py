@@ -6,8 +6,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from p2pledger.chain.transaction import Transaction
-from p2pledger.client.signing import Draft
-from p2pledger.client.wallet.keyring import Wallet
+from p2pledger.client.drafts import Draft
 from p2pledger.consensus.messages import Commit, Signed
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import (
@@ -26,17 +25,18 @@ from p2pledger.engine.events import (
     Write,
 )
 from p2pledger.execution.contract import Rulebook
-from p2pledger.node.archiving import Step, archive_at_once
-from p2pledger.node.ceremony import create_consortium
+from p2pledger.node.chain_recovery.state_handover import first_flush
 from p2pledger.node.driver import ConsensusSigner
-from p2pledger.node.home import Home
-from p2pledger.node.inheritance import first_flush
-from p2pledger.node.ledgers import open_ledger
+from p2pledger.node.genesis.ceremony import create_consortium
+from p2pledger.node.home.home import Home
+from p2pledger.node.home.ledger import open_ledger
+from p2pledger.node.maintenance.archiver import Step, archive_at_once
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Height, Millis, Nonce
 from p2pledger.rules import KNOWN
 from p2pledger.storage.ledger import LmdbLedgerStore
 from p2pledger.storage.state_store import LmdbStateStore
+from p2pledger.wallet.keyring import Wallet
 
 START_MS = 1_700_000_000_000
 HOSPITAL = "City Hospital"

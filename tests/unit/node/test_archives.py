@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from p2pledger.engine.archive import ArchivePart
 from p2pledger.engine.retention import Retention
 from p2pledger.messages import PastReply
-from p2pledger.node.home import Home
-from p2pledger.node.old_blocks import OldBlocks
-from p2pledger.node.parts import read_parts, write_part
-from p2pledger.node.resync import stopped
+from p2pledger.node.client_port.archived_blocks import OldBlocks
+from p2pledger.node.home.home import Home
+from p2pledger.node.maintenance.part_files import read_parts, write_part
+from p2pledger.node.maintenance.resync import stopped
 from p2pledger.primitives.codec import Shape
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import Height, Nonce

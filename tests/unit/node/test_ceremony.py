@@ -5,7 +5,7 @@ import json
 import pytest
 
 from p2pledger.chain.genesis import Parameters
-from p2pledger.node.ceremony import (
+from p2pledger.node.genesis.ceremony import (
     assemble_genesis,
     card_from_json,
     card_to_json,
@@ -19,7 +19,7 @@ from p2pledger.node.ceremony import (
     signature_from_json,
     signature_to_json,
 )
-from p2pledger.node.home import Home, Layout
+from p2pledger.node.home.home import Home, Layout
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 
 

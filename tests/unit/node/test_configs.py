@@ -8,12 +8,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from p2pledger.custodian.daemon import VaultMetrics
 from p2pledger.network.port import ClientCounters
-from p2pledger.node.ceremony import create_consortium, default_members
 from p2pledger.node.config import Config, load_config
-from p2pledger.node.home import Home, Layout
-from p2pledger.node.metrics import make_metrics
-from p2pledger.node.vault import VaultMetrics
+from p2pledger.node.genesis.ceremony import create_consortium, default_members
+from p2pledger.node.home.home import Home, Layout
+from p2pledger.node.monitoring.metrics import make_metrics
 from tests.alerts import FAULTS
 
 CONFIGS = Path(__file__).parents[3] / "configs"

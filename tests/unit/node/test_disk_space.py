@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.node import disk_space
+from p2pledger.node.home import disk_space
 from tests.unit.node.lone import home_of_one
 
 

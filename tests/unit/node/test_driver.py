@@ -22,13 +22,13 @@ from p2pledger.execution.contract import Application, Call, Outcome
 from p2pledger.messages import Agreement, BatchPush, InquiryAnswer, Relay, parse_message
 from p2pledger.network.peers import PeerLinks
 from p2pledger.node.driver import FLOOR_EVERY_HEIGHTS, RIDE_ALONG_MS, ConsensusSigner, Driver
-from p2pledger.node.metrics import make_metrics
-from p2pledger.node.surroundings import Surroundings
+from p2pledger.node.environment import Surroundings
+from p2pledger.node.monitoring.metrics import make_metrics
 from p2pledger.node.verifier import Submission
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.ids import BlockHash, Epoch, Height, Millis, NodeId, Nonce, Signature, View
 from p2pledger.sim.application import Put, RegisterApplication
-from p2pledger.sim.founding import Consortium, found
+from p2pledger.sim.consortium import Consortium, found
 from p2pledger.state.view import StateView
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.storage.sign_floor import SignFloor

@@ -2,9 +2,9 @@
 
 import pytest
 
-from p2pledger.health import keys
+from p2pledger.health import state_keys
 from p2pledger.network import api
-from p2pledger.node.server import Server
+from p2pledger.node.client_port.server import Server
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16, Nonce
@@ -21,10 +21,10 @@ QUESTIONS = {
     "log": lambda pid: api.GetLog(1, pid),
     "line": lambda pid: api.GetLine(1, pid, 1),
     "late line": lambda pid: api.GetLine(1, pid, 2**40),
-    "consents in the state": lambda pid: api.GetState(1, keys.consents(pid)),
-    "a consent in the state": lambda pid: api.GetState(1, keys.consent(pid, id16("consent"))),
-    "log head in the state": lambda pid: api.GetState(1, keys.log_head(pid)),
-    "identity in the state": lambda pid: api.GetState(1, keys.identity(pid)),
+    "consents in the state": lambda pid: api.GetState(1, state_keys.consents(pid)),
+    "a consent in the state": lambda pid: api.GetState(1, state_keys.consent(pid, id16("consent"))),
+    "log head in the state": lambda pid: api.GetState(1, state_keys.log_head(pid)),
+    "identity in the state": lambda pid: api.GetState(1, state_keys.identity(pid)),
 }
 
 

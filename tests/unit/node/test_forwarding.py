@@ -7,7 +7,7 @@ from p2pledger.engine.events import Now
 from p2pledger.messages import ForwardAnswer, ForwardRefusal, ForwardRequest, parse_message
 from p2pledger.network.api import Accepted, Submit
 from p2pledger.network.clients import Decided
-from p2pledger.node.forwarding import ANSWER_MS, UNDER_WAY_MAX, Forwarding
+from p2pledger.node.client_port.forwarding import ANSWER_MS, UNDER_WAY_MAX, Forwarding
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import NodeId, TransactionId

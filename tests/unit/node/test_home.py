@@ -7,8 +7,8 @@ import shutil
 import pytest
 
 from p2pledger.chain.genesis import Parameters
-from p2pledger.node.ceremony import create_consortium, default_members, init_member
-from p2pledger.node.home import KEY_NAMES, Home, Layout, home_path, load_seed
+from p2pledger.node.genesis.ceremony import create_consortium, default_members, init_member
+from p2pledger.node.home.home import KEY_NAMES, Home, Layout, home_path, load_seed
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.storage.home_lock import exclusive_lock

@@ -9,17 +9,17 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.charter import Charter, NextCharter, first_charter
+from p2pledger.chain.epoch_config import Charter, NextCharter, first_charter
 from p2pledger.chain.transaction import parse, sign
 from p2pledger.chain.validators import Validator, ValidatorSet
 from p2pledger.consensus.certificates import build_certificate
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.consensus.messages import Certificate, ballot_statement
 from p2pledger.engine.ports import AppendBlock, KeepCharter, LedgerWrite
-from p2pledger.node import snapshot
-from p2pledger.node.home import Home
-from p2pledger.node.resync import stopped
-from p2pledger.node.snapshot import Head, KeptBlock, LastBlock, Part
+from p2pledger.node.home.home import Home
+from p2pledger.node.maintenance import snapshot
+from p2pledger.node.maintenance.resync import stopped
+from p2pledger.node.maintenance.snapshot import Head, KeptBlock, LastBlock, Part
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import ProofError, Unavailable

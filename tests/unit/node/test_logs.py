@@ -7,8 +7,8 @@ from contextlib import suppress
 import pytest
 import structlog
 
-from p2pledger.node import logs
-from p2pledger.node.logs import REDACTED, Repeats, configure_logs, redact
+from p2pledger.node.monitoring import logs
+from p2pledger.node.monitoring.logs import REDACTED, Repeats, configure_logs, redact
 from p2pledger.primitives.errors import InvalidInput
 
 PERSONAL = ["Fidel Bins", "1971-03-02", "999-12-3456", "fidel@example.org", "peanut allergy"]

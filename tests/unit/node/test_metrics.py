@@ -5,7 +5,7 @@ import dataclasses
 from prometheus_client import generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 
-from p2pledger.node.metrics import make_metrics
+from p2pledger.node.monitoring.metrics import make_metrics
 from p2pledger.primitives.errors import Code
 
 

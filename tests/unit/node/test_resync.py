@@ -19,9 +19,9 @@ from p2pledger.engine.executor import RootMismatch
 from p2pledger.engine.ports import LiftHalt, PutJournal
 from p2pledger.execution import keys
 from p2pledger.execution.contract import Call, Outcome, Rulebook
-from p2pledger.node.home import Home
+from p2pledger.node.home.home import Home
+from p2pledger.node.maintenance.resync import Rebuilt, halt_mark, stopped
 from p2pledger.node.node import opened
-from p2pledger.node.resync import Rebuilt, halt_mark, stopped
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.primitives.ids import Height

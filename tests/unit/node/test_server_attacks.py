@@ -8,12 +8,12 @@ from p2pledger.chain.receipt import executed
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import Now
 from p2pledger.engine.ports import StateFlush
-from p2pledger.health import keys
+from p2pledger.health import state_keys
 from p2pledger.network import api
 from p2pledger.network.clients import Session
 from p2pledger.network.feed_api import Cursor, Subscribe
-from p2pledger.node.feed import Feed
-from p2pledger.node.server import Server
+from p2pledger.node.client_port.feed import Feed
+from p2pledger.node.client_port.server import Server
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Height, Nonce
@@ -98,7 +98,7 @@ async def test_receipts_are_shown_to_who_sent_the_transaction(
 @pytest.mark.parametrize("asker", [PATIENT, *OTHERS], ids=["patient", "doctor", "neighbour", "stranger"])
 async def test_raw_state_is_shown_to_members(server: Server, without: Without, asker: SigningKey) -> None:
     """Any key: the consents and log heads of everybody. (On a new chain there is no proof to give yet.)"""
-    question = api.GetState(1, keys.consents(PID))
+    question = api.GetState(1, state_keys.consents(PID))
     with without(Server._demand_state, "raise Rejected(Code.E_ROLE"), pytest.raises(Unavailable, match="state root"):
         await server.handle(by(asker), question)
     assert await code_of(server.handle(by(asker), question)) is Code.E_ROLE
@@ -148,7 +148,7 @@ async def test_a_feed_is_for_its_patient_and_for_members(server: Server, without
 @pytest.mark.attack("T41")
 async def test_an_identity_is_shown_to_its_owner_and_to_members(server: Server, without: Without) -> None:
     """F-20: a patient's own DID document, and nobody else's patient's; practitioners and members are no secret."""
-    own = [keys.identity(PID), keys.key_period(PID, 1), keys.key_owner(AccountKey(PATIENT.public))]
+    own = [state_keys.identity(PID), state_keys.key_period(PID, 1), state_keys.key_owner(AccountKey(PATIENT.public))]
     for key_asked in own:
         question = api.GetState(1, key_asked)
         with pytest.raises(Unavailable, match="state root"):
@@ -161,8 +161,12 @@ async def test_an_identity_is_shown_to_its_owner_and_to_members(server: Server, 
         for other in OTHERS:
             assert await code_of(server.handle(by(other), question)) is Code.E_ROLE
     did = id16("doctor")
-    for public in (keys.organisation(id16("Tal")), keys.credential(did, "physician"), keys.identity(did)):
+    for public in (
+        state_keys.organisation(id16("Tal")),
+        state_keys.credential(did, "physician"),
+        state_keys.identity(did),
+    ):
         with pytest.raises(Unavailable, match="state root"):
             await server.handle(by(NEIGHBOUR), api.GetState(1, public))
-        if public[:1] != keys.ORGANISATION:
+        if public[:1] != state_keys.ORGANISATION:
             assert await code_of(server.handle(by(key("stranger")), api.GetState(1, public))) is Code.E_ROLE

@@ -7,8 +7,8 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from p2pledger.chain.charter import Charters
-from p2pledger.engine.checking import Checker
+from p2pledger.chain.epoch_config import Charters
+from p2pledger.engine.signature_checks import Checker
 from p2pledger.node.verifier import CHUNK, Submission, Verifier
 from p2pledger.primitives.errors import Rejected
 from p2pledger.rules import KNOWN

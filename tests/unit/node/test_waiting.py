@@ -5,8 +5,8 @@ import trio.testing
 
 from p2pledger.engine.events import BlockExecuted, Now
 from p2pledger.network import api
-from p2pledger.node.receipts import LULL_S
-from p2pledger.node.server import Server
+from p2pledger.node.client_port.receipts import LULL_S
+from p2pledger.node.client_port.server import Server
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Height, Nonce
 from tests.unit.health.world import DOCTOR, PATIENT

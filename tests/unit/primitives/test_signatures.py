@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 
 from p2pledger.primitives import signatures
 from p2pledger.primitives.signatures import Check, cofactored, exact, judge_of, verify
-from p2pledger.sim.observer.curve import holds_eightfold
-from p2pledger.sim.observer.encoding import holds
+from p2pledger.sim.checker.curve import holds_eightfold
+from p2pledger.sim.checker.encoding import holds
 from tests.vectors.edwards import add, encode
 from tests.vectors.generate_signatures import KEY, POINT, TORSION, digest, signed
 

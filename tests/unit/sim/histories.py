@@ -44,8 +44,8 @@ from p2pledger.primitives.ids import (
 )
 from p2pledger.primitives.merkle import EMPTY_ROOT
 from p2pledger.sim.application import Put
-from p2pledger.sim.founding import WALL_START_MS, found
-from p2pledger.sim.observer import Observer
+from p2pledger.sim.checker import Observer
+from p2pledger.sim.consortium import WALL_START_MS, found
 
 EPOCH = Epoch(0)
 

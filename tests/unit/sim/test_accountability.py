@@ -10,7 +10,7 @@ from p2pledger.consensus.messages import Commit, Prepare, PrePrepare
 from p2pledger.messages import Agreement
 from p2pledger.primitives.ids import Epoch, View
 from p2pledger.sim.adversaries.base import Adversary
-from p2pledger.sim.observer import InvariantBroken
+from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.world import World
 from tests.unit.sim.histories import History
 

@@ -4,7 +4,7 @@ import pytest
 
 from p2pledger.consensus.journal import VoteRecord
 from p2pledger.primitives.codec import encode
-from p2pledger.sim.observer import InvariantBroken
+from p2pledger.sim.checker import InvariantBroken
 from tests.unit.sim.histories import History
 
 

@@ -10,11 +10,11 @@ from hypothesis import strategies as st
 
 from p2pledger.chain import validators
 from p2pledger.primitives import merkle
-from p2pledger.sim.observer import encoding
-from p2pledger.sim.observer.blocks import read_batch, read_founding, read_header, read_receipt, read_transaction
-from p2pledger.sim.observer.encoding import Unreadable, pack, unframed, unpack
-from p2pledger.sim.observer.reader import COMMIT, PREPARE, Reader, Statement
-from p2pledger.sim.observer.terms import Terms
+from p2pledger.sim.checker import encoding
+from p2pledger.sim.checker.blocks import read_batch, read_founding, read_header, read_receipt, read_transaction
+from p2pledger.sim.checker.encoding import Unreadable, pack, unframed, unpack
+from p2pledger.sim.checker.epochs import Terms
+from p2pledger.sim.checker.reader import COMMIT, PREPARE, Reader, Statement
 from p2pledger.state import tree
 
 VECTORS = Path(__file__).parents[2] / "vectors"

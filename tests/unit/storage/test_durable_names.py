@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.node.ceremony import create_consortium, init_member
-from p2pledger.node.home import Home, write_new
-from p2pledger.node.stores import opened_stores
+from p2pledger.node.genesis.ceremony import create_consortium, init_member
+from p2pledger.node.home.home import Home, write_new
+from p2pledger.node.home.stores import opened_stores
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.storage.files import create_private, make_private_folder
 from p2pledger.vault.objects import DirectoryStore

@@ -9,11 +9,11 @@ from hypothesis import strategies as st
 
 from p2pledger.engine.ports import StateFlush
 from p2pledger.primitives.ids import Height
-from p2pledger.storage import waiting
+from p2pledger.storage import write_buffer
 from p2pledger.storage.patches import CELL, Patch, patch_between
 from p2pledger.storage.state_store import LOG, TREE, LmdbStateStore
 from tests.interfaces.chains import CHAIN
-from tests.unit.storage.test_waiting import table
+from tests.unit.storage.test_write_buffer import table
 
 ROWS = st.lists(st.integers(0, 3), max_size=12).map(lambda cells: b"".join(bytes([cell]) * CELL for cell in cells))
 KEYS = [b"b%c%c%c" % (0, shard, place) for shard in range(12) for place in range(2)]
@@ -66,18 +66,18 @@ def test_the_log_has_a_new_pair_and_not_its_bucket(tmp_path: Path):
 @pytest.mark.parametrize("seed", range(6))
 def test_every_snapshot_has_the_records_of_its_height(tmp_path: Path, monkeypatch, seed):
     """Also those taken between the parts of a flush, and after crashes at any place of a turn."""
-    monkeypatch.setattr(waiting, "LEAVING_MAX", 1)
-    monkeypatch.setattr(waiting, "TURN", 4)
+    monkeypatch.setattr(write_buffer, "LEAVING_MAX", 1)
+    monkeypatch.setattr(write_buffer, "TURN", 4)
     chance, records, looks = random.Random(seed), dict.fromkeys(KEYS), []
     store = LmdbStateStore(tmp_path, CHAIN)
-    is_due = waiting.WaitingRows.is_due
+    is_due = write_buffer.WaitingRows.is_due
 
     def look_and_ask(rows, room):
         if not rows.lock.locked():
             looks.append((store.snapshot(), dict(records)))
         return is_due(rows, room)
 
-    monkeypatch.setattr(waiting.WaitingRows, "is_due", look_and_ask)
+    monkeypatch.setattr(write_buffer.WaitingRows, "is_due", look_and_ask)
     for height in range(60):
         changes = {key: changed(chance, records[key]) for key in chance.sample(KEYS, 10)}
         records |= changes

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.health.release import ReleaseEntry
+from p2pledger.health.key_release.policy import ReleaseEntry
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.primitives.ids import Bytes16, Bytes32, ChainId, NodeId
 from p2pledger.storage.release_entries import ReleaseEntries

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.health.key_keeper import SecretName, Wish
+from p2pledger.health.threshold_key.key_keeper import SecretName, Wish
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.primitives.ids import ChainId, NodeId
 from p2pledger.storage import files

@@ -12,12 +12,12 @@ from p2pledger.primitives.ids import ChainId, Millis
 from p2pledger.threshold import dkg
 from p2pledger.threshold.capsule import Label
 from p2pledger.threshold.dkg import Ceremony, CeremonyId, Deal, Phase
+from p2pledger.threshold.encryption import BoxSecret
 from p2pledger.threshold.group import Random
 from p2pledger.threshold.key_release import AccessContext, KeyRelease, ShareHolder
 from p2pledger.threshold.long_term import JointKey, LongTerm, LongTermHolder
 from p2pledger.threshold.one_time import OneTime, OneTimeHolder
 from p2pledger.threshold.participant import Participant, seeded
-from p2pledger.threshold.sealing import BoxSecret
 
 CHAIN = ChainId(sha256(b"a chain"))
 SIZES = (4, 5, 7)

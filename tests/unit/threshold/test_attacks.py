@@ -6,16 +6,16 @@ from msgspec.structs import replace
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused
-from p2pledger.threshold import capsule, dkg, group, proofs, reshare, sharing
+from p2pledger.threshold import capsule, dkg, group, proofs, reshare, shamir
 from p2pledger.threshold.capsule import CAPSULE_BYTES_MAX, Capsule, Label
 from p2pledger.threshold.dkg import Deal, Phase
+from p2pledger.threshold.encryption import BoxSecret, seal
 from p2pledger.threshold.group import SECOND_GENERATOR, base_times, random_scalar, times
 from p2pledger.threshold.key_release import AccessContext, share_context
 from p2pledger.threshold.long_term import ReleasedShare
 from p2pledger.threshold.one_time import OneTime
 from p2pledger.threshold.proofs import prove_equal_logs
-from p2pledger.threshold.sealing import BoxSecret, seal
-from p2pledger.threshold.sharing import Polynomial
+from p2pledger.threshold.shamir import Polynomial
 from tests.attack import Without
 from tests.unit.threshold.stage import (
     ACCESS,
@@ -60,7 +60,7 @@ def stolen(moved: Label) -> bytes:
     for holder, seat in zip(keepers.holders, seats(4), strict=True):
         holder.release(foreign, moved, ACCESS, random_of("release"))  # each of them would send this to the thief
         images[holder.index] = times(group.as_scalar(finished(4).share(seat)), group.as_point(parts.u))
-    secret = sharing.combine_points({index: images[index] for index in (1, 2, 3)})
+    secret = shamir.combine_points({index: images[index] for index in (1, 2, 3)})
     return capsule.open_capsule(foreign, LABEL, secret)
 
 
@@ -128,7 +128,7 @@ def test_a_share_is_sealed_to_the_readers_key_and_to_nothing_else(without: Witho
             index: times(group.as_scalar(finished(4).share(seat)), blinded)
             for index, seat in enumerate(seats(4)[:3], start=1)
         }
-        assert capsule.open_capsule(second_bytes, other_label, sharing.combine_points(images)) == other_key
+        assert capsule.open_capsule(second_bytes, other_label, shamir.combine_points(images)) == other_key
     shares = keepers.shares(written(), LABEL, AccessContext(ACCESS.access_id, READER.public))
     opened = keepers.release.open(written(), LABEL, ACCESS, READER, shares)
     assert opened.content_key == CONTENT_KEY
@@ -169,7 +169,7 @@ def test_a_holder_of_one_time_shares_lies(without: Without) -> None:
     liar = seal(ACCESS.reader, random_scalar(random), share_context(sealed, LABEL, ACCESS, 1, 0), random)
     shares = {**keepers.shares(sealed), 1: liar}
     with (
-        without(sharing.check_share, "if base_times(share) != public_share(commitments, index)"),
+        without(shamir.check_share, "if base_times(share) != public_share(commitments, index)"),
         pytest.raises(InvalidInput, match="do not open"),
     ):
         keepers.release.open(sealed, LABEL, ACCESS, READER, shares)
@@ -183,7 +183,7 @@ def test_a_writer_seals_shares_that_do_not_fit(without: Without) -> None:
     parts, _ = _one_time(keepers).parse(keepers.release.wrap(CONTENT_KEY, LABEL, random_of("writer")))
     other = Polynomial.through(random_scalar(random_of("other")), 3, random_of("other")).commitments()
     spoiled = encode(replace(parts, commitments=other))
-    with without(sharing.check_share, "if base_times(share) != public_share(commitments, index)"):
+    with without(shamir.check_share, "if base_times(share) != public_share(commitments, index)"):
         keepers.holders[0].check(spoiled, LABEL)
     with pytest.raises(ProofError, match="not on the committed polynomial"):
         keepers.holders[0].check(spoiled, LABEL)
@@ -271,7 +271,7 @@ def test_a_dealer_answers_with_a_share_that_does_not_fit(without: Without) -> No
     for phase in (stage.join, stage.deal, stage.report):
         phase()
     other = random_scalar(random_of("other"))
-    with without(sharing.check_share, "if base_times(share) != public_share(commitments, index)"):
+    with without(shamir.check_share, "if base_times(share) != public_share(commitments, index)"):
         answered = dkg.justify(stage.ceremony, seats(4)[0], 2, other, stage.deals[1])
         assert answered.qualified == (1, 2, 3, 4)
     with pytest.raises(Refused) as refused:

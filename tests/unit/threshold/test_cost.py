@@ -10,10 +10,10 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.primitives.codec import decode, encode
+from p2pledger.threshold.encryption import BoxSecret, Sealer, seal
 from p2pledger.threshold.group import base_times, public_scalar
 from p2pledger.threshold.key_release import share_context
 from p2pledger.threshold.long_term import ReleasedShare
-from p2pledger.threshold.sealing import BoxSecret, Sealer, seal
 from tests.unit.threshold.stage import ACCESS, CONTENT_KEY, LABEL, READER, long_term, random_of
 
 POINT, POINT_CHECK, X25519 = (

@@ -16,7 +16,7 @@ from p2pledger.threshold import dkg
 from p2pledger.threshold.dkg import Ceremony, CeremonyId, Deal, Phase, SealedShare
 from p2pledger.threshold.group import base_times
 from p2pledger.threshold.participant import Participant
-from p2pledger.threshold.sharing import combine, public_share
+from p2pledger.threshold.shamir import combine, public_share
 from tests.unit.threshold.stage import CHAIN, SIZES, Table, finished, seats, spoiled_box, table
 
 

@@ -11,7 +11,7 @@ from p2pledger.threshold.dkg import Phase
 from p2pledger.threshold.group import base_times
 from p2pledger.threshold.key_release import TooFewShares
 from p2pledger.threshold.long_term import LongTerm
-from p2pledger.threshold.sharing import combine
+from p2pledger.threshold.shamir import combine
 from tests.unit.threshold.stage import (
     ACCESS,
     CONTENT_KEY,

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.client.records.vault import Vault
 from p2pledger.primitives.crypto import BoxKey, sha256
 from p2pledger.primitives.errors import Code, ConfigError, Rejected, StoreError
-from p2pledger.storage import together
+from p2pledger.records.vault import Vault
+from p2pledger.storage import batch_sync
 from p2pledger.vault.objects import DirectoryStore
 
 DATA = b"a sealed record" * 1000
@@ -86,7 +86,7 @@ def test_all_of_a_batch_is_durable_with_one_sync_before_anything_names_it(
         if len(synced) == 2:
             raise StoreError("the disk is broken")
 
-    monkeypatch.setattr(together, "_sync_whole", sync)
+    monkeypatch.setattr(batch_sync, "_sync_whole", sync)
     vault.put_batch(BATCH, b"manifest", {sha256(bytes([one])): bytes([one]) for one in range(9)})
     with pytest.raises(StoreError, match="the disk is broken"):
         vault.put_batch(b"c" * 16, b"manifest", {sha256(b"more"): b"more"})
@@ -98,7 +98,7 @@ def test_where_one_sync_does_not_promise_it_each_file_has_its_own(
 ) -> None:
     """F-35: a file system of user space may keep for itself what it was given."""
     synced: list[int] = []
-    monkeypatch.setattr(together, "_kind_of", lambda folder: "fuse.gocryptfs")
+    monkeypatch.setattr(batch_sync, "_kind_of", lambda folder: "fuse.gocryptfs")
     monkeypatch.setattr(os, "fsync", synced.append)
     vault.store.put_all({sha256(bytes([one])): bytes([one]) for one in range(9)}, lambda done: None)
     assert len(synced) >= 2 * 9

@@ -1,0 +1,53 @@
+"""Purposes, grounds and released keys as documents name them, in a language of the catalogue."""
+
+from p2pledger.client.releases import Release
+from p2pledger.client.times import instant
+from p2pledger.health.access.log import LogLine
+from p2pledger.health.consent.purposes import Purpose
+from p2pledger.health.vocabulary import BasisKind
+from p2pledger.i18n import Language
+
+
+def purpose(language: Language, code: Purpose) -> str:
+    """`treatment (TREAT)`; the code alone where it has no words."""
+    name = language.group("terms.purposes").get(code)
+    return code if name is None else f"{name} ({code})"
+
+
+def basis(language: Language, kind: BasisKind, consent_id: bytes | None) -> str:
+    """What an access rests on."""
+    if consent_id is None:
+        return language.say(f"terms.bases.{kind}")
+    return f"{language.say('terms.bases.consent')} {consent_id.hex()}"
+
+
+def disclosed(language: Language, line: LogLine, parts: tuple[str, ...]) -> str:
+    """How many records were asked for, and of which parts of the chart, as far as those can be named."""
+    unknown = len(line.compartments) - len(parts)
+    others = [language.say("accounting.unnamed", count=unknown)] if unknown else []
+    return f"{language.say('common.count', count=line.n_records)}: {', '.join([*parts, *others])}"
+
+
+def released(language: Language, line: LogLine, release: Release | None) -> str:
+    """Whether the reader got the keys. In English it is what `Releases.told` says."""
+    if release is None:
+        return "-"
+    if not release.validators and line.basis == "owner":
+        return language.say("accounting.released.own")
+    if line.basis == "btg" and not line.compartments:
+        return language.say("accounting.released.summary")
+    return reported(language, release)
+
+
+def reported(language: Language, release: Release) -> str:
+    """What validators report of an access or a recovery."""
+    if release.first_ms is None:
+        return language.say("accounting.released.no")
+    return language.say(
+        "accounting.released.yes" if release.is_open else "accounting.released.few",
+        records=language.say("common.count", count=release.records),
+        count=release.validators,
+        all=release.of,
+        enough=release.enough,
+        when=instant(release.first_ms),
+    )

@@ -1,0 +1,203 @@
+"""An accounting of disclosures as a document to hand over, in HTML and PDF (F-14). Both say the same."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
+from html import escape
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from p2pledger.audit import document_terms
+from p2pledger.audit.accounting import Accounting, Entry
+from p2pledger.audit.disclosures import PART2_NOTICE, PART2_NOTICE_REFERENCE, Exemption
+from p2pledger.client.times import day, instant
+from p2pledger.i18n import ENGLISH, Language
+from p2pledger.primitives.errors import InvalidInput
+
+if TYPE_CHECKING:
+    from fpdf import FPDF
+
+TITLE = ENGLISH.say("accounting.title")
+_EXEMPTIONS: Mapping[Exemption, str] = {
+    "individual": "individual",
+    "treatment, payment or operations": "care",
+    "authorised": "authorised",
+    "use by the custodian itself": "custodian",
+}
+_BEYOND_LATIN_1 = {ord(sign): byte for byte in range(0x80, 0xA0) for sign in bytes([byte]).decode("cp1252", "ignore")}
+"""The built-in font has Windows-1252, with the apostrophe of French and Italian; fpdf hands it Latin-1."""
+_WIDTHS = (22, 28, 32, 28)
+_STYLE = (
+    "body{font:11pt/1.45 sans-serif;max-width:62em;margin:2em auto;padding:0 1em}"
+    "table{border-collapse:collapse;width:100%;margin:.6em 0 1.6em}"
+    "th,td{border:1px solid #888;padding:.35em .5em;text-align:left;vertical-align:top;overflow-wrap:anywhere}"
+    "th{background:#eee}dt{font-weight:bold}small{color:#444}"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class _Section:
+    heading: str
+    says: str
+    rows: Sequence[tuple[str, ...]]
+    """A cell has several lines."""
+
+
+def to_html(accounting: Accounting) -> bytes:
+    """One page that needs nothing beside it, in English."""
+    return html_in(ENGLISH, accounting)
+
+
+def to_pdf(accounting: Accounting, font: Path | None = None) -> bytes:
+    """Pages to print, in English. Raises InvalidInput as `pdf_in` does."""
+    return pdf_in(ENGLISH, accounting, font)
+
+
+def html_in(language: Language, accounting: Accounting) -> bytes:
+    """One page that needs nothing beside it."""
+    title = escape(language.say("accounting.title"))
+    facts = "".join(f"<dt>{escape(name)}</dt><dd>{escape(value)}</dd>" for name, value in _facts(language, accounting))
+    body = "".join(_html_section(section, _columns(language)) for section in _sections(language, accounting))
+    notes = "".join(f"<p><small>{escape(note)}</small></p>" for note in _notes(language, accounting))
+    return (
+        f'<!DOCTYPE html>\n<html lang="{language.code}"><head><meta charset="utf-8"><title>{title}</title>'
+        f"<style>{_STYLE}</style></head><body><h1>{title}</h1><p>45 CFR 164.528</p><dl>{facts}</dl>"
+        f"{body}{notes}</body></html>\n"
+    ).encode()
+
+
+def _html_section(section: _Section, columns: Sequence[str]) -> str:
+    parts = [f"<h2>{escape(section.heading)}</h2><p>{escape(section.says)}</p>"]
+    if section.rows:
+        head = "".join(f"<th>{escape(column)}</th>" for column in columns)
+        rows = "".join(
+            "<tr>" + "".join(f"<td>{escape(cell).replace(chr(10), '<br>')}</td>" for cell in row) + "</tr>"
+            for row in section.rows
+        )
+        parts.append(f"<table><thead><tr>{head}</tr></thead><tbody>{rows}</tbody></table>")
+    return "".join(parts)
+
+
+def pdf_in(language: Language, accounting: Accounting, font: Path | None = None) -> bytes:
+    """Pages to print. The built-in font writes the letters of Western Europe; others need a TrueType font.
+
+    Raises InvalidInput that names the first text which the font cannot write, or the font file that is none.
+    """
+    pdf = _document(language, accounting, font)
+
+    def write(size: int, text: str) -> None:
+        pdf.set_font(size=size)
+        pdf.write(text=_printable(f"{text}\n", font))
+
+    write(18, language.say("accounting.title"))
+    write(10, "45 CFR 164.528\n")
+    for name, value in _facts(language, accounting):
+        write(10, f"{name}: {value}")
+    for section in _sections(language, accounting):
+        pdf.ln()
+        write(13, section.heading)
+        write(10, section.says)
+        if section.rows:
+            pdf.set_font(size=8)
+            with pdf.table(col_widths=_WIDTHS, text_align="LEFT", first_row_as_headings=True) as table:
+                for cells in (_columns(language), *section.rows):
+                    row = table.row()
+                    for cell in cells:
+                        row.cell(_printable(cell, font))
+    pdf.ln()
+    for note in _notes(language, accounting):
+        write(8, note)
+    return bytes(pdf.output())
+
+
+def _document(language: Language, accounting: Accounting, font: Path | None) -> "FPDF":
+    from fontTools.ttLib import TTLibError
+    from fpdf import FPDF
+    from fpdf.errors import FPDFException
+
+    title = language.say("accounting.title")
+
+    class Document(FPDF):
+        def footer(self) -> None:
+            self.set_y(-12)
+            self.set_font(size=8)
+            text = language.say("accounting.footer", title=title, pid=accounting.pid.hex(), page=self.page_no())
+            self.cell(w=0, text=_printable(text, font), align="C")
+
+    pdf = Document()
+    pdf.set_title(title)
+    pdf.set_lang(language.code)
+    pdf.set_creation_date(datetime.fromtimestamp(accounting.made_ms // 1000, UTC))
+    family = "helvetica"
+    if font is not None:
+        try:
+            family = "given"
+            for style in ("", "B"):  # headings of tables are set in bold
+                pdf.add_font(family, style, str(font))
+        except (OSError, ValueError, KeyError, RuntimeError, TTLibError, FPDFException) as error:
+            raise InvalidInput(f"{font} is not a TrueType font that can be used: {error}") from error
+    pdf.set_font(family, size=10)
+    pdf.set_auto_page_break(True, margin=18)
+    pdf.add_page()
+    return pdf
+
+
+def _printable(text: str, font: Path | None) -> str:
+    if font is not None:
+        return text
+    built_in = text.translate(_BEYOND_LATIN_1)
+    try:
+        built_in.encode("latin-1")
+    except UnicodeEncodeError as error:
+        raise InvalidInput(
+            f"{text.strip()!r} has letters that the built-in font cannot write; say --font FILE.ttf, or use html"
+        ) from error
+    return built_in
+
+
+# What it says
+
+
+def _columns(language: Language) -> list[str]:
+    return [language.say(f"accounting.columns.{name}") for name in ("date", "recipient", "what", "purpose")]
+
+
+def _facts(language: Language, accounting: Accounting) -> Iterator[tuple[str, str]]:
+    say, names = language.say, language.group("accounting.facts")
+    yield names["patient"], say("accounting.pid", pid=accounting.pid.hex(), house=accounting.custodian)
+    yield names["custodian"], accounting.custodian
+    yield names["period"], say("accounting.period", first=day(accounting.from_ms), last=day(accounting.made_ms))
+    yield names["made"], instant(accounting.made_ms)
+    proven = instant(accounting.proven_ms)
+    yield names["source"], say("accounting.source", chain=accounting.chain.hex(), height=accounting.height, when=proven)
+
+
+def _sections(language: Language, accounting: Accounting) -> Iterator[_Section]:
+    for name, entries in (("listed", accounting.entries), ("others", accounting.exempt)):
+        says = language.say(f"accounting.{name}.lead" if entries else "accounting.none")
+        yield _Section(language.say(f"accounting.{name}.heading"), says, [_row(language, entry) for entry in entries])
+
+
+def _row(language: Language, entry: Entry) -> tuple[str, ...]:
+    say = language.say
+    entry = replace(entry, rows=tuple(row.translated(language) for row in entry.rows))
+    recipient = entry.first.recipient if entry.address is None else f"{entry.first.recipient}\n{entry.address}"
+    keys = say("accounting.keys", answer=entry.released)
+    what = [*entry.descriptions, *(f"- {record}" for record in entry.records), keys]
+    bases = say("accounting.basis", bases=", ".join(entry.bases))
+    why = [document_terms.purpose(language, entry.first.line.purpose), bases, *entry.reasons]
+    if entry.exemption is not None:
+        why.append(say("accounting.exempt", reason=say(f"accounting.exemptions.{_EXEMPTIONS[entry.exemption]}")))
+    if entry.consents:
+        why += [f"42 CFR Part 2, {one}" for one in entry.consents]
+        why.append(say("accounting.notice", reference=PART2_NOTICE_REFERENCE))
+    return entry.dates, recipient, "\n".join(what), "\n".join(why)
+
+
+def _notes(language: Language, accounting: Accounting) -> Iterator[str]:
+    yield language.say("accounting.scope")
+    if accounting.has_part2:
+        yield f"{PART2_NOTICE} ({PART2_NOTICE_REFERENCE})"  # the rule prescribes these words
+    yield language.say("accounting.verify")
+    if translated := language.say("common.translated"):
+        yield translated

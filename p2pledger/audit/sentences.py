@@ -1,0 +1,223 @@
+"""Visits, permissions and deletions in the sentences of the patient's pages, in any language of the catalogue.
+
+`web/src/patient/sentences.ts` chooses the same entries for the same facts. `words.py` has the terse English with
+codes that staff and programs read.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+
+from p2pledger.audit import document_terms
+from p2pledger.audit.readers import readers_in
+from p2pledger.audit.words import organisation
+from p2pledger.chain.member_names import NamedMember
+from p2pledger.client.export import code_name
+from p2pledger.client.guardian_status import Guarding
+from p2pledger.client.releases import Release
+from p2pledger.client.time_display import moment
+from p2pledger.fhir.compartments import ResourceClass
+from p2pledger.fhir.pcf import FOREVER_MS
+from p2pledger.health.access.log import LogLine
+from p2pledger.health.consent.contracts import Consent, ConsentGrant
+from p2pledger.health.records.commitments import RecordRef
+from p2pledger.health.records.erasure import Erasure
+from p2pledger.health.records.integrity import Alert
+from p2pledger.i18n import Language
+from p2pledger.primitives.errors import Code
+from p2pledger.wallet.consents import Compartment, ConsentCard
+
+_REFUSALS: Mapping[int, str] = {
+    Code.E_NO_CONSENT: "looked.noPermission",
+    Code.E_REVOKED: "may.ended",
+    Code.E_EXPIRED: "may.over",
+    Code.E_SCOPE: "looked.tooMuch",
+    Code.E_LABEL: "looked.tooMuch",
+}
+_KINDS: Mapping[str, tuple[ResourceClass, ...]] = {
+    "allergies": ("allergy",),
+    "conditions": ("condition",),
+    "medicines": ("medication",),
+    "results": ("laboratory", "vital-signs", "social-history", "observation", "report"),
+    "vaccinations": ("immunization",),
+    "visits": ("encounter", "procedure"),
+}
+"""The kinds of records that the pages offer, with their classes."""
+_ID_BYTES = 4
+"""Of a reader's id: enough to tell two physicians of a hospital apart."""
+
+
+@dataclass(frozen=True, slots=True)
+class Explainer:
+    """Tells a patient about their own affairs at one moment."""
+
+    language: Language
+    members: Sequence[NamedMember]
+    now_ms: int
+
+    # Visits
+
+    def visit(self, line: LogLine, release: Release | None, name: str | None) -> dict[str, str]:
+        """`who`, `what` and `why` of a line. `name` is the reader's, where it is known."""
+        return {"who": self._reader(line, name), "what": self._deed(line, release), "why": self._purpose(line.purpose)}
+
+    def roles(self, listed: str) -> str:
+        """What `roles_of` says of a reader, translated."""
+        known = self.language.group("terms.roles")
+        return ", ".join(known.get(role, role) for role in listed.split(", "))
+
+    def _reader(self, line: LogLine, name: str | None) -> str:
+        say, house = self.language.say, organisation(line.organisation, self.members)
+        if line.actor == line.organisation:
+            return house
+        if line.actor == line.pid:
+            return say("looked.you")
+        if line.basis == "proxy":
+            return say("may.proxy")
+        if line.actor is None or line.decision == Code.E_UNKNOWN_ACTOR:  # anybody can name any organisation
+            return say("looked.stranger")
+        who = say("looked.somebody", house=house) if name is None else f"{name}, {house}"
+        return f"{who} ({line.actor[:_ID_BYTES].hex()})"
+
+    def _deed(self, line: LogLine, release: Release | None) -> str:
+        say, records = self.language.say, self._count(line.n_records)
+        if line.decision != Code.OK:
+            return f"{say('looked.refused')} {self._refusal(line.decision)}"
+        if line.actor == line.organisation:
+            changed = say("looked.changed", records=records)
+            return f"{changed} {say('wallet.unlabelled')}" if line.labels else changed
+        if line.basis == "btg":
+            return say("looked.emergency", records=records) if line.compartments else say("wallet.summary")
+        is_released = release is not None and release.validators > 0
+        return say("looked.opened" if is_released else "looked.allowed", records=records)
+
+    def _refusal(self, code: int) -> str:
+        if code in _REFUSALS:
+            return self.language.say(_REFUSALS[code])
+        name = code_name(code)
+        return self.language.say("wallet.reason", reason=self.language.group("terms.denials").get(name, name))
+
+    def _purpose(self, code: str) -> str:
+        """Where the pages say "another purpose", there is room to name it."""
+        known = {**self.language.group("terms.purposes"), **self.language.group("purposes")}
+        return known.get("ETREAT" if code == "BTG" else code, f"{known['other']} ({code})")
+
+    def _count(self, records: int) -> str:
+        return self.language.say("common.count", count=records)
+
+    # Permissions
+
+    def permission(self, found: Consent, card: ConsentCard | None) -> dict[str, str]:
+        """`who`, `what`, `why` and `now` of a consent; without its card the chain knows no names."""
+        given = found.terms
+        purposes = dict.fromkeys(self._purpose(code) for code in given.purposes)
+        return {
+            "who": self._permitted(given, card),
+            "what": self._extent(given, card),
+            "why": ", ".join(purposes) or self.language.say("wallet.anyPurpose"),
+            "now": " ".join(self._standing(found)),
+        }
+
+    def _permitted(self, given: ConsentGrant, card: ConsentCard | None) -> str:
+        say = self.language.say
+        if not given.actor_commits:
+            return say("may.anybody")
+        if card is None or card.actor is None:
+            return say("may.unknown")
+        handle = card.actor.handle
+        match card.actor.kind:
+            case "organisation":
+                return say("allow.house", name=organisation(handle, self.members))
+            case "role":
+                return self.roles(handle.rstrip(bytes(1)).decode("ascii", "replace"))
+            case "group":
+                return say("wallet.group", id=handle.hex())
+            case "person":
+                return readers_in([card]).get(handle) or say("wallet.person", id=handle.hex())
+
+    def _extent(self, given: ConsentGrant, card: ConsentCard | None) -> str:
+        say = self.language.say
+        if given.base == "deny":
+            return say("may.denial")
+        if not is_partial(given):
+            return say("extents.all" if given.labels is None else "extents.plain")
+        parts = ", ".join(map(self._part, card.compartments)) if card is not None else ""
+        return f"{say('extents.part')} ({parts})" if parts else say("extents.part")
+
+    def _part(self, part: Compartment) -> str:
+        """`Results: laboratory`: a part may be less than its kind, so its own name stays."""
+        resource_class = str(part).partition("/")[0]
+        kind = next((kind for kind, classes in _KINDS.items() if resource_class in classes), None)
+        return str(part) if kind is None else f"{self.language.say(f'records.groups.{kind}')}: {part}"
+
+    def _standing(self, found: Consent) -> Iterator[str]:
+        say, given = self.language.say, found.terms
+        if found.revoked is not None:
+            yield say("may.ended")
+            return
+        if self.now_ms >= given.valid_to_ms or 0 < given.max_uses <= found.uses:
+            yield say("may.over")
+            return
+        if self.now_ms < given.valid_from_ms:
+            yield say("wallet.from", when=moment(given.valid_from_ms))
+        is_endless = given.valid_to_ms >= FOREVER_MS
+        yield (say("may.endless") if is_endless else say("may.until", when=moment(given.valid_to_ms))) + "."
+        if given.max_uses:
+            yield say("wallet.uses", count=found.uses, most=given.max_uses)
+        if given.btg != "policy":
+            yield say(f"emergency.rules.{given.btg}")
+
+    # Deletions
+
+    def deletion(self, found: Erasure) -> dict[str, str]:
+        """`who` asked for `what`, and where it stands `now`."""
+        say = self.language.say
+        askers = {"patient": "looked.you", "proxy": "may.proxy", "custodian": "wallet.custodian"}
+        return {
+            "who": say(askers[found.request.asker]),
+            "what": say("wallet.erasure", records=self._count(found.request.n_records)),
+            "now": " ".join(self._deleting(found)),
+        }
+
+    def _deleting(self, found: Erasure) -> Iterator[str]:
+        say = self.language.say
+        if found.decided is None:
+            yield say("wallet.overdue" if self.now_ms >= found.due_ms else "records.due", when=moment(found.due_ms))
+            return
+        decided = found.decided.terms
+        yield say(f"records.statuses.{found.status}")
+        if found.status == "erasing":
+            yield say("wallet.missing", houses=", ".join(organisation(one, self.members) for one in found.missing))
+        if decided.verdict == "partial":
+            yield say("records.partial")
+        if decided.basis is not None:
+            yield say("wallet.reason", reason=say(f"terms.kept.{decided.basis}"))
+
+    # Warnings
+
+    def warnings(self, found: Guarding) -> Iterator[str]:
+        """What an owner must know at once: it may be a thief's doing, and there is a time to object."""
+        say, held, recovery = self.language.say, found.guardianship, found.recovery
+        if recovery is not None and recovery.progress == "pending":
+            advice = say("wallet.noVeto" if recovery.is_beyond_veto else "wallet.veto")
+            yield f"{say('trust.moving', when=moment(recovery.due_ms))} {advice}"
+        if held.proposed is not None and self.now_ms < held.proposed.from_ms:
+            yield f"{say('trust.changes', when=moment(held.proposed.from_ms))} {say('wallet.freeze')}"
+        if held.frozen_at(self.now_ms):
+            yield f"{say('errors.frozen')} {say('may.until', when=moment(held.frozen_ms))}."
+
+    def earlier_keys(self, recovery: bytes, release: Release) -> str:
+        """That validators have released the keys of a lost wallet."""
+        return self.language.say(
+            "wallet.earlierKeys", id=recovery.hex(), answer=document_terms.reported(self.language, release)
+        )
+
+    def alert(self, found: Alert) -> str:
+        """That a reader was given other bytes than were committed to."""
+        record = RecordRef(found.terms.batch_id, found.terms.index)
+        return self.language.say("wallet.alert", record=record, house=organisation(found.custodian, self.members))
+
+
+def is_partial(given: ConsentGrant) -> bool:
+    """Whether a consent has limits or exceptions other than "nothing sensitive"."""
+    is_limited = any(limit is not None for limit in (given.compartments, given.months, given.classes))
+    return is_limited or any((given.exceptions, given.labels, given.records, given.authors, given.encounters))

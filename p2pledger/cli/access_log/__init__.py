@@ -1,0 +1,1 @@
+"""Commands that request access to records, and that show, export and verify the access log."""

@@ -1,0 +1,239 @@
+"""`p2pledger audit`: a patient's access log, verified before it is shown."""
+
+from collections import Counter
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from p2pledger.cli.common.connection import FILE, Connection, with_connection
+from p2pledger.cli.common.languages import language_option
+from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.values import Hex, Instant
+from p2pledger.client.plurals import counted
+from p2pledger.client.time_display import moment
+from p2pledger.i18n import Language
+from p2pledger.primitives.errors import InvalidInput, ProofError
+
+if TYPE_CHECKING:
+    from p2pledger.client.ledger import LedgerClient
+    from p2pledger.client.threshold_keys import Audited
+    from p2pledger.client.verify import VerifiedLog
+    from p2pledger.execution.evidence import Caught
+    from p2pledger.health.access.log import LogLine
+    from p2pledger.health.records.integrity import Alert
+
+FORMATS = ("json", "csv", "fhir", "html", "pdf")
+_VERDICT = ["organisation", "proven up to", "caught", "kind", "epoch", "view", "height", "recorded at"]
+_COLUMNS = ["line", "when", "organisation", "person", "purpose", "decision", "basis", "records", "released", "proven"]
+
+
+@click.group(cls=CommandGroup)
+def audit() -> None:
+    """Who accessed what, for what purpose, and when."""
+
+
+@audit.command("log")
+@click.option("--pid", type=Hex(16), help="The patient, for organisations. [default: the wallet's owner]")
+@with_connection
+def log(connection: Connection, pid: bytes | None) -> None:
+    """Show the access log, proven to be complete up to a checkpoint. Newer lines are marked.
+
+    'released' says whether validators report that they gave the reader the keys, with the same proof.
+
+    Integrity alerts about the records follow without proof; `watch --kinds integrity` prints them with proof.
+    """
+    from p2pledger.audit import words
+    from p2pledger.client.releases import NOT_YET
+    from p2pledger.records.integrity import alerts_about
+
+    asking, patient = connection.about(pid)
+
+    async def work(ledger: "LedgerClient") -> "tuple[VerifiedLog, list[Alert]]":
+        return await ledger.log(patient), await alerts_about(ledger, patient)
+
+    found, alerts = connection.ask(asking, work)
+    rows = [_row(connection, line, found.released.told(line), proven=True) for line in found.lines]
+    rows += [_row(connection, line, NOT_YET, proven=False) for line in found.newer]
+    connection.session.show_all(rows, _COLUMNS)
+    whole = "this is the only decision" if len(found.lines) == 1 else f"these are all {len(found.lines)} decisions"
+    say(f"verified: {whole} up to height {found.height}, proven by a block of {moment(found.proven_ms)}")
+    for recovery, release in found.released.recoveries((*found.lines, *found.newer)):
+        say(f"keys of the patient's old wallet, for recovery {recovery.hex()}: released {release.text}")
+    if found.newer:
+        say(f"{counted(len(found.newer), 'newer line is', 'newer lines are')} not proven until the next checkpoint")
+    for alert in alerts:
+        say(words.alert(alert, connection.members()))
+
+
+@audit.command("export")
+@click.argument("file", type=FILE)
+@click.option(
+    "--format", "kind", type=click.Choice(FORMATS), default="json", show_default=True, help="The form of FILE."
+)
+@click.option("--pid", type=Hex(16), help="The patient, for organisations. [default: the wallet's owner]")
+@click.option(
+    "--card", "cards", type=FILE, multiple=True, help="A consent card, for the names of what it covers; repeat."
+)
+@click.option("--slip", "slips", type=FILE, multiple=True, help="A reader's slip, for record list and reason; repeat.")
+@click.option("--since", "since_ms", type=Instant(), help="Accounting: the start. [default: six years ago]")
+@click.option("--addresses", type=FILE, help="Accounting: JSON with the address of each recipient's name.")
+@click.option(
+    "--suspension", "suspensions", type=FILE, multiple=True, help="Accounting: an agency's statement; repeat."
+)
+@click.option("--font", type=FILE, help="PDF: a TrueType font, for names beyond Latin letters.")
+@language_option("Accounting: its language, English by default.")
+@click.option("--study", type=Hex(16), help="Instead of a log: every design, data cut and analysis of this study.")
+@click.option("--package", metavar="CODE", help="Instead of a log: the state, lot and holder of this package.")
+@click.option("--vitals", is_flag=True, help="Instead of a log: this home's anchors of vital signs, all or --since.")
+@with_connection
+def export(
+    connection: Connection,
+    file: Path,
+    kind: str,
+    pid: bytes | None,
+    cards: tuple[Path, ...],
+    slips: tuple[Path, ...],
+    since_ms: int | None,
+    addresses: Path | None,
+    suspensions: tuple[Path, ...],
+    font: Path | None,
+    language: str | None,
+    study: bytes | None,
+    package: str | None,
+    vitals: bool,
+) -> None:
+    """Write the access log, verified, into FILE.
+
+    json: with its proofs, for 'p2pledger verify'. csv: for spreadsheets. fhir: BALP AuditEvents in a Bundle. html and
+    pdf: the accounting of disclosures of 45 CFR 164.528.
+    """
+    from p2pledger.cli.access_log.audit_details import PatientPapers
+    from p2pledger.node.home.home import write_new
+
+    if subjects := (study is not None) + (package is not None) + vitals:
+        from p2pledger.cli.access_log.audit_extracts import proofs_of, write_extract
+
+        is_of_patient = any((pid, cards, slips, addresses, suspensions, font, since_ms and not vitals))
+        if subjects > 1 or is_of_patient or kind not in ("json", "csv"):
+            raise InvalidInput("--study, --package and --vitals each stand alone, as json or csv")
+        write_extract(connection, file, kind, proofs_of(connection, study, package, since_ms))
+        return
+    asking, patient = connection.about(pid)
+    papers = PatientPapers(connection, patient, cards, slips, Language(language or "en"))
+    chain = connection.founding().chain
+    if kind == "json":
+        data, found = connection.ask(asking, papers.proofs)
+    else:
+        found, rows = connection.ask(asking, papers.rows)
+        data = papers.written(kind, found, rows, since_ms, addresses, suspensions, font)
+    write_new(file, data, 0o600)
+    connection.session.show({"file": file, "lines": len(found.lines), "height": found.height, "bytes": len(data)})
+    if kind == "json":
+        say(f"check it anywhere: p2pledger verify {file} --genesis {chain.hex()}")
+
+
+@audit.command("prove")
+@click.argument("line", type=click.IntRange(1))
+@click.argument("file", type=FILE)
+@click.option("--pid", type=Hex(16), help="The patient, for organisations. [default: the wallet's owner]")
+@with_connection
+def prove(connection: Connection, line: int, file: Path, pid: bytes | None) -> None:
+    """Write one LINE of the access log with its own proof into FILE, without the other lines."""
+    from p2pledger.client.export import write_line
+    from p2pledger.node.home.home import write_new
+
+    asking, patient = connection.about(pid)
+    founding = connection.founding()
+
+    async def work(ledger: "LedgerClient") -> bytes:
+        reply = await ledger.line(patient, line)
+        passages = ledger.epochs.passages_to(reply.evidence.anchor)
+        return write_line(founding, patient, line, reply.line, reply.evidence, passages)
+
+    data = connection.ask(asking, work)
+    write_new(file, data, 0o600)
+    connection.session.show({"file": file, "line": line, "bytes": len(data)})
+    say(f"check it anywhere: p2pledger verify {file} --genesis {founding.chain.hex()}")
+
+
+@audit.command("validators")
+@with_connection
+def validators(connection: Connection) -> None:
+    """Show which validators contradicted themselves, with proof. For organisations."""
+
+    async def work(ledger: "LedgerClient") -> list[dict[str, Any]]:
+        cards = ledger.founding.genesis.cards
+        rows = [_verdict(card.name, *await ledger.evidence(card.validator)) for card in cards]
+        later = [seat for seat in ledger.epochs.charters.seats if seat.id not in ledger.founding.validators]
+        names = await ledger.organisations() if later else {}
+        for seat in later:
+            name, _ = names.get(seat.organisation, (seat.organisation.hex(), ""))
+            rows.append(_verdict(name, *await ledger.evidence(seat.id)))
+        return rows
+
+    connection.session.show_all(connection.ask(connection.organisation().account, work), _VERDICT)
+
+
+def _verdict(organisation: str, height: int, held: "Caught | None") -> dict[str, Any]:
+    """A row of `_VERDICT`; empty from the kind on for who was never caught."""
+    from p2pledger.chain.statement import place_of
+
+    place = (None,) * 4 if held is None else place_of(held.evidence.first)
+    recorded = None if held is None else held.height
+    return dict(zip(_VERDICT, (organisation, height, held is not None, *place, recorded), strict=True))
+
+
+def _row(connection: Connection, line: "LogLine", released: str, *, proven: bool) -> dict[str, Any]:
+    from p2pledger.audit import words
+
+    cards = connection.members()
+    return {
+        "line": line.sequence,
+        "when": moment(line.time_ms),
+        "organisation": words.organisation(line.organisation, cards),
+        "person": line.actor,
+        "purpose": words.purpose(line.purpose),
+        "decision": words.decision(line.decision),
+        "basis": words.basis(line.basis, line.consent_id),
+        "records": line.n_records,
+        "released": released,
+        "proven": proven,
+    }
+
+
+@audit.command("releases")
+@with_connection
+def releases(connection: Connection) -> None:
+    """Compare the shares that this home's validator has released with the chain, access by access.
+
+    Status 5: a share was released that the chain does not know of, or that it never allowed.
+    """
+    from p2pledger.client.threshold_keys import audit_releases
+    from p2pledger.storage.release_entries import ReleaseEntries
+
+    home = connection.home()
+    counts: Counter[bytes] = Counter()
+    if home.releases.is_dir():
+        entries = ReleaseEntries(home.releases, home.founding.chain, home.node)
+        try:
+            counts = Counter(entry.access.access_id for entry in entries)  # each is read, a damaged one is named
+        finally:
+            entries.close()
+
+    async def work(ledger: "LedgerClient") -> "list[Audited]":
+        return await audit_releases(ledger, counts, home.validator)
+
+    audited = connection.ask(connection.organisation().account, work)
+    rows = [
+        {"access": one.access_id, "entries": one.entries, "reported": one.reported, "verdict": one.verdict}
+        for one in audited
+    ]
+    connection.session.show_all(rows, ["access", "entries", "reported", "verdict"])
+    bad = [one for one in audited if not one.is_allowed or one.reported < one.entries]
+    if bad:
+        raise ProofError(
+            f"the chain does not confirm {len(bad)} of {counted(len(audited), 'access', 'accesses')}; "
+            f"the first is {bad[0].access_id.hex()}: {bad[0].verdict} at the last checkpoint"
+        )
+    say(f"the chain confirms all releases of {counted(len(audited), 'access', 'accesses')}")

@@ -1,0 +1,144 @@
+"""What `audit export` writes beside the proofs: names from the directory, and what cards, slips and the vault open."""
+
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from p2pledger.cli.common.connection import Connection, vault_of
+from p2pledger.i18n import ENGLISH, Language
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected
+from p2pledger.primitives.json_text import read_json
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from p2pledger.audit.accounting import Suspension
+    from p2pledger.audit.disclosures import Named
+    from p2pledger.client.ledger import LedgerClient
+    from p2pledger.client.verify import VerifiedLog
+    from p2pledger.records.manifest import Manifest
+
+
+@dataclass(frozen=True, slots=True)
+class PatientPapers:
+    """What is at hand about one patient."""
+
+    connection: Connection
+    pid: bytes
+    cards: tuple[Path, ...]
+    slips: tuple[Path, ...]
+    language: Language = ENGLISH
+    """Of the accounting."""
+
+    async def proofs(self, ledger: "LedgerClient") -> "tuple[bytes, VerifiedLog]":
+        """(the file that verifies without anybody, what it proves); raises ProofError."""
+        from p2pledger.client.export import verify_export
+
+        data = await ledger.export_log(self.pid)
+        return data, verify_export(data, ledger.founding.chain)
+
+    async def rows(self, ledger: "LedgerClient") -> "tuple[VerifiedLog, list[Named]]":
+        """The log, verified, with everything that can be said about its lines. Raises InvalidInput for bad papers."""
+        from p2pledger.audit.disclosures import SLIP_CHARACTERS_MAX, Openings, Slip, named
+        from p2pledger.audit.readers import roles_of
+        from p2pledger.cli.consents.consent import read_card
+        from p2pledger.node.home.home import read_text
+
+        openings = Openings.of(
+            [read_card(path) for path in self.cards],
+            self._manifests(),
+            [Slip.load(read_text(path, SLIP_CHARACTERS_MAX)) for path in self.slips],
+        )
+        log = await ledger.log(self.pid)
+        openings = replace(openings, people={**await roles_of(ledger, log.lines), **openings.people})
+        consents = await ledger.consents(self.pid)
+        names = {identifier: name for identifier, (name, _) in (await ledger.organisations()).items()}
+        return log, named(log.lines, names, await self._custodian(ledger), openings, consents, log.released)
+
+    async def _custodian(self, ledger: "LedgerClient") -> bytes:
+        """The custodian whose pid it is: the wallet's --at, or for an organisation what the state proves.
+
+        Raises Rejected(E_NOT_FOUND) where no checkpoint knows the patient.
+        """
+        from p2pledger.health import state_keys
+        from p2pledger.health.identity.directory import Identity
+        from p2pledger.primitives import limits
+        from p2pledger.primitives.codec import decode
+
+        if self.connection.wallet_file is not None:
+            return self.connection.persona().organisation
+        height, value = await ledger.state(state_keys.identity(self.pid))
+        if value is None:
+            raise Rejected(Code.E_NOT_FOUND, f"no patient {self.pid.hex()} at checkpoint {height}")
+        return decode(Identity, value, limits.STATE_VALUE_BYTES_MAX).organisation
+
+    def _manifests(self) -> "Iterator[Manifest]":
+        """Those of the patient in the home's vault, where an organisation asks."""
+
+        if self.connection.wallet_file is None:
+            vault = vault_of(self.connection, self.connection.organisation())
+            for batch in vault.batches():
+                manifest = vault.manifest(batch)
+                if manifest.pid == self.pid:
+                    yield manifest
+
+    def written(
+        self,
+        form: str,
+        log: "VerifiedLog",
+        rows: "list[Named]",
+        since_ms: int | None,
+        addresses: Path | None,
+        suspensions: tuple[Path, ...],
+        font: Path | None,
+    ) -> bytes:
+        """The file of this form; raises InvalidInput."""
+        from p2pledger.audit.balp import audit_bundle
+        from p2pledger.audit.csv_table import to_csv
+
+        if form == "csv":
+            return to_csv(rows)
+        if form == "fhir":
+            return audit_bundle(rows, self.connection.founding().chain)
+        return self._accounting(form, log, rows, since_ms, addresses, suspensions, font)
+
+    def _accounting(
+        self,
+        form: str,
+        log: "VerifiedLog",
+        rows: "list[Named]",
+        since_ms: int | None,
+        addresses: Path | None,
+        suspensions: tuple[Path, ...],
+        font: Path | None,
+    ) -> bytes:
+        from p2pledger.audit.accounting import Proven, account
+        from p2pledger.audit.report import html_in, pdf_in
+        from p2pledger.cli.common.clock import now_ms
+
+        custodian = rows[0].custodian if rows else self.language.say("accounting.custodian")
+        proven = Proven(log.pid, custodian, self.connection.founding().chain, log.height, log.proven_ms, rows)
+        found = account(
+            proven,
+            now_ms(),
+            from_ms=since_ms,
+            addresses=None if addresses is None else _addresses(addresses),
+            suspensions=[_suspension(path) for path in suspensions],
+        )
+        return html_in(self.language, found) if form == "html" else pdf_in(self.language, found, font)
+
+
+def _addresses(path: Path) -> dict[str, str]:
+    from p2pledger.node.home.home import read_text
+
+    parts = read_json(read_text(path), f"JSON in {path}")
+    if not isinstance(parts, dict) or not all(isinstance(address, str) for address in parts.values()):
+        raise InvalidInput(f"{path} is not a JSON object from names to addresses")
+    return parts
+
+
+def _suspension(path: Path) -> "Suspension":
+    from p2pledger.audit.accounting import Suspension
+    from p2pledger.node.home.home import read_text
+
+    return Suspension.load(read_text(path))

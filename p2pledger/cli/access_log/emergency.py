@@ -1,0 +1,137 @@
+"""`p2pledger emergency`: a summary that a house can open when there is no ledger to ask, and must account for after."""
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from p2pledger.cli.common.connection import FILE, Connection, with_connection
+from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.values import Hex
+from p2pledger.client.plurals import counted
+from p2pledger.client.time_display import moment
+from p2pledger.primitives.errors import InvalidInput
+
+if TYPE_CHECKING:
+    from p2pledger.client.ledger import LedgerClient
+    from p2pledger.records.emergency import EmergencyCapsule, EmergencyShelf
+
+
+@click.group(cls=CommandGroup)
+def emergency() -> None:
+    """Seal, keep, open and anchor emergency summaries."""
+
+
+@emergency.command("seal")
+@click.argument("summary", type=FILE)
+@click.option("--for", "house", required=True, metavar="ORGANISATION", help="The member that may open it.")
+@click.option("--to", "target", type=FILE, required=True, help="Write the capsule here, for the organisation.")
+@with_connection
+def seal(connection: Connection, summary: Path, house: str, target: Path) -> None:
+    """As a patient, sign and seal your SUMMARY for one organisation."""
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.cli.records.erase_request import box_of
+    from p2pledger.node.home.home import read_bounded, write_new
+    from p2pledger.records.emergency import SUMMARY_BYTES_MAX, read_capsule, seal_summary
+
+    patient, member = connection.persona(), connection.member(house)
+    try:
+        content = read_bounded(summary, SUMMARY_BYTES_MAX)
+    except FileNotFoundError as error:
+        raise InvalidInput(f"{summary} does not exist") from error
+    box = box_of(connection, patient, member.organisation)
+    data = seal_summary(patient, member.organisation, connection.founding().chain, box, content, now_ms())
+    write_new(target, data, 0o600)
+    connection.session.show(
+        {"capsule": read_capsule(data).hash, "for": member.name, "pid": patient.did, "file": target}
+    )
+
+
+@emergency.command("keep")
+@click.argument("file", type=FILE)
+@with_connection
+def keep(connection: Connection, file: Path) -> None:
+    """Keep a patient's capsule FILE in the home, after checking the patient's key on the chain."""
+    from p2pledger.node.home.home import read_bounded
+    from p2pledger.records.emergency import SUMMARY_BYTES_MAX
+
+    shelf = _shelf(connection)
+    try:
+        data = read_bounded(file, 2 * SUMMARY_BYTES_MAX)
+    except FileNotFoundError as error:
+        raise InvalidInput(f"{file} does not exist") from error
+
+    async def work(ledger: "LedgerClient") -> "EmergencyCapsule":
+        return await shelf.keep(ledger, data)
+
+    kept = connection.ask(connection.organisation().account, work)
+    connection.session.show({"pid": kept.pid, "made": moment(kept.made_ms), "capsule": kept.hash})
+
+
+@emergency.command("open")
+@click.argument("pid", type=Hex(16))
+@click.option("--reason", required=True, help="The reason. The patient and the reviewer will read it.")
+@with_connection
+def open_(connection: Connection, pid: bytes, reason: str) -> None:
+    """Print a patient's summary without asking the ledger. The opening is recorded first.
+
+    If the ledger can be reached, break the glass instead ('record ask --purpose BTG'). Status 4: an earlier opening
+    has been waiting for its anchor for more than a day.
+    """
+    import sys
+
+    from p2pledger.cli.common.clock import now_ms
+
+    shown = _shelf(connection).open(pid, connection.persona(), reason, now_ms())
+    sys.stdout.buffer.write(shown.content)
+    sys.stdout.flush()
+    say(
+        f"opening {shown.entry.number} is recorded; the summary was made {moment(shown.made_ms)}. "
+        "Put it onto the chain within a day: p2pledger emergency anchor"
+    )
+
+
+@emergency.command("anchor")
+@with_connection
+def anchor(connection: Connection) -> None:
+    """Put all new openings onto the chain: into the patients' logs, to be reviewed."""
+    shelf = _shelf(connection)
+
+    async def work(ledger: "LedgerClient") -> int:
+        return await shelf.anchor(ledger)
+
+    connection.session.show({"anchored": connection.ask(connection.organisation().account, work)})
+
+
+@emergency.command("status")
+@with_connection
+def status(connection: Connection) -> None:
+    """List this organisation's openings, and which of them are not on the chain yet."""
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.health.access.emergency import ANCHOR_WITHIN_MS
+
+    shelf, now = _shelf(connection), now_ms()
+    waiting = {opening.number for opening in shelf.unanchored()}
+    rows = [
+        {
+            "opening": one.number,
+            "when": moment(one.opened_ms),
+            "pid": one.pid,
+            "anchored": one.number not in waiting,
+            "overdue": one.number in waiting and now - one.opened_ms > ANCHOR_WITHIN_MS,
+        }
+        for one in shelf.openings()
+    ]
+    connection.session.show_all(rows, ["opening", "when", "pid", "anchored", "overdue"])
+    say(
+        f"{counted(len(shelf.kept()), 'patient has', 'patients have')} a summary here; "
+        f"{counted(len(waiting), 'opening is', 'openings are')} not on the chain yet"
+    )
+
+
+def _shelf(connection: Connection) -> "EmergencyShelf":
+    from p2pledger.records.emergency import EmergencyShelf
+
+    house = connection.organisation()
+    folder = connection.session.home / "emergency"
+    return EmergencyShelf(folder, connection.founding().chain, house.organisation, house.custodian.box)

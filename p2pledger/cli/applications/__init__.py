@@ -1,0 +1,1 @@
+"""Commands for clinical trials, vital signs and medicines."""

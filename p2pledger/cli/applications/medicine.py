@@ -1,0 +1,439 @@
+"""`p2pledger medicine`: the way of packages with serial numbers, from their makers to patients."""
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from p2pledger.cli.applications.medicine_alerts import alerts
+from p2pledger.cli.applications.medicine_server import serve
+from p2pledger.cli.common.connection import FILE, Connection, with_connection
+from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.values import Hex
+from p2pledger.client.plurals import counted
+from p2pledger.primitives.errors import Code, ConfigError, InvalidInput, Refused
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from p2pledger.client.ledger import LedgerClient
+    from p2pledger.medicines.client import PackageCheck, PackageNames, Trader
+    from p2pledger.medicines.epcis.gs1 import Printed
+    from p2pledger.primitives.codec import Record
+    from p2pledger.primitives.ids import AccountKey
+
+CODES = click.argument("codes", nargs=-1, required=True, metavar="CODE...")
+PACK = click.argument("pack", metavar="SSCC")
+
+
+@click.group(cls=CommandGroup)
+def medicine() -> None:
+    """Make, ship, check, dispense and recall medicines. CODE is what a scanner types, or (01)…(21)…"""
+
+
+medicine.add_command(alerts)
+medicine.add_command(serve)
+
+
+# Names
+
+
+@medicine.command("names")
+@click.option("--for", "partner", metavar="ORGANISATION", help="Seal the key for this member, into FILE.")
+@click.option("--take", is_flag=True, help="Take the key that a member has sealed for us, from FILE.")
+@click.argument("file", type=FILE, required=False)
+@with_connection
+def names(connection: Connection, partner: str | None, take: bool, file: Path | None) -> None:
+    """Make the key by which members name packages on the chain, or hand it on: all who trade need the same."""
+    import secrets
+
+    from p2pledger.client.encryption import seal_to
+    from p2pledger.node.home.home import read_bounded, write_new
+
+    place = connection.home().layout.medicine_names
+    if (partner is not None or take) and file is None:
+        raise InvalidInput("name the FILE")
+    if take:
+        assert file is not None
+        key = connection.organisation().custodian.box.open(read_bounded(file, 256))
+        write_new(place, key.hex().encode() + b"\n", 0o600)
+        say("you name packages as the other members do")
+    elif partner is not None:
+        assert file is not None
+        write_new(file, seal_to(connection.card(partner).box, _names(connection).key), 0o600)
+        say(f"only {partner} can open {file}. There: p2pledger medicine names --take {file.name}")
+    else:
+        write_new(place, secrets.token_hex(32).encode() + b"\n", 0o600)
+        say("next, for each member that trades: p2pledger medicine names --for ORGANISATION FILE")
+
+
+def _names(connection: Connection) -> "PackageNames":
+    from p2pledger.medicines.client import PackageNames
+    from p2pledger.node.home.home import load_seed
+
+    place = connection.home().layout.medicine_names
+    if not place.exists():
+        raise ConfigError(f"there is no {place}: have a member that trades run 'medicine names --for' for you")
+    return PackageNames(load_seed(place))
+
+
+# Making
+
+
+@medicine.command("product")
+@click.argument("gtin")
+@with_connection
+def product(connection: Connection, gtin: str) -> None:
+    """As a manufacturer, register a product by its GTIN as your own."""
+    from p2pledger.health.medicines.contracts import ProductRegister
+
+    _as_house(connection, ProductRegister(_names(connection).product(_printed(f"(01){gtin}").gtin or "")))
+
+
+@medicine.command("commission")
+@click.argument("serials", type=FILE)
+@click.option("--gtin", required=True, help="Of the product.")
+@click.option("--lot", required=True, help="As printed.")
+@click.option("--expires", required=True, metavar="YYMMDD", help="As printed.")
+@click.option("--pack", "pack", required=True, metavar="SSCC", help="The case or pallet that they are in.")
+@with_connection
+def commission(connection: Connection, serials: Path, gtin: str, lot: str, expires: str, pack: str) -> None:
+    """Put new packages on the chain: SERIALS has a serial number on each line."""
+    from p2pledger.health.medicines.contracts import UnitsCommission
+    from p2pledger.medicines.client import batches
+    from p2pledger.medicines.client import commission as put
+    from p2pledger.medicines.epcis.gs1 import read_serials
+    from p2pledger.node.home.home import read_text
+    from p2pledger.primitives.ids import Millis
+
+    naming, printed = _names(connection), _printed(f"(01){gtin}(17){expires}(10){lot}")
+    assert printed.gtin is not None and printed.expires_ms is not None and printed.lot is not None
+    lines = read_serials(read_text(serials, 256 * 1024 * 1024), serials.name)
+    made = [
+        UnitsCommission(
+            naming.product(printed.gtin),
+            naming.lot(printed.gtin, printed.lot),
+            Millis(printed.expires_ms),
+            naming.pack(_sscc(pack)),
+            units,
+        )
+        for units in batches(naming.unit(printed.gtin, line) for line in lines)
+    ]
+    connection.ask(connection.organisation().account, lambda ledger: put(ledger, made))
+    say(f"{counted(len(lines), 'package is', 'packages are')} on the chain")
+
+
+# Moving
+
+
+@medicine.command("address")
+@with_connection
+def address(connection: Connection) -> None:
+    """Open a key under which a partner can send you packs; other members do not learn whose it is.
+
+    Name other members' nodes with --node: your own would show who you are.
+    """
+    from p2pledger.medicines.client import active_members, next_key, opening
+
+    trader, own = _trader(connection), _own_node(connection)
+    now_ms = own.time_ms(trader.wallet.account)
+
+    async def prepare(ledger: "LedgerClient") -> Any:
+        period, number, _ = await next_key(ledger, trader, now_ms)
+        return opening(trader, await active_members(ledger), connection.founding().chain, period, number)
+
+    key, operation = own.ask(trader.wallet.account, prepare)
+    connection.ask(key, lambda ledger: ledger.submit(operation))
+    connection.session.show({"address": key.public})
+
+
+@medicine.command("ship")
+@PACK
+@click.option("--to", "to", type=Hex(32), required=True, metavar="ADDRESS", help="From the receiver's 'address'.")
+@click.option("--return", "is_return", is_flag=True, help="It goes back; also what is recalled or past its date may.")
+@with_connection
+def ship(connection: Connection, pack: str, to: bytes, is_return: bool) -> None:
+    """Send a case or pallet, by the number on its label."""
+    from p2pledger.health.medicines.contracts import PackShip
+    from p2pledger.primitives.ids import AccountKey
+
+    _as_holder(connection, pack, lambda handle: PackShip(handle, AccountKey(to), is_return))
+
+
+@medicine.command("keep")
+@PACK
+@with_connection
+def keep(connection: Connection, pack: str) -> None:
+    """Keep a pack that you have sent and that nobody has taken yet."""
+    from p2pledger.health.medicines.contracts import PackShipVoid
+
+    _as_holder(connection, pack, PackShipVoid)
+
+
+@medicine.command("receive")
+@PACK
+@click.option("--units", type=click.IntRange(min=1), required=True, help="How many packages you have counted.")
+@click.option("--tell", multiple=True, metavar="ORGANISATION", help="Who may recall: its maker, an agency; repeat.")
+@with_connection
+def receive(connection: Connection, pack: str, units: int, tell: tuple[str, ...]) -> None:
+    """Take a pack that was sent to you. Whom you --tell learns who you are; then a recall can reach you."""
+    from p2pledger.health.medicines.contracts import PackReceive
+    from p2pledger.medicines.client import contact
+
+    own = connection.organisation().organisation
+    contacts = tuple(contact(own, connection.card(name).box) for name in tell)
+    _as_holder(connection, pack, lambda handle: PackReceive(handle, units, contacts), is_receiver=True)
+
+
+@medicine.command("move")
+@CODES
+@click.option("--from", "source", required=True, metavar="SSCC", help="The pack that they are in.")
+@click.option("--into", "target", required=True, metavar="SSCC", help="A pack of yours, or a new one.")
+@with_connection
+def move(connection: Connection, codes: tuple[str, ...], source: str, target: str) -> None:
+    """Repack packages."""
+    from p2pledger.health.medicines.contracts import UnitsMove
+
+    naming = _names(connection)
+    units = _units(naming, codes)
+    _as_holder(connection, source, lambda handle: UnitsMove(handle, naming.pack(_sscc(target)), units))
+
+
+@medicine.command("put")
+@PACK
+@click.option("--into", "into", metavar="SSCC", help="A pack of yours. [default: out of the one that it is in]")
+@with_connection
+def put(connection: Connection, pack: str, into: str | None) -> None:
+    """Put a case onto a pallet, or take it off."""
+    from p2pledger.health.medicines.contracts import PackPut
+
+    outer = None if into is None else _names(connection).pack(_sscc(into))
+    _as_holder(connection, pack, lambda handle: PackPut(handle, outer))
+
+
+# Packages in hand
+
+
+@medicine.command("check")
+@CODES
+@with_connection
+def check(connection: Connection, codes: tuple[str, ...]) -> None:
+    """Say of each package whether it is genuine and can be dispensed; the command fails where one is not."""
+    from p2pledger.client.time_display import moment
+
+    naming, found = _names(connection), _checked(connection, codes)
+    rows = [
+        {
+            "serial": one.serial,
+            "handle": naming.unit(one.gtin or "", one.serial or ""),
+            "result": checked.verdict.name,
+            "because": checked.detail,
+            "use by": None if checked.lot is None else moment(checked.lot.expires_ms),
+        }
+        for one, checked in found
+    ]
+    connection.session.show_all(rows, ["serial", "result", "because", "use by"])
+    bad = next((one.verdict for _, one in found if one.verdict is not Code.OK), None)
+    if bad is not None:
+        raise Refused(bad)
+
+
+def _checked(connection: Connection, codes: tuple[str, ...]) -> "list[tuple[Printed, PackageCheck]]":
+    from p2pledger.medicines.client import check as judge
+
+    trader, naming, own = _trader(connection), _names(connection), _own_node(connection)
+    printed, now_ms = [_printed(code) for code in codes], own.time_ms(trader.wallet.account)
+
+    async def work(ledger: "LedgerClient") -> "list[tuple[Printed, PackageCheck]]":
+        return [(one, await judge(ledger, naming, one, trader, now_ms)) for one in printed]
+
+    return own.ask(trader.wallet.account, work)
+
+
+@medicine.command("dispense")
+@CODES
+@with_connection
+def dispense(connection: Connection, codes: tuple[str, ...]) -> None:
+    """Give packages to a patient: each once. What is wrong with one is said, and none is given out."""
+    from p2pledger.health.medicines.contracts import UnitsDispense
+
+    units = _units(_names(connection), codes)
+    if len(units) < len(codes):
+        raise InvalidInput("two of these codes have one serial number: a package was scanned twice, or one is a copy")
+    for printed, checked in _checked(connection, codes):  # the chain does not see the lot and date on the package
+        if checked.verdict is not Code.OK:
+            say(f"{printed.serial}: {checked.detail}")
+            raise Refused(checked.verdict)
+    _as_holder_of_units(connection, units, UnitsDispense(units, None))
+
+
+@medicine.command("end")
+@CODES
+@click.option("--as", "how", type=click.Choice(["destroyed", "inactive"]), required=True, help="What became of them.")
+@with_connection
+def end(connection: Connection, codes: tuple[str, ...], how: Any) -> None:
+    """Say that packages were destroyed, or that their serial numbers are void."""
+    from p2pledger.health.medicines.contracts import UnitsEnd
+
+    units = _units(_names(connection), codes)
+    _as_holder_of_units(connection, units, UnitsEnd(units, how))
+
+
+@medicine.command("hold")
+@CODES
+@click.option("--clear", is_flag=True, help="All is well with them.")
+@with_connection
+def hold(connection: Connection, codes: tuple[str, ...], clear: bool) -> None:
+    """Hold packages back, as their holder, their maker or an agency; or clear them."""
+    from p2pledger.health.medicines.contracts import UnitsHold
+
+    units = _units(_names(connection), codes)
+    _as_holder_of_units(connection, units, UnitsHold(units, not clear), or_house=True)
+
+
+@medicine.command("suspect")
+@click.argument("code")
+@with_connection
+def suspect(connection: Connection, code: str) -> None:
+    """Tell all members of a package that is unknown, gone already, or elsewhere for the chain."""
+    from p2pledger.health.medicines.contracts import UnitSuspect
+    from p2pledger.medicines.client import is_with_us
+
+    (unit,) = _units(_names(connection), (code,))
+    trader, own = _trader(connection), _own_node(connection)
+    now_ms = own.time_ms(trader.wallet.account)
+    if own.ask(trader.wallet.account, lambda ledger: is_with_us(ledger, unit, trader, now_ms)):
+        raise InvalidInput("for the chain this package is yours, or on its way to you: use 'medicine hold' if in doubt")
+    _as_house(connection, UnitSuspect(unit))
+
+
+# Recalls
+
+
+@medicine.command("recall")
+@click.option("--gtin", required=True, help="Of the product.")
+@click.option("--lot", required=True, help="As printed.")
+@click.option("--end", "ends", is_flag=True, help="End the recall.")
+@with_connection
+def recall(connection: Connection, gtin: str, lot: str, ends: bool) -> None:
+    """As its maker or an agency, call back a lot: nobody can ship or dispense any of it from now on."""
+    from p2pledger.health.medicines.contracts import LotRecall
+
+    _as_house(connection, LotRecall(_lot(connection, gtin, lot), not ends))
+    if not ends:
+        say(f"who has it: p2pledger medicine holders --gtin {gtin} --lot {lot}")
+
+
+@medicine.command("holders")
+@click.option("--gtin", required=True, help="Of the product.")
+@click.option("--lot", required=True, help="As printed.")
+@with_connection
+def holders(connection: Connection, gtin: str, lot: str) -> None:
+    """Show who has units of a lot now; by name where the holder has told you."""
+    from p2pledger.medicines.client import holders as ask
+    from p2pledger.medicines.client import opened_contact
+
+    house, handle = connection.organisation(), _lot(connection, gtin, lot)
+    members = {member.organisation: member.name for member in connection.members()}
+    rows = []
+    for one in connection.ask(house.account, lambda ledger: ask(ledger, handle)):
+        known = opened_contact(one.contacts, house.custodian.box)
+        name = None if known is None else members.get(known, known.hex())
+        rows.append({"holder": name or one.owner.hex(), "units": one.units, "on its way": one.to is not None})
+    connection.session.show_all(rows, ["holder", "units", "on its way"])
+
+
+# From codes and files to the chain
+
+
+def _printed(text: str) -> "Printed":
+    from p2pledger.medicines.epcis.gs1 import read_code
+
+    return read_code(text)
+
+
+def _sscc(text: str) -> str:
+    """The number of a case or pallet, by itself or as scanned."""
+    found = _printed(f"(00){text}" if text.isdigit() and len(text) == 18 else text).sscc
+    if found is None:
+        raise InvalidInput(f"{text!r} is no number of a case or pallet (00)")
+    return found
+
+
+def _units(naming: "PackageNames", codes: tuple[str, ...]) -> tuple[bytes, ...]:
+    found = [_printed(code) for code in codes]
+    if any(one.gtin is None or one.serial is None for one in found):
+        raise InvalidInput("a code has no serial number (21): scan the square code on the package itself")
+    return tuple(sorted({naming.unit(one.gtin or "", one.serial or "") for one in found}))
+
+
+def _lot(connection: Connection, gtin: str, lot: str) -> bytes:
+    printed = _printed(f"(01){gtin}(10){lot}")
+    return _names(connection).lot(printed.gtin or "", printed.lot or "")
+
+
+def _trader(connection: Connection) -> "Trader":
+    from p2pledger.medicines.client import Trader
+
+    return Trader(connection.organisation())
+
+
+def _own_node(connection: Connection) -> Connection:
+    """To the home's own node alone, for questions in the house's name.
+
+    Other members' nodes, in --node, get what a trade key sends and nothing else: who asks them about a key or a pack
+    tells them whose it is.
+    """
+    from dataclasses import replace
+
+    return replace(connection, genesis_file=None, node_texts=())
+
+
+def _as_house(connection: Connection, operation: "Record") -> None:
+    connection.ask(connection.organisation().account, lambda ledger: ledger.submit(operation))
+
+
+def _as_holder(
+    connection: Connection,
+    pack: str,
+    operation: "Callable[[bytes], Record]",
+    is_receiver: bool = False,
+) -> None:
+    """By the key that holds the pack, or to which it was sent."""
+    from p2pledger.medicines.client import whole_pack
+
+    handle, trader = _names(connection).pack(_sscc(pack)), _trader(connection)
+    own = _own_node(connection)
+    now_ms = own.time_ms(trader.wallet.account)
+    found = own.ask(trader.wallet.account, lambda ledger: whole_pack(ledger, handle))
+    owner = found.to if is_receiver else found.owner
+    key = None if owner is None else trader.key_of(owner, now_ms)
+    if key is None:
+        raise Refused(Code.E_ACTOR if is_receiver else Code.E_NOT_OWNER)
+    connection.ask(key, lambda ledger: ledger.submit(operation(handle)))
+
+
+def _as_holder_of_units(
+    connection: Connection, units: tuple[bytes, ...], operation: "Record", or_house: bool = False
+) -> None:
+    """By the key that holds the first unit, or in the house's own name; the chain judges the rest."""
+    from p2pledger.health.medicines.stock import Fate
+    from p2pledger.medicines.client import unit_of, whole_pack
+
+    trader, own = _trader(connection), _own_node(connection)
+    now_ms = own.time_ms(trader.wallet.account)
+
+    async def holder(ledger: "LedgerClient") -> "AccountKey | None":
+        unit = await unit_of(ledger, units[0])
+        if unit is not None and unit.fate > Fate.HELD_BACK:  # says more than that somebody else had it
+            raise Refused(Code.E_UNIT_GONE)
+        return None if unit is None else (await whole_pack(ledger, unit.pack)).owner
+
+    owner = own.ask(trader.wallet.account, holder)
+    key = None if owner is None else trader.key_of(owner, now_ms)
+    if key is None and owner is not None and not or_house:
+        raise Refused(Code.E_NOT_OWNER)
+    connection.ask(key or trader.wallet.account, lambda ledger: ledger.submit(operation))
+
+
+from p2pledger.cli.applications import medicine_documents as _documents  # noqa: E402, F401  (more commands)

@@ -1,0 +1,45 @@
+"""`p2pledger medicine alerts`: the packages that members have reported, and the lots that were recalled."""
+
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from p2pledger.cli.common.connection import Connection, with_connection
+from p2pledger.cli.common.output import say
+from p2pledger.cli.common.values import Instant
+from p2pledger.client.time_display import moment
+
+if TYPE_CHECKING:
+    from p2pledger.client.ledger import LedgerClient
+
+DAY_MS = 24 * 3_600_000
+
+
+@click.command("alerts")
+@click.option("--since", "since_ms", type=Instant(), help="From when. [default: the last 24 hours]")
+@with_connection
+def alerts(connection: Connection, since_ms: int | None) -> None:
+    """Show suspect packages and recalls, from this home's blocks, and whether they concern your stock.
+
+    The chain has handles, not numbers: 'medicine check --output json' shows the handle of a code.
+    """
+    from p2pledger.cli.applications.medicine import _own_node, _trader
+    from p2pledger.medicines.alerts import alert_heights, alerts_at
+    from p2pledger.storage.block_reader import reading_blocks
+
+    trader, own = _trader(connection), _own_node(connection)
+    now_ms = own.time_ms(trader.wallet.account)
+    with reading_blocks(connection.home().ledger) as reader:
+        from_ms = now_ms - DAY_MS if since_ms is None else since_ms
+        if not reader.reaches_back(from_ms, connection.founding().header.height):
+            say(f"this home's blocks begin after {moment(from_ms)}: earlier alerts are not shown")
+        heights = list(alert_heights(reader, from_ms))
+
+    async def work(ledger: "LedgerClient") -> list[dict[str, Any]]:
+        return [
+            {"when": moment(one.time_ms), "alert": one.what, "handle": one.handle, "in your stock": one.held}
+            for height in heights
+            for one in await alerts_at(ledger, height, trader, now_ms)
+        ]
+
+    connection.session.show_all(own.ask(trader.wallet.account, work), ["when", "alert", "handle", "in your stock"])

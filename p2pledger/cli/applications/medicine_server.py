@@ -1,0 +1,99 @@
+"""`p2pledger medicine serve`: `capture` and the captured events over HTTP, as EPCIS 2.0 has them."""
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from p2pledger.cli.common.connection import FILE, Connection, with_connection
+from p2pledger.cli.common.output import say
+from p2pledger.primitives.errors import ConfigError, InvalidInput
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from p2pledger.medicines.capture import Unsaid
+    from p2pledger.medicines.epcis.events import Event
+    from p2pledger.medicines.server.capture import Steps
+
+
+@click.command("serve")
+@click.option("--listen", default="127.0.0.1:7428", show_default=True, help="Where your own systems connect.")
+@click.option("--token", type=FILE, required=True, help="The file with their bearer token; made if it is missing.")
+@click.option("--certificate", type=FILE, help="PEM with certificate and key, for HTTPS; needed beyond this machine.")
+@click.option("--partners", type=FILE, help="CSV: gln, address. Shipments go to the address of their destination.")
+@click.option("--tell", multiple=True, metavar="ORGANISATION", help="As in 'receive'.")
+@with_connection
+def serve(
+    connection: Connection,
+    listen: str,
+    token: Path,
+    certificate: Path | None,
+    partners: Path | None,
+    tell: tuple[str, ...],
+) -> None:
+    """Serve the capture and query interfaces of EPCIS 2.0: /capture, /events, /epcs, /queries and their like.
+
+    A POST takes the options of 'medicine capture' as parameters: to, pack, units, keepOnly=true.
+    """
+    from functools import partial
+
+    import trio
+
+    from p2pledger.cli.applications import medicine_documents as documents
+    from p2pledger.medicines.capture import Unsaid, read_partners
+    from p2pledger.node.config import Address
+    from p2pledger.node.home.home import read_text
+
+    try:
+        from p2pledger.medicines.server.app import epcis_app, serve_epcis
+        from p2pledger.medicines.server.capture import CaptureDesk
+        from p2pledger.medicines.server.query import QueryDesk
+    except ImportError as error:
+        raise ConfigError("this needs more libraries: pip install 'p2pledger[gateway]'") from error
+    if certificate is None and Address.parse(listen).host not in ("127.0.0.1", "::1", "localhost"):
+        raise ConfigError(f"the token would cross the network in the clear: {listen} needs --certificate")
+    known = {} if partners is None else read_partners(read_text(partners), partners.name)
+    unsaid = Unsaid(contacts=documents.contacts(connection, tell), partners=known)
+    capture = CaptureDesk(partial(plan, connection, unsaid), documents.now)
+    app = epcis_app(capture, QueryDesk(documents.tables(connection), documents.now), _token(token))
+
+    async def main() -> None:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(capture.run)
+            await serve_epcis(app, listen, certificate, lambda url: say(f"listening on {url}"))
+
+    trio.run(main)
+
+
+def plan(connection: Connection, unsaid: "Unsaid", events: "Sequence[Event]", given: "Mapping[str, str]") -> "Steps":
+    """The steps that capture the events of a request with these parameters; raises InvalidInput."""
+    import re
+    from dataclasses import replace
+
+    from p2pledger.cli.applications.medicine import _sscc
+    from p2pledger.cli.applications.medicine_documents import capturing
+    from p2pledger.primitives.ids import AccountKey
+
+    forms = {"to": "[0-9a-fA-F]{64}", "pack": "[0-9]{18}", "units": "[1-9][0-9]{0,8}", "keepOnly": "true|false"}
+    for name, value in given.items():
+        if name not in forms or not re.fullmatch(forms[name], value):
+            raise InvalidInput(f"parameter {name[:100]!r}: there are to=ADDRESS, pack=SSCC, units=N and keepOnly=true")
+    said = replace(
+        unsaid,
+        to=AccountKey(bytes.fromhex(given["to"])) if "to" in given else None,
+        pack=_sscc(given["pack"]) if "pack" in given else None,
+        units=int(given["units"]) if "units" in given else None,
+    )
+    return capturing(connection, events, None if given.get("keepOnly") == "true" else said)
+
+
+def _token(file: Path) -> bytes:
+    import secrets
+
+    from p2pledger.node.home.home import load_seed, write_new
+
+    if not file.exists():
+        write_new(file, secrets.token_hex(32).encode() + b"\n", 0o600)
+        say(f"{file} has a new token: whoever sends it acts for this organisation")
+    return load_seed(file).hex().encode()

@@ -1,0 +1,1 @@
+"""What all commands share: options, value parsers, output, connections and exit statuses."""

@@ -1,0 +1,125 @@
+"""Asking all members' nodes that can be reached, for the commands that show the consortium as a whole."""
+
+from collections.abc import Awaitable, Callable, Iterator
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from p2pledger.cli.common.connection import Connection, own_node
+from p2pledger.primitives.errors import Unreachable
+
+if TYPE_CHECKING:
+    from p2pledger.client.doctor import Diagnosis
+    from p2pledger.client.ledger import LedgerClient
+    from p2pledger.client.links import Node
+    from p2pledger.client.node_survey import Visit
+    from p2pledger.node.home.home import Home
+
+Shown = Callable[["Diagnosis", "LedgerClient | None"], Awaitable[None]]
+
+
+def diagnose(connection: Connection, show: Shown, rounds: int | None = 1, every_s: float = 0.0) -> None:
+    """Ask this home's node, those in --node, and through them all others, and `show` what that comes to.
+
+    So many times, or until interrupted, with a pause in between.
+    """
+    import trio
+
+    from p2pledger.client.doctor import Diagnosis
+    from p2pledger.client.ledger import open_ledger
+    from p2pledger.client.node_survey import visit_all
+
+    home = connection.home() if connection.genesis_file is None else None
+    nodes, failure = _nodes(connection, home)
+    founding, epochs, account = connection.founding(), connection.epochs(), connection.anybody()
+
+    def judged(visits: "list[Visit]") -> "Diagnosis":
+        known = {one.node.key for one in visits}
+        silent = [one for one in failure if one.node.key not in known]
+        return Diagnosis([_looked_at(home, one) for one in (*silent, *visits)], founding.names)
+
+    async def main() -> None:
+        if not nodes:
+            await show(judged([]), None)
+            return
+        async with open_ledger(founding, nodes, account, epochs=epochs) as ledger:
+            done = 0
+            while True:
+                visits = await visit_all(ledger)
+                await show(judged(visits), ledger)
+                done += 1
+                if done == rounds:
+                    return
+                await trio.sleep(every_s)
+
+    trio.run(main)
+
+
+def _nodes(connection: Connection, home: "Home | None") -> "tuple[list[Node], list[Visit]]":
+    """Whom to ask; and the home's own node where nobody knows its port."""
+    from p2pledger.client.links import Node
+    from p2pledger.client.node_survey import Visit
+
+    nodes = connection.nodes() if connection.node_texts or home is None else []
+    if home is None or home.node in {node.key for node in nodes}:
+        return nodes, []
+    try:
+        return [own_node(home), *nodes], []
+    except Unreachable as error:
+        return nodes, [Visit(Node("localhost", 0, home.node, home.card.name), failure=str(error))]
+
+
+def _looked_at(home: "Home | None", visit: "Visit") -> "Visit":
+    """With why the node of this home may not run, where it does not answer."""
+    from dataclasses import replace
+
+    from p2pledger.node.monitoring.offline_diagnosis import why_absent
+
+    if home is None or visit.node.key != home.node or visit.status is not None:
+        return visit
+    failure, remedy = why_absent(home, visit.failure)
+    return replace(visit, failure=failure, remedy=remedy)
+
+
+def show_members(connection: Connection, found: "Diagnosis") -> None:
+    """The consortium at a glance: a row for each member, and what is wrong in a line each."""
+    from dataclasses import asdict
+
+    session, rows = connection.session, list(member_rows(found))
+    if session.form != "table":
+        troubles = [asdict(one) for one in found.findings]
+        session.show({"chain": chain_in_short(found), "members": rows, "findings": troubles})
+        return
+    session.show_all(rows, list(rows[0]) if rows else ["member"])
+    click.echo()
+    session.show({"chain": chain_in_short(found)})
+    for one in found.findings:
+        session.show({"wrong": f"{one.member or 'everybody'}: {one.reason}"})
+
+
+def chain_in_short(found: "Diagnosis") -> str:
+    """Whether it moves."""
+    return "nobody answers" if not found.answers else "moves" if found.moves else "does not move"
+
+
+def member_rows(found: "Diagnosis") -> Iterator[dict[str, Any]]:
+    """One for each member; what is not known is None, as whether one answers that was not asked."""
+    answers = {name: (status, condition) for name, status, condition in found.answers}
+    silent = {found.name(one.node) for one in found.visits if one.status is None}
+    for name in sorted({*found.names.values(), *answers, *silent}):
+        status, condition = answers.get(name, (None, None))
+        machine = None if condition is None else condition.machine
+        seen = found.seen(name)
+        is_away = name in silent or (seen is not None and not seen.is_heard)
+        yield {
+            "member": name,
+            "answers": True if status is not None else False if is_away else None,
+            "version": None if status is None else status.version,
+            "height": None if status is None else status.height,
+            "view": None if status is None else status.view,
+            "votes": None if seen is None else seen.votes and name not in found.still,
+            "clock_offset_s": None if seen is None or seen.clock_ms is None else round(seen.clock_ms / 1000, 1) + 0.0,
+            "pending": None if status is None else status.pending_transactions,
+            "used_mib": None if machine is None else machine.used_mib,
+            "free_mib": None if machine is None else machine.free_mib,
+        }

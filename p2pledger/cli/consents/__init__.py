@@ -1,0 +1,1 @@
+"""Commands that grant, import, list and revoke consents, and appoint proxies."""

@@ -1,0 +1,333 @@
+"""`p2pledger consent`: who may see what, what for and until when, as the patient says."""
+
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from p2pledger.cli.common.connection import FILE, Connection, with_connection
+from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.scopes import scope_options
+from p2pledger.cli.common.values import ACTOR_KINDS, CompartmentValue, Hex, Instant, LabelValue, RecordName, Span
+from p2pledger.cli.consents.consent_documents import end_of, import_, names
+from p2pledger.cli.consents.earlier_consents import submit_after
+from p2pledger.cli.consents.proxies import deceased, proxy
+from p2pledger.client.plurals import counted
+from p2pledger.client.time_display import moment
+from p2pledger.primitives.errors import InvalidInput, Refused, Rejected
+
+if TYPE_CHECKING:
+    from p2pledger.client.ledger import LedgerClient, Receipt
+    from p2pledger.health.consent.contracts import Consent, ConsentGrant
+    from p2pledger.wallet.consents import Compartment, ConsentCard, Represented, Scope
+    from p2pledger.wallet.keyring import Persona
+
+REASONS = ("withdrawn", "error", "expired", "superseded", "other")
+CAPACITIES = ("proxy", "guardian")
+_COLUMNS = ["consent", "who", "what", "purposes", "from", "until", "state", "uses"]
+
+
+@click.group(cls=CommandGroup)
+def consent() -> None:
+    """Grant, revoke and list consents."""
+
+
+consent.add_command(import_)
+consent.add_command(names)
+consent.add_command(proxy)
+consent.add_command(deceased)
+
+
+@consent.command("grant")
+@click.option("--pid", type=Hex(16), help="The patient; must be the wallet's owner unless --as is given.")
+@click.option("--actor", required=True, metavar="KIND:NAME", help=f"The reader; KIND is {', '.join(ACTOR_KINDS)}.")
+@click.option("--purpose", "purposes", multiple=True, required=True, help="What for, like treatment or TREAT; repeat.")
+@click.option(
+    "--compartment",
+    "compartments",
+    type=CompartmentValue(),
+    multiple=True,
+    metavar="HANDLE[=NAME]",
+    help="A part of the chart; repeat.",
+)
+@click.option("--everything", is_flag=True, help="The whole chart.")
+@click.option("--for", "span_ms", type=Span(), help="How long, like 24h or 1y.")
+@click.option(
+    "--until",
+    "until_ms",
+    type=Instant(is_end=True),
+    help="The last day, like 2027-01-31, or the end as a time, like 2026-11-22T08:00:00Z.",
+)
+@click.option("--from", "from_ms", type=Instant(), help="The start. [default: now]")
+@scope_options
+@click.option(
+    "--record", "records", type=RecordName(), multiple=True, metavar="BATCH/INDEX", help="This record; repeat."
+)
+@click.option(
+    "--label",
+    "labels",
+    type=LabelValue(),
+    metavar="CODE|HEX",
+    multiple=True,
+    help="Also sensitive records with this label, and no others; repeat.",
+)
+@click.option("--nothing-sensitive", is_flag=True, help="No records with sensitive labels.")
+@click.option(
+    "--except-label",
+    "denied",
+    type=LabelValue(),
+    metavar="CODE|HEX",
+    multiple=True,
+    help="No records with this label; repeat.",
+)
+@click.option("--names", "names_file", type=FILE, help="For labels by code, like PSY: the file from 'consent names'.")
+@click.option(
+    "--as", "capacity", type=click.Choice(CAPACITIES), help="Consent for --pid, as the patient's proxy or guardian."
+)
+@click.option("--max-uses", type=click.IntRange(0), default=0, help="How many accesses; 0: any number.")
+@click.option("--never-break-glass", is_flag=True, help="Nobody may break the glass, even in an emergency.")
+@click.option("--to", "target", type=FILE, help="Write the consent card here. [default: stdout]")
+@with_connection
+def grant(
+    connection: Connection,
+    pid: bytes | None,
+    actor: str,
+    purposes: tuple[str, ...],
+    compartments: "tuple[Compartment, ...]",
+    everything: bool,
+    span_ms: int | None,
+    until_ms: int | None,
+    from_ms: int | None,
+    max_uses: int,
+    never_break_glass: bool,
+    target: Path | None,
+    scope: "Scope",
+    records: tuple[bytes, ...],
+    labels: tuple[bytes | str, ...],
+    nothing_sensitive: bool,
+    denied: tuple[bytes | str, ...],
+    names_file: Path | None,
+    capacity: Any,
+) -> None:
+    """Grant a consent as the wallet's owner, or for somebody else with --as.
+
+    Prints the consent card, which the reader needs to ask.
+    """
+    from p2pledger.wallet.consents import grant_consent
+
+    if everything == bool(compartments):
+        raise InvalidInput("use either --compartment or --everything")
+    if (span_ms is None) == (until_ms is None):
+        raise InvalidInput("use either --for or --until")
+    if labels and nothing_sensitive:
+        raise InvalidInput("use either --label or --nothing-sensitive")
+    owner = connection.persona()
+    patient = _granting(owner, pid, capacity, connection.at)
+    kind, reader = _reader(connection, actor)
+    now = connection.time_ms(owner.signing)
+    # It stands from its block on anyway; our clock may be as far ahead of the chain's as the consortium tolerates.
+    start = now - connection.founding().parameters.drift_ms if from_ms is None else from_ms
+    end = until_ms if span_ms is None else span_ms + (now if from_ms is None else from_ms)
+    assert end is not None, "one of the two was given"
+    operation, card = grant_consent(
+        patient,
+        reader,
+        compartments,
+        _purposes(purposes),
+        start,
+        end,
+        kind=kind,
+        scope=replace(
+            scope,
+            records=tuple(sorted(set(records))),
+            labels=_labels(labels, names_file, is_denied=False) if labels or nothing_sensitive else None,
+            denied_labels=_labels(denied, names_file, is_denied=True),
+        ),
+        capacity=capacity or "patient",
+        max_uses=max_uses,
+        btg="never" if never_break_glass else "policy",
+    )
+    height = _granted(connection, owner, operation, card, target)
+    say(f"consent {card.consent_id.hex()} is in force since height {height}, proven")
+    say(f"it ends {moment(end)}. Keep the card, and give the reader a copy")
+
+
+def _labels(given: tuple[bytes | str, ...], names_file: Path | None, *, is_denied: bool) -> tuple[bytes, ...]:
+    """Their handles. A code reaches as far as in a FHIR Consent; a handle means itself alone."""
+    from p2pledger.fhir.sensitivity import LABELS, excluded, within
+    from p2pledger.node.home.home import read_text
+    from p2pledger.records.consent_names import NAMES_CHARACTERS_MAX, Names
+
+    option, reach = ("--except-label", excluded) if is_denied else ("--label", within)
+    handles = {one for one in given if isinstance(one, bytes)}
+    codes = {label for one in given if isinstance(one, str) for label in reach(LABELS[one])}
+    if not codes:
+        if len(handles) == 1 and not is_denied:
+            say(
+                "warning: a record opens only if all its labels are named, and most have several: use codes and --names"
+            )
+        return tuple(sorted(handles))
+    if names_file is None:
+        raise InvalidInput(f"{option} with a code needs --names FILE, which the custodian makes with 'consent names'")
+    known = Names.load(read_text(names_file, NAMES_CHARACTERS_MAX))
+    if not is_denied and "R" not in codes and "label/r" not in known.handles:
+        say("warning: these names are of rules 1, under which only R opens sensitive records")
+    return tuple(sorted({*handles, *known.labels(sorted(codes), option, is_denied=is_denied)}))
+
+
+def _granted(
+    connection: Connection, owner: "Persona", operation: "ConsentGrant", card: "ConsentCard", target: Path | None
+) -> int:
+    """The height of the grant. The card is written first: without it a consent is useless."""
+    from p2pledger.node.home.home import write_new
+
+    if target is not None:
+        write_new(target, card.dump().encode(), 0o600)
+
+    async def work(ledger: "LedgerClient") -> "Receipt":
+        return await submit_after(ledger, connection, operation, None, is_kept=False)
+
+    try:
+        receipt = connection.ask(owner.signing, work)
+    except (Refused, Rejected):
+        if target is not None:
+            target.unlink()  # the chain does not have this consent and never will
+        raise
+    if target is None:
+        click.echo(card.dump(), nl=False)
+    return receipt.executed.receipt.height
+
+
+@consent.command("revoke")
+@click.argument("consent_id", type=Hex(16), metavar="CONSENT")
+@click.option("--reason", type=click.Choice(REASONS), default="withdrawn", show_default=True)
+@with_connection
+def revoke(connection: Connection, consent_id: bytes, reason: Any) -> None:
+    """Revoke CONSENT. From its block on nobody can use it."""
+    from p2pledger.cli.governance.tx import show_receipt
+    from p2pledger.wallet.consents import revoke_consent
+
+    async def work(ledger: "LedgerClient") -> "Receipt":
+        return await ledger.submit(revoke_consent(consent_id, reason))
+
+    show_receipt(connection, connection.ask(connection.persona().signing, work).executed)
+
+
+@consent.command("show")
+@click.argument("cards", nargs=-1, type=FILE)
+@click.option("--pid", type=Hex(16), help="The patient, for organisations. [default: the wallet's owner]")
+@with_connection
+def show(connection: Connection, cards: tuple[Path, ...], pid: bytes | None) -> None:
+    """Show who may see what until when. Consent CARDS add the names, which the chain does not have."""
+    asking, patient = connection.about(pid)
+    opened = {card.consent_id: card for card in (read_card(path) for path in cards)}
+
+    async def work(ledger: "LedgerClient") -> "list[Consent]":
+        return await ledger.consents(patient)
+
+    found = connection.ask(asking, work)
+    rows = [_row(connection, one, opened.get(one.terms.consent_id)) for one in found]
+    connection.session.show_all(rows, _COLUMNS)
+    closed = sum(one.terms.consent_id not in opened for one in found)
+    if closed:
+        say(
+            f"{closed} of {counted(len(found), 'consent has', 'consents have')} no card here, "
+            "so readers' names are missing"
+        )
+
+
+def read_card(path: Path) -> "ConsentCard":
+    """The consent card in a file; raises InvalidInput."""
+    from p2pledger.node.home.home import read_text
+    from p2pledger.wallet.consents import CARD_CHARACTERS_MAX, ConsentCard
+
+    return ConsentCard.load(read_text(path, CARD_CHARACTERS_MAX))
+
+
+def _granting(owner: "Persona", pid: bytes | None, capacity: str | None, at: str | None) -> "Persona | Represented":
+    """Whose consent it is: the owner's, or with a capacity that of --pid, whose custodian is at --at."""
+    from p2pledger.wallet.consents import Represented
+
+    if capacity is None:
+        if pid not in (None, owner.did):
+            raise InvalidInput(f"the wallet's owner is {owner.did.hex()} at {at}, not the given --pid")
+        return owner
+    if pid is None:
+        raise InvalidInput(f"--as {capacity} needs the patient: --pid HEX")
+    return Represented(pid, owner.organisation)
+
+
+def _row(connection: Connection, found: "Consent", card: "ConsentCard | None") -> dict[str, Any]:
+    from p2pledger.audit import words
+    from p2pledger.audit.readers import readers_in
+
+    terms = found.terms
+    if card is not None:
+        card.check(terms)
+        cards = connection.members()
+        who = words.actor(card.actor if terms.actor_commits else None, cards, readers_in([card]))
+        what = ", ".join(map(str, card.compartments)) or "everything"
+    else:
+        who = ", ".join(f"commitment {one.hex()}" for one in terms.actor_commits) or "any reader"
+        what = "everything" if terms.compartments is None else ", ".join(one.hex() for one in terms.compartments)
+    return {
+        "consent": terms.consent_id,
+        "who": who,
+        "what": words.extent(terms, card, what),
+        "purposes": [words.purpose(purpose) for purpose in terms.purposes],
+        "from": moment(terms.valid_from_ms),
+        "until": end_of(connection, terms),
+        "state": _state(found),
+        "uses": f"{found.uses} of {terms.max_uses}" if terms.max_uses else "unlimited",
+    }
+
+
+def _state(found: "Consent") -> str:
+    from p2pledger.cli.common.clock import now_ms
+
+    now = now_ms()
+    if found.revoked is not None:
+        return f"revoked at height {found.revoked} ({found.revoke_reason})"
+    if now >= found.terms.valid_to_ms:
+        return "expired"
+    return "in force" if found.is_in_force(now) else "not yet in force"
+
+
+def _purposes(texts: tuple[str, ...]) -> Any:
+    return tuple(purpose_of(text) for text in texts)
+
+
+def purpose_of(text: str) -> Any:
+    """A PurposeOfUse code in any case, or its words, like "treatment"; raises InvalidInput."""
+    from typing import get_args
+
+    from p2pledger.audit.words import PURPOSES
+    from p2pledger.health.consent.purposes import Purpose
+
+    in_words: dict[str, str] = {words: code for code, words in PURPOSES.items()}
+    code = in_words.get(text.strip().lower(), text.strip().upper())
+    if code not in get_args(Purpose):
+        raise InvalidInput(
+            f"purpose {text!r} is neither a PurposeOfUse code, like TREAT, nor one of {', '.join(in_words)}"
+        )
+    return code
+
+
+def _reader(connection: Connection, text: str) -> tuple[Any, bytes]:
+    """(kind, handle) of `person:HEX`, `organisation:NAME`, `role:physician` or `group:HEX`; raises InvalidInput."""
+    from p2pledger.cli.identities.identity import ROLES
+    from p2pledger.health.consent.contracts import role_handle
+
+    kind, _, name = text.partition(":")
+    match kind:
+        case "organisation":
+            return kind, connection.member(name).organisation
+        case "role" if name in ROLES:
+            return kind, role_handle(name)  # type: ignore[arg-type]
+        case "role":
+            raise InvalidInput(f"role {name!r} must be one of {', '.join(ROLES)}")
+        case "person" | "group":
+            return kind, Hex(16).convert(name, None, None)
+        case _:
+            raise InvalidInput(f"actor {text!r} is not KIND:NAME with KIND one of {', '.join(ACTOR_KINDS)}")

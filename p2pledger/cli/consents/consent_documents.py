@@ -1,0 +1,186 @@
+"""`p2pledger consent import` and `names`: a FHIR Consent enters the chain as it stands, or is refused by element."""
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from p2pledger.cli.common.connection import FILE, Connection, with_connection
+from p2pledger.cli.common.output import progress_bar, say
+from p2pledger.cli.common.values import Hex
+from p2pledger.cli.consents.earlier_consents import end_versions, submit_after
+from p2pledger.client.plurals import counted
+from p2pledger.client.time_display import moment
+from p2pledger.primitives.errors import InvalidInput, Refused, Rejected
+
+if TYPE_CHECKING:
+    from p2pledger.client.ledger import LedgerClient, Receipt
+    from p2pledger.fhir.pcf import EndedConsent
+    from p2pledger.health.consent.contracts import Consent, ConsentGrant
+    from p2pledger.records.consent_documents import ConsentingPatient, Granted
+
+
+@click.command("import")
+@click.argument("file", type=FILE)
+@click.option(
+    "--names", "names_file", type=FILE, help="The names file, which the custodian makes with 'consent names'."
+)
+@click.option("--patient", required=True, metavar="Patient/ID", help="The patient, as the document says it.")
+@click.option("--pid", type=Hex(16), help="The patient, for proxies. [default: the wallet's owner]")
+@click.option("--guardian", is_flag=True, help="With --pid: consent as the patient's guardian.")
+@click.option(
+    "--to", "folder", type=click.Path(file_okay=False, path_type=Path), help="Write the consent cards into this folder."
+)
+@click.option("--keep", is_flag=True, help="Leave earlier consents in force that this one contradicts.")
+@with_connection
+def import_(
+    connection: Connection,
+    file: Path,
+    names_file: Path | None,
+    patient: str,
+    pid: bytes | None,
+    guardian: bool,
+    folder: Path | None,
+    keep: bool,
+) -> None:
+    """Grant what the FHIR R4 Consent (IHE PCF) in FILE says. Status 4 names an element that cannot be enforced.
+
+    It ends an earlier version of the same Consent, and consents that it contradicts. One that is inactive, rejected or
+    entered in error ends what was granted from it.
+    """
+    from p2pledger.fhir.pcf import BYTES_MAX, read_ended
+    from p2pledger.node.home.home import read_text
+    from p2pledger.records.consent_documents import ConsentingPatient
+
+    owner = connection.persona()
+    data = read_text(file, BYTES_MAX).encode()
+    whose = ConsentingPatient(patient, owner.did if pid is None else pid, owner.organisation)
+    ended = read_ended(data)
+    if ended is not None:
+        _end(connection, whose, ended)
+        return
+    made = _made(connection, data, whose, names_file, is_guardian=guardian)
+    operation = made.operation
+    if (operation.capacity == "patient") != (pid is None):
+        raise InvalidInput(f"the document is performed by the {operation.capacity}: --pid is for proxies and guardians")
+    for sentence in made.unopened:
+        say(f"warning: {sentence}")
+    if operation.btg == "never":
+        say("warning: while it holds, nobody may break the glass, not even in an emergency")
+    cards = _written(made, folder)
+    receipt = _granted(connection, made, cards, is_kept=keep)
+    connection.session.show(
+        {
+            "consent": operation.consent_id,
+            "base": operation.base,
+            "exceptions": len(operation.exceptions),
+            "break-glass": operation.btg,
+            "from": moment(operation.valid_from_ms),
+            "until": end_of(connection, operation),
+            "height": receipt.executed.receipt.height,
+            "cards": [str(path) for path in cards],
+            "proven": True,
+        }
+    )
+    if folder is None:
+        say("no consent card was written; readers need one. Use --to FOLDER")
+
+
+def end_of(connection: Connection, terms: "ConsentGrant") -> str:
+    """People read how long a consent without an end holds; programs get `never`, as ever."""
+    from p2pledger.fhir.pcf import FOREVER_MS
+
+    if connection.session.form != "table" or terms.valid_to_ms < FOREVER_MS:
+        return moment(terms.valid_to_ms)
+    return "it is taken back" if connection.wallet_file is None else "you take it back"
+
+
+def _made(
+    connection: Connection, data: bytes, whose: "ConsentingPatient", names_file: Path | None, *, is_guardian: bool
+) -> "Granted":
+    from p2pledger.node.home.home import read_text
+    from p2pledger.records.consent_documents import grant_of_document
+    from p2pledger.records.consent_names import NAMES_CHARACTERS_MAX, Names
+
+    names = Names({}, {}) if names_file is None else Names.load(read_text(names_file, NAMES_CHARACTERS_MAX))
+    policy, secret = connection.founding().parameters.default_policy, connection.persona().box.seed
+    return grant_of_document(data, whose, names, policy, is_guardian=is_guardian, secret=secret)
+
+
+def _written(made: "Granted", folder: Path | None) -> list[Path]:
+    """The cards' files. They come first, since without its card a consent is useless."""
+    from p2pledger.node.home.home import write_new
+    from p2pledger.storage.files import make_folder
+
+    if folder is None:
+        return []
+    try:
+        make_folder(folder)
+    except OSError as error:
+        raise InvalidInput(f"{folder} cannot be made: {error.strerror}") from error
+    paths = [folder / f"{made.operation.consent_id.hex()}-{number}.card" for number in range(len(made.cards))]
+    for path, card in zip(paths, made.cards, strict=True):
+        write_new(path, card.dump().encode(), 0o600)
+    return paths
+
+
+def _granted(connection: Connection, made: "Granted", cards: list[Path], *, is_kept: bool) -> "Receipt":
+    async def work(ledger: "LedgerClient") -> "Receipt":
+        return await submit_after(ledger, connection, made.operation, made.name, is_kept=is_kept)
+
+    try:
+        return connection.ask(connection.persona().signing, work)
+    except (Refused, Rejected):
+        for path in cards:
+            path.unlink()  # the chain does not have this consent and never will
+        raise
+
+
+def _end(connection: Connection, whose: "ConsentingPatient", ended: "EndedConsent") -> None:
+    if ended.patient != whose.reference:
+        raise InvalidInput(f"the consent is about {ended.patient}, not about {whose.reference}")
+
+    async def work(ledger: "LedgerClient") -> "tuple[list[Consent], Receipt] | None":
+        return await end_versions(ledger, connection, whose.pid, ended.name, ended.reason)
+
+    done = connection.ask(connection.persona().signing, work)
+    if done is None:
+        raise InvalidInput(
+            f"Consent.status: it has ended, and no consent in force was imported from {ended.name} with this wallet; "
+            "find it with 'wallet consents' and end it with 'wallet revoke'"
+        )
+    found, receipt = done
+    ids = [one.terms.consent_id for one in found]
+    connection.session.show({"ended": ids, "height": receipt.executed.receipt.height, "proven": True})
+
+
+@click.command("names")
+@click.option("--pid", required=True, type=Hex(16), help="The patient.")
+@click.option("--to", "target", type=FILE, help="Write the names here. [default: stdout]")
+@with_connection
+def names(connection: Connection, pid: bytes, target: Path | None) -> None:
+    """As the custodian, write a patient's names file: what labels, classes and records are called on the chain.
+
+    Add the actors to the file yourself: "actors": {"Practitioner/7": "<did>"}.
+    """
+    from p2pledger.custodian.daemon import own_store
+    from p2pledger.health.records.versions import RecordSupersede
+    from p2pledger.node.home.home import write_new
+    from p2pledger.records.consent_names import names_of
+    from p2pledger.records.multi_month import lasting
+    from p2pledger.records.vault import Vault
+    from p2pledger.wallet.keyring import Custodian
+
+    home = connection.home()
+    custodian = Custodian.of_box_seed(home.card.organisation, home.office().box.seed)
+    vault = Vault(own_store(home), custodian.box, home.layout.charts)
+    manifests = list(vault.chart(pid))
+    tells_reasons = connection.epochs().can(RecordSupersede)
+    with progress_bar("reading") as report:
+        found = list(lasting(vault, manifests, report))
+    text = names_of(custodian, pid, manifests, found, tells_reasons=tells_reasons).dump()
+    if target is None:
+        click.echo(text, nl=False)
+        return
+    write_new(target, text.encode(), 0o600)
+    say(f"{counted(len(manifests), 'batch', 'batches')}; written to {target}")

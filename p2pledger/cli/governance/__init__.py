@@ -1,0 +1,1 @@
+"""Commands that found and govern a consortium: genesis, members, proposals and upgrades."""

@@ -1,0 +1,198 @@
+"""`p2pledger genesis`: from cards to a genesis that everybody signed.
+
+The genesis travels as its canonical bytes, because those are what is signed; `show` is for reading.
+"""
+
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import click
+
+from p2pledger.chain.block import PROTOCOL_VERSION
+from p2pledger.chain.genesis import GENESIS_BYTES_MAX, Genesis, SignedGenesis, parse_genesis
+from p2pledger.cli.common.output import CommandContext, CommandGroup, say, with_session
+from p2pledger.client.plurals import counted
+from p2pledger.client.time_display import moment
+from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.errors import InvalidInput
+
+FILE = click.Path(dir_okay=False, path_type=Path)
+RULES = click.option(
+    "--rules",
+    type=click.IntRange(1, PROTOCOL_VERSION),
+    default=PROTOCOL_VERSION,
+    show_default=True,
+    help="The rules that the chain begins with. Nodes and clients of release 0.1.0 need 1.",
+)
+
+
+@click.group(cls=CommandGroup)
+def genesis() -> None:
+    """Assemble, sign, combine, show and install the genesis."""
+
+
+@genesis.command("assemble")
+@click.argument("cards", nargs=-1, required=True, type=FILE)
+@click.option("--name", required=True, help="Public name of the consortium.")
+@click.option(
+    "--param", "parameters", multiple=True, metavar="KEY=VALUE", help="A parameter that all members must agree on."
+)
+@RULES
+@click.option("--to", "target", type=FILE, default="genesis.unsigned", show_default=True)
+@with_session
+def assemble(
+    session: CommandContext, cards: tuple[Path, ...], name: str, parameters: tuple[str, ...], rules: int, target: Path
+) -> None:
+    """Make the unsigned genesis from the members' CARDS."""
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.node.genesis.ceremony import assemble_genesis, card_from_json
+    from p2pledger.node.home.home import read_text, write_new
+
+    signed = [card_from_json(read_text(path), str(path)) for path in cards]
+    made = assemble_genesis(name, now_ms(), parse_pairs(parameters), signed, rules)
+    write_new(target, encode(made))
+    session.show(_summary(session, made))
+    say(f"written to {target}. Next: each member runs 'genesis show', then 'genesis sign'")
+
+
+@genesis.command("sign")
+@click.argument("file", type=FILE)
+@click.option("--to", "target", type=FILE, help="Also write the signature here.")
+@with_session
+def sign(session: CommandContext, file: Path, target: Path | None) -> None:
+    """Sign the genesis in FILE with this home's account key and print the signature."""
+    from p2pledger.node.genesis.ceremony import sign_as_member, signature_to_json
+    from p2pledger.node.home.home import write_new
+
+    made = _read_unsigned(file)
+    _check_is_first(made, "sign")
+    signature = sign_as_member(session.home, made, session.organisation_keys)
+    name = next(card.name for card in made.cards if card.account == signature.account)
+    text = signature_to_json(signature, name)
+    if target is not None:
+        write_new(target, text.encode())
+    click.echo(text, nl=False)
+
+
+@genesis.command("combine")
+@click.argument("file", type=FILE)
+@click.argument("signatures", nargs=-1, required=True, type=FILE)
+@click.option("--to", "target", type=FILE, default="genesis.signed", show_default=True)
+@with_session
+def combine(session: CommandContext, file: Path, signatures: tuple[Path, ...], target: Path) -> None:
+    """Join the genesis in FILE and all members' SIGNATURES."""
+    from p2pledger.node.genesis.ceremony import combine_signatures, signature_from_json
+    from p2pledger.node.home.home import read_text, write_new
+
+    made = _read_unsigned(file)
+    signed = combine_signatures(made, [signature_from_json(read_text(path), str(path)) for path in signatures])
+    write_new(target, encode(signed))
+    session.show(_summary(session, made))
+    first = is_first(made)
+    say(
+        f"written to {target}. Next: "
+        + ("each member runs 'genesis install'" if first else "publish it until it begins")
+    )
+
+
+@genesis.command("show")
+@click.argument("file", required=False, type=FILE)
+@with_session
+def show(session: CommandContext, file: Path | None) -> None:
+    """Show the genesis in FILE, or the one installed in this home."""
+    from p2pledger.node.home.home import Layout, existing_home
+
+    path = file if file is not None else Layout(existing_home(session.home)).genesis
+    made, is_signed = read_any(path)
+    members: list[dict[str, Any]] = [
+        {
+            "name": card.name,
+            "kind": card.kind,
+            "organisation": card.organisation,
+            "node": card.node,
+            "account": card.account,
+        }
+        for card in made.cards
+    ]
+    parameters = {name: getattr(made.parameters, name) for name in made.parameters.__struct_fields__}
+    if session.form == "table":
+        session.show({**_summary(session, made), "signed": is_signed, **parameters})
+        click.echo()
+        session.show_all(members, ["name", "kind", "organisation", "node", "account"])
+    else:
+        session.show({**_summary(session, made), "signed": is_signed, "parameters": parameters, "member": members})
+
+
+@genesis.command("install")
+@click.argument("file", type=FILE)
+@with_session
+def install(session: CommandContext, file: Path) -> None:
+    """Install the signed genesis in FILE into this home."""
+    from p2pledger.node.genesis.ceremony import install_genesis
+
+    made, is_signed = read_any(file)
+    if not is_signed:
+        raise InvalidInput(f"{file} is not signed. 'genesis combine' adds the members' signatures")
+    _check_is_first(made, "install")
+    founding = install_genesis(session.home, parse_genesis(_read(file)))
+    session.show(_summary(session, made))
+    say(f"installed; {founding.tolerated_faults} of {counted(founding.validators.n, 'member')} may fail or lie")
+
+
+def parse_pairs(given: tuple[str, ...]) -> dict[str, str]:
+    """KEY=VALUE texts as a mapping; raises InvalidInput."""
+    pairs: dict[str, str] = {}
+    for text in given:
+        key, separator, value = text.partition("=")
+        if not separator or key in pairs:
+            raise InvalidInput(f"{text!r} is not KEY=VALUE, each key once")
+        pairs[key] = value
+    return pairs
+
+
+def _read(path: Path) -> bytes:
+    from p2pledger.node.home.home import read_bounded
+
+    try:
+        return read_bounded(path, GENESIS_BYTES_MAX)
+    except FileNotFoundError as error:
+        raise InvalidInput(f"{path} does not exist") from error
+
+
+def _read_unsigned(path: Path) -> Genesis:
+    made, is_signed = read_any(path)
+    if is_signed:
+        raise InvalidInput(f"{path} is already signed by everybody")
+    return made
+
+
+def read_any(path: Path) -> tuple[Genesis, bool]:
+    """The genesis in a file and whether all members signed it; raises InvalidInput."""
+    from p2pledger.chain.continuation import NextGenesis
+
+    data = _read(path)
+    for shape in (Genesis, NextGenesis):
+        with suppress(InvalidInput):
+            return decode(shape, data, GENESIS_BYTES_MAX), False
+    signed: SignedGenesis = parse_genesis(data)
+    return signed.genesis, True
+
+
+def is_first(made: Genesis) -> bool:
+    """Whether its chain goes on from no other."""
+    from p2pledger.chain.continuation import NextGenesis
+
+    return not isinstance(made, NextGenesis)
+
+
+def _check_is_first(made: Genesis, command: str) -> None:
+    """Raises InvalidInput for a genesis that takes more than others do."""
+    if not is_first(made):
+        raise InvalidInput(f"this genesis goes on from another chain: use 'p2pledger refound {command}'")
+
+
+def _summary(session: CommandContext, made: Genesis) -> dict[str, Any]:
+    is_for_people = session.form == "table"
+    created = {"created": moment(made.created_ms)} if is_for_people else {"created_ms": made.created_ms}
+    return {"consortium": made.name, "chain": made.chain, "members": len(made.cards), "rules": made.version, **created}

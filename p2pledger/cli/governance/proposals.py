@@ -1,0 +1,138 @@
+"""`p2pledger proposals`: what the members are to decide, what each decision waits for, and votes."""
+
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from p2pledger.cli.common.connection import Connection, with_connection
+from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.client.plurals import counted
+from p2pledger.client.time_display import moment
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from p2pledger.client.ledger import LedgerClient, Receipt
+    from p2pledger.client.members import Membership, StillMissing
+    from p2pledger.execution.proposals import Change, Proposal, SeatsChange
+    from p2pledger.health.key_release.lost_shares import LostShares
+
+_NUMBER = click.argument("number", type=click.IntRange(min=1))
+
+
+@click.group(cls=CommandGroup)
+def proposals() -> None:
+    """Show what the members are to decide, and vote. 'members' makes proposals."""
+
+
+@proposals.command("list")
+@with_connection
+def list_proposals(connection: Connection) -> None:
+    """Show open proposals: what each would change, whose vote or node it waits for, and until when."""
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.cli.governance.members import ask
+
+    found = ask(connection)
+    connection.session.show_all(open_proposals(found, now_ms()), ["number", "change", "by", "waits for", "open until"])
+    if found.following is not None:
+        say(f"the next epoch begins at height {found.following.first}; until then nothing else is decided")
+
+
+@proposals.command("agree")
+@_NUMBER
+@with_connection
+def agree(connection: Connection, number: int) -> None:
+    """Vote for a proposal. You can change your vote until it is decided."""
+    _vote(connection, number, agrees=True)
+
+
+@proposals.command("reject")
+@_NUMBER
+@with_connection
+def reject(connection: Connection, number: int) -> None:
+    """Vote against a proposal; your own is taken back."""
+    _vote(connection, number, agrees=False)
+
+
+def _vote(connection: Connection, number: int, agrees: bool) -> None:
+    from p2pledger.cli.governance.tx import show_receipt
+    from p2pledger.client.members import membership
+    from p2pledger.execution.governance import CastVote
+
+    async def work(ledger: "LedgerClient") -> "Receipt":
+        await membership(ledger)  # says where there is nothing to vote on
+        return await ledger.submit(CastVote(number, agrees))
+
+    show_receipt(connection, connection.ask(connection.organisation().account, work).executed)
+
+
+def open_proposals(found: "Membership", time_ms: int) -> list[dict[str, Any]]:
+    """A row for each."""
+    return [_row(found, proposal, time_ms) for proposal in found.open]
+
+
+def _row(found: "Membership", proposal: "Proposal", time_ms: int) -> dict[str, Any]:
+    from p2pledger.client.members import waiting
+    from p2pledger.rules import two
+
+    wait = waiting(proposal, found.present, two.PERIODS)
+    return {
+        "number": proposal.number,
+        "change": change_in_words(found, proposal.change),
+        "by": found.name(proposal.organisation),
+        "waits for": _waits_for(found, wait, time_ms, found.lost.get(proposal.number)),
+        "open until": "its time is over" if time_ms > wait.until_ms else moment(wait.until_ms),
+    }
+
+
+def _waits_for(found: "Membership", wait: "StillMissing", time_ms: int, lost: "LostShares | None") -> str:
+    """The next thing that is missing, and who could bring it."""
+    if not wait.nodes:
+        return "nothing: another change has made it impossible"
+    if wait.due_ms is None:
+        votes = counted(wait.votes, "more vote")
+        return f"{votes}; not heard from {_names(found, wait.undecided) or 'nobody'}"
+    if time_ms < wait.due_ms:
+        return f"the notice to end, {moment(wait.due_ms)}"
+    if lost is not None and lost.joint_keys:
+        return "new shares of the joint key, which the nodes make by themselves"
+    if lost is not None and lost.records:
+        return f"'record reseal' by {_names(found, lost.records)}: {counted(sum(lost.records.values()), 'record')}"
+    nodes = f"the nodes of {_names(found, [seat.organisation for seat in wait.nodes])}: {wait.nodes_needed} at least"
+    newcomers = _names(found, [seat.organisation for seat in wait.newcomers])
+    return f"{nodes}, among them {newcomers}" if newcomers else nodes
+
+
+def change_in_words(found: "Membership", change: "Change") -> str:
+    """What a proposal would change."""
+    from msgspec.structs import asdict
+
+    from p2pledger.execution.proposals import ParametersChange, RulesChange, SeatsChange
+
+    match change:
+        case SeatsChange():
+            return _seats_in_words(found, change)
+        case ParametersChange():
+            before, after = asdict(found.present.parameters), asdict(change.parameters)
+            return ", ".join(f"{key} {before[key]} -> {value}" for key, value in after.items() if value != before[key])
+        case RulesChange():
+            return f"rules {change.rules}"
+
+
+def _seats_in_words(found: "Membership", change: "SeatsChange") -> str:
+    leaving = [seat.organisation for seat in found.present.validators if seat.id in change.leaving]
+    coming = [newcomer.organisation for newcomer in change.coming]
+    renewed = sorted(set(leaving) & set(coming))
+    parts = [
+        ("new keys for", renewed),
+        ("admit", [one for one in coming if one not in renewed]),
+        ("remove", [one for one in leaving if one not in renewed]),
+    ]
+    text = "; ".join(f"{what} {_names(found, who)}" for what, who in parts if who)
+    if len(leaving) < len(change.leaving):
+        text = "; ".join(filter(None, (text, "remove a member that has changed its keys since")))
+    return f"{text}; records may stay shut" if change.gives_up_records else text
+
+
+def _names(found: "Membership", organisations: "Iterable[bytes]") -> str:
+    return ", ".join(sorted({found.name(one) for one in organisations}))

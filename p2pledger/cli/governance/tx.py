@@ -1,0 +1,318 @@
+"""`p2pledger tx`: drafts that several people sign, submissions, and receipts with their proofs."""
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from p2pledger.cli.common.connection import FILE, Connection, with_connection
+from p2pledger.cli.common.exit_statuses import REFUSED
+from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.values import Hex
+from p2pledger.client.time_display import moment
+from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected, Unavailable
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from p2pledger.chain.member_names import NamedMember
+    from p2pledger.chain.receipt import Executed
+    from p2pledger.client.drafts import Draft
+    from p2pledger.client.ledger import LedgerClient, Receipt
+    from p2pledger.primitives.codec import Record
+    from p2pledger.primitives.crypto import SigningKey
+    from p2pledger.primitives.ids import AccountKey
+
+
+@click.group(cls=CommandGroup)
+def tx() -> None:
+    """Submit transactions and follow their receipts."""
+
+
+@tx.command("show")
+@click.argument("draft", type=FILE)
+@with_connection
+def show(connection: Connection, draft: Path) -> None:
+    """Show the contents of DRAFT and who has signed it."""
+    _show_draft(connection, _read_draft(draft))
+
+
+@tx.command("sign")
+@click.argument("draft", type=FILE)
+@click.option("--to", "target", type=FILE, help="Write the signed draft here. [default: stdout]")
+@with_connection
+def sign(connection: Connection, draft: Path, target: Path | None) -> None:
+    """Sign DRAFT as the wallet's owner or this home's organisation. Read it first with 'tx show'."""
+    from p2pledger.cli.common.clock import now_ms
+
+    read = _read_draft(draft)
+    chain = connection.founding().chain
+    if read.body.chain != chain:
+        raise InvalidInput(f"the draft is for chain {read.body.chain.hex()}, but this is chain {chain.hex()}")
+    from p2pledger.cli.governance.rules import keys_for
+
+    signed = read
+    for key in keys_for(connection, read):
+        signed = signed.signed(key)
+    write_draft(signed, target)
+    say(f"signed by {len(signed.signers) - len(signed.missing)} of {len(signed.signers)}")
+    if signed.body.expires_ms < now_ms():
+        say(f"warning: it was valid until {moment(signed.body.expires_ms)}; no node takes it in. Have it made again")
+
+
+@tx.command("submit")
+@click.argument("file", type=FILE)
+@with_connection
+def submit(connection: Connection, file: Path) -> None:
+    """Submit a finished draft, or a transaction's bytes, and wait for the proven receipt."""
+
+    data = _transaction_bytes(file)
+
+    async def work(ledger: "LedgerClient") -> "Receipt":
+        try:
+            return await ledger.send(data)
+        except Rejected as error:
+            if error.code is not Code.E_TX_EXPIRED:
+                raise
+            raise Rejected(error.code, await _why_expired(ledger, data)) from error
+
+    show_receipt(connection, connection.ask(connection.anybody(), work).executed)
+
+
+@tx.command("get")
+@click.argument("account", type=Hex(32))
+@click.argument("nonce", type=click.IntRange(min=1))
+@with_connection
+def get(connection: Connection, account: bytes, nonce: int) -> None:
+    """Show the proven receipt of the transaction with this sender and nonce. Status 6: there is none yet."""
+    try:
+        show_receipt(connection, _receipt(connection, account, nonce, 0).executed)
+    except Unavailable as error:
+        raise _not_found(error, account, nonce) from error
+
+
+@tx.command("wait")
+@click.argument("account", type=Hex(32))
+@click.argument("nonce", type=click.IntRange(min=1))
+@click.option("--timeout", "timeout_s", type=click.IntRange(1, 60), default=30, show_default=True, help="In seconds.")
+@with_connection
+def wait(connection: Connection, account: bytes, nonce: int, timeout_s: int) -> None:
+    """Wait for the proven receipt of the transaction with this sender and nonce. Status 75: it did not come."""
+    show_receipt(connection, _receipt(connection, account, nonce, timeout_s * 1000).executed)
+
+
+async def _why_expired(ledger: "LedgerClient", data: bytes) -> str:
+    """Whose clock it was: that where the draft was made, or those of all members, which were ahead once."""
+    from p2pledger.chain.transaction import parse
+    from p2pledger.cli.common.clock import now_ms
+
+    await ledger.time.ask_again()
+    until, now = parse(data).body.expires_ms, ledger.time.now_ms()
+    if until > now:
+        return f"the draft is dated {moment(until)}, over a day ahead of the ledger's time, {moment(now)}"
+    said = f"the draft was valid until {moment(until)}; the ledger's time is {moment(now)}"
+    if now <= now_ms():
+        return said
+    return f"{said}, ahead of the clocks. Make it again with 'p2pledger --ledger-time \"{moment(now)}\" ...'"
+
+
+def show_receipt(connection: Connection, executed: "Executed") -> None:
+    """A proven receipt; where the chain said no, or denied an access, the command then fails."""
+    receipt = executed.receipt
+    row = receipt_row(executed, connection.session.form)
+    connection.session.show({**row, "proven": True})
+    if receipt.code != Code.OK:
+        raise Refused(Code(receipt.code) if receipt.code in Code.__members__.values() else Code.E_INTERNAL)
+    _demand_access(executed)
+
+
+def _demand_access(executed: "Executed") -> None:
+    """A denial is logged and so executed well, but whoever asked for access has none."""
+    from p2pledger.audit import words
+    from p2pledger.health.access.contracts import AccessDecided
+    from p2pledger.wallet.consents import events_of
+
+    for event in events_of(executed) if executed.events is not None else ():
+        if isinstance(event, AccessDecided) and event.decision != Code.OK:
+            say(words.decision(event.decision))
+            raise click.exceptions.Exit(REFUSED)
+
+
+def receipt_row(executed: "Executed", form: str) -> dict[str, Any]:
+    """A receipt with its events in the open; in a table each is one text."""
+    from p2pledger.client.export import code_name
+
+    receipt = executed.receipt
+    events = [{"event": "pruned"}] if executed.events is None else [_event(data) for data in executed.events]
+    return {
+        "code": code_name(receipt.code),
+        "height": receipt.height,
+        "index": receipt.index,
+        "transaction": receipt.transaction,
+        "events": [_in_words(event) for event in events] if form == "table" else events,
+    }
+
+
+def make_draft(
+    connection: Connection,
+    author: "SigningKey",
+    operation: "Record",
+    cosigners: "Sequence[bytes | NamedMember]",
+    target: Path | None,
+    valid_ms: int = 10 * 60_000,
+    also: "Sequence[SigningKey]" = (),
+    room: int | None = None,
+) -> None:
+    """Write a draft that the author and `also` have signed; the others run 'tx sign' before anybody submits it.
+
+    Cosigners are account keys, or members, who sign with the key that they have now. `room` is one of `rooms`, for one
+    of several drafts.
+    """
+    from p2pledger.client.drafts import Draft
+    from p2pledger.primitives.ids import AccountKey, Millis, Nonce
+
+    async def work(ledger: "LedgerClient") -> "Draft":
+        others = [AccountKey(one) if isinstance(one, bytes) else await account_of(ledger, one) for one in cosigners]
+        chain, nonce = ledger.founding.chain, Nonce(await ledger.next_nonce() + skipped)
+        return Draft.new(chain, ledger.account, nonce, Millis(ledger.time.now_ms() + valid_ms), [operation], others)
+
+    skipped = room if room is not None else 0 if valid_ms <= 10 * 60_000 else rooms(1)[0]
+    draft = connection.ask(author, work)
+    for key in (author, *also):
+        draft = draft.signed(key)
+    write_draft(draft, target)
+    say(f"next: the others run 'tx sign', then one runs 'tx submit', before {moment(draft.body.expires_ms)}")
+
+
+def rooms(drafts: int) -> list[int]:
+    """For each draft, how many nonces it leaves to the author's other programs while it goes round for hours.
+
+    No two of these share a nonce, and seldom one of them and another draft.
+    """
+    from secrets import SystemRandom
+
+    from p2pledger.primitives.limits import NONCE_WINDOW
+
+    return SystemRandom().sample(range(NONCE_WINDOW // 2, NONCE_WINDOW), drafts)
+
+
+async def account_of(ledger: "LedgerClient", member: "NamedMember") -> "AccountKey":
+    """A member's account as the last checkpoint proves it; before the first one, that of its card."""
+    from p2pledger.chain.genesis import Card
+    from p2pledger.health import state_keys
+    from p2pledger.health.identity.directory import Organisation
+    from p2pledger.primitives import limits
+    from p2pledger.primitives.codec import decode
+
+    try:
+        _, data = await ledger.state(state_keys.organisation(member.organisation))
+    except Unavailable:
+        data = None
+    if data is not None:
+        return decode(Organisation, data, limits.STATE_VALUE_BYTES_MAX).account
+    if isinstance(member, Card):
+        return member.account
+    raise Unavailable(f"no checkpoint proves the account of {member.name!r} yet: try again soon")
+
+
+def write_draft(draft: "Draft", target: Path | None) -> None:
+    """The draft's text on stdout, or in a new file."""
+    from p2pledger.node.home.home import write_new
+
+    if target is None:
+        click.echo(draft.dump())
+    else:
+        write_new(target, draft.dump().encode() + b"\n")
+        say(f"written to {target}")
+
+
+def _event(data: bytes) -> dict[str, Any]:
+    from msgspec.structs import asdict
+
+    from p2pledger.health.registry import decode_event
+
+    event = decode_event(data)
+    return {"event": type(event).__name__, **asdict(event)}
+
+
+def _in_words(event: dict[str, Any]) -> str:
+    """An event for people: its codes, purposes and times say what they mean; what it does not have is left out."""
+    fields = [_field(name, value) for name, value in event.items() if name != "event" and value is not None]
+    return f"{event['event']}({', '.join(fields)})"
+
+
+def _field(name: str, value: Any) -> str:
+    from p2pledger.audit import words
+
+    if name == "decision":
+        value = words.decision(value)
+    elif name == "purpose":
+        value = words.purpose(value)
+    elif name.endswith("_ms"):
+        name, value = name.removesuffix("_ms"), moment(value)
+    return f"{name}={value.hex() if isinstance(value, bytes) else value}"
+
+
+def _receipt(connection: Connection, account: bytes, nonce: int, timeout_ms: int) -> "Receipt":
+    from p2pledger.client.receipts import proven_receipt
+    from p2pledger.primitives.ids import AccountKey, Nonce
+
+    asking, founding, nodes = connection.anybody(), connection.founding(), connection.nodes()
+    epochs = connection.epochs()
+
+    async def work(_: "LedgerClient") -> "Receipt":
+        return await proven_receipt(founding, nodes, asking, AccountKey(account), Nonce(nonce), timeout_ms, epochs)
+
+    return connection.ask(asking, work)
+
+
+def _not_found(error: Unavailable, account: bytes, nonce: int) -> Exception:
+    from p2pledger.primitives.errors import Unreachable
+
+    if isinstance(error, Unreachable):
+        return error
+    return Rejected(Code.E_NOT_FOUND, f"no proven receipt of nonce {nonce} of {account.hex()}: {error}")
+
+
+def _read(path: Path) -> bytes:
+    from p2pledger.node.home.home import read_bounded
+    from p2pledger.primitives import limits
+
+    try:
+        return read_bounded(path, 4 * limits.TRANSACTION_BYTES_MAX)
+    except FileNotFoundError as error:
+        raise InvalidInput(f"{path} does not exist") from error
+
+
+def _read_draft(path: Path) -> "Draft":
+    from p2pledger.client.drafts import Draft
+    from p2pledger.primitives import limits
+    from p2pledger.primitives.text import text_of
+
+    return Draft.load(text_of(_read(path), str(path), 4 * limits.TRANSACTION_BYTES_MAX))
+
+
+def _transaction_bytes(path: Path) -> bytes:
+    """Of a transaction, which is a packed array of three and begins with its mark, or of the draft of one."""
+    data = _read(path)
+    return data if data.startswith(b"\x93") else _read_draft(path).transaction().data
+
+
+def _show_draft(connection: Connection, draft: "Draft") -> None:
+    import json
+
+    from p2pledger.client.time_display import moment
+    from p2pledger.health.upgrade import marker
+
+    reads = json.loads(draft.dump())["reads"]
+    signers = [{"key": key, "signed": key not in draft.missing} for key in draft.signers]
+    body, session = draft.body, connection.session
+    record = {"chain": body.chain, "nonce": body.nonce, "expires": moment(body.expires_ms)}
+    if draft.operations == (marker(body.chain, 2),):
+        record["means"] = "the members adopt rules 2; each node that signs is ready for them"
+    if session.form != "table":
+        session.show({**record, "operations": reads, "signers": signers})
+        return
+    session.show({**record, **{f"operation {i}": json.dumps(one) for i, one in enumerate(reads, start=1)}})
+    click.echo()
+    session.show_all(signers, ["key", "signed"])

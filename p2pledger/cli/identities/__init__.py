@@ -1,0 +1,1 @@
+"""Commands for wallets, identities, guardians and key recovery."""

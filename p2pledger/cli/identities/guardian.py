@@ -1,0 +1,358 @@
+"""`p2pledger guardian`: people who together can give a patient a new key, or freeze a stolen one (F-23, F-25)."""
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from p2pledger.cli.common.connection import FILE, Connection, with_connection
+from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.values import Instant, Span
+from p2pledger.client.plurals import counted
+from p2pledger.client.time_display import moment
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected
+
+if TYPE_CHECKING:
+    from p2pledger.client.guardian_status import Guarding
+    from p2pledger.client.ledger import Receipt
+    from p2pledger.primitives.codec import Record
+    from p2pledger.wallet.guardian_cards import GuardianCards
+    from p2pledger.wallet.guardians import GuardianApproval, GuardianCard, GuardianNaming
+    from p2pledger.wallet.identities import Known, OpenAs
+
+FOLDER = click.Path(file_okay=False, path_type=Path)
+_TO = click.option("--to", "target", type=FILE, required=True, help="Write the file here.")
+_STATUS = ["organisation", "pid", "needed", "delay", "change", "recovery", "vetoes", "frozen"]
+
+
+@click.group(cls=CommandGroup)
+def guardian() -> None:
+    """Name guardians, guard somebody, freeze a stolen key."""
+
+
+@guardian.command("invite")
+@_TO
+@with_connection
+def invite(connection: Connection, target: Path) -> None:
+    """As a patient, write an invitation. Each guardian needs one of their own.
+
+    It is about every organisation where the chain knows the wallet's owner as a patient, or about --at alone.
+    """
+    from p2pledger.wallet import guardians
+
+    found = _patient_at(connection)
+    invitation = guardians.invite([one.persona for one in found], connection.founding().chain)
+    write_file(target, invitation.dump())
+    connection.session.show({"invitation": target, "places": len(found)})
+    say("give it to one guardian, who runs: p2pledger guardian accept INVITATION --wallet FILE --to FILE")
+
+
+@guardian.command("accept")
+@click.argument("invitation", type=FILE)
+@_TO
+@with_connection
+def accept(connection: Connection, invitation: Path, target: Path) -> None:
+    """As a guardian, accept INVITATION. Any wallet will do, registered or not."""
+    from p2pledger.wallet import guardians
+
+    read = read_file(guardians.Invitation, invitation, connection)
+    acceptance = guardians.accept(read, connection.wallet())
+    write_file(target, acceptance.dump())
+    connection.session.show({"acceptance": target, "places": len(acceptance.places)})
+    say("give it back to the patient, and keep your wallet's 24 words on paper")
+
+
+@guardian.command("set")
+@click.argument("acceptances", type=FILE, nargs=-1, required=True)
+@click.option(
+    "--needed", "threshold", type=click.IntRange(2, 16), required=True, help="How many guardians must approve."
+)
+@click.option(
+    "--delay", "delay_ms", type=Span(), default="3d", show_default=True, help="How long you can veto a recovery."
+)
+@click.option("--cards", "folder", type=FOLDER, required=True, help="Write the guardians' cards into this new folder.")
+@click.option("--without-boxes", is_flag=True, help="Keep no box keys. A recovery then cannot open old records.")
+@with_connection
+def set_(
+    connection: Connection,
+    acceptances: tuple[Path, ...],
+    threshold: int,
+    delay_ms: int,
+    folder: Path,
+    without_boxes: bool,
+) -> None:
+    """As a patient, name your guardians by their ACCEPTANCES, at all organisations at once.
+
+    Your first guardians count at once, later ones after the delay. Do it again after 'wallet rotate', or a recovery
+    opens only older records.
+    """
+    from p2pledger.wallet import guardians
+    from p2pledger.wallet.recoveries import Terms, name_everywhere
+
+    read = [read_file(guardians.Acceptance, path, connection) for path in acceptances]
+    found, held = _patient_at(connection), connection.wallet()
+    terms = Terms(threshold, delay_ms, has_escrow=not without_boxes)
+
+    async def prepare(open_as: "OpenAs") -> "list[GuardianNaming]":
+        return await name_everywhere(open_as, held, found, read, terms)
+
+    named = connection.ask_as_many(prepare)
+    cards, spare = guardians.cards_of(named, connection.founding().chain)
+    _write_cards(folder, [path.stem for path in acceptances], cards, spare)
+
+    async def send(open_as: "OpenAs") -> list[dict[str, Any]]:
+        rows = []
+        for one in named:
+            async with open_as(one.persona.signing) as ledger:
+                receipt = await ledger.submit(one.operation)
+            rows.append({**place_row(connection, one.persona.organisation, one.persona.did), **_since(receipt)})
+        return rows
+
+    connection.session.show_all(connection.ask_as_many(send), ["organisation", "pid", "height", "from"])
+    say(f"give each guardian their card from {folder}, and {folder / 'copy.card'} to your custodians")
+
+
+@guardian.command("keep")
+@click.argument("card", type=FILE)
+@with_connection
+def keep(connection: Connection, card: Path) -> None:
+    """As a custodian, keep a patient's copy.card, in case all other cards are lost."""
+    from p2pledger.wallet import guardians
+
+    kept = cards_in(connection).keep(read_file(guardians.GuardianCard, card, connection))
+    connection.session.show_all([{"card": path} for path in kept], ["card"])
+
+
+@guardian.command("approve")
+@click.argument("request", type=FILE)
+@click.argument("card", type=FILE)
+@click.option("--yes", is_flag=True, help="Do not ask; you have spoken with the person.")
+@_TO
+@with_connection
+def approve(connection: Connection, request: Path, card: Path, yes: bool, target: Path) -> None:
+    """As a guardian, approve the new keys in REQUEST with your CARD. Speak with the person first."""
+    from p2pledger.wallet import guardians
+
+    asked = read_file(guardians.RecoveryRequest, request, connection)
+    own = read_file(guardians.GuardianCard, card, connection)
+    approval = guardians.approve_request(asked, own, connection.wallet())
+    say(
+        f"new keys at {counted(len(asked.places), 'organisation')}. The person must read this word to you: {asked.word}"
+    )
+    if not yes and not click.confirm("Have you spoken with the person, and did they read this word?", err=True):
+        raise InvalidInput("nothing was approved. Call the person on a number that you already know")
+    write_file(target, approval.dump())
+    connection.session.show({"approval": target, "word": asked.word, "places": len(approval.places)})
+    say("give it to the person, who runs: p2pledger recovery start REQUEST APPROVAL...")
+
+
+@guardian.command("freeze")
+@click.argument("card", type=FILE)
+@click.option("--until", "until_ms", type=Instant(is_end=True), help="When the freeze ends; set by the first guardian.")
+@click.option(
+    "--with", "others", type=FILE, multiple=True, metavar="APPROVAL", help="Another guardian's approval; repeat."
+)
+@click.option("--end", is_flag=True, help="End the freeze that would last --until then.")
+@click.option("--to", "target", type=FILE, help="Write your approval here, for the next guardian.")
+@with_connection
+def freeze(
+    connection: Connection, card: Path, until_ms: int | None, others: tuple[Path, ...], end: bool, target: Path | None
+) -> None:
+    """As a guardian, freeze the patient's stolen key: no new consents, no other key.
+
+    The first guardian says --until when and writes --to a file; the next adds --with that file. Who completes the
+    number sends it. Consents that stand go on, and so does the patient's right to veto.
+    """
+    from p2pledger.wallet import guardians
+
+    own = read_file(guardians.GuardianCard, card, connection)
+    before = [read_file(guardians.GuardianApproval, path, connection) for path in others]
+    if before and until_ms is None:
+        until_ms, end = before[0].until_ms, before[0].kind == "unfreeze"
+    if until_ms is None:
+        raise InvalidInput("use --until 2026-12-24T00:00:00Z, or --with another guardian's approval")
+    approval = guardians.approve_freeze(own, connection.wallet(), until_ms, is_end=end)
+    files = [*before, approval]
+    signers = {place.guardian for file in files for place in file.places if place.pid == own.places[0].pid}
+    if target is not None:
+        write_file(target, approval.dump())
+    if len(signers) < own.threshold:
+        if target is None:
+            raise InvalidInput(
+                f"{len(signers)} of {own.threshold} guardians have signed. Use --to FILE for the next one"
+            )
+        connection.session.show({"approval": target, "signed": len(signers), "needed": own.threshold})
+        say("give it to the next guardian, who runs: p2pledger guardian freeze CARD --with APPROVAL")
+        return
+    connection.session.show_all(_send_freeze(connection, own, files), ["organisation", "pid", "height", "until"])
+
+
+@guardian.command("status")
+@click.argument("card", type=FILE, required=False)
+@with_connection
+def status(connection: Connection, card: Path | None) -> None:
+    """Show guardians, recoveries and freezes of the wallet's owner, or as a guardian those of CARD."""
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.wallet import guardians
+
+    now = now_ms()
+    if card is None:
+        rows = [
+            {**place_row(connection, organisation, pid), **standing(found, now)}
+            for organisation, pid, found in guarded_places(connection)
+        ]
+    else:
+        own, held = read_file(guardians.GuardianCard, card, connection), connection.wallet()
+
+        async def work(open_as: "OpenAs") -> list[dict[str, Any]]:
+            rows = []
+            for place in own.places:
+                async with open_as(guardians.guardian_key(place, held)) as ledger:
+                    found = await ledger.guarding(place.pid, place.salt)
+                rows.append({**place_row(connection, place.organisation, place.pid), **standing(found, now)})
+            return rows
+
+        rows = connection.ask_as_many(work)
+    connection.session.show_all(rows, _STATUS)
+    if not rows:
+        say("you have no guardians yet. Next: p2pledger guardian invite --to FILE, for each guardian")
+
+
+# Shared with `p2pledger recovery` and `p2pledger erase`
+
+
+def cards_in(connection: Connection) -> "GuardianCards":
+    """The copies of guardians' cards in the home."""
+    from p2pledger.wallet.guardian_cards import GuardianCards
+
+    return GuardianCards(connection.session.home / "guardian-cards", connection.home().card.organisation)
+
+
+def guarded_places(connection: Connection) -> "list[tuple[bytes, bytes, Guarding]]":
+    """Where the wallet's owner is guarded, or is to take a lost wallet's place; at --at alone where that is said."""
+    from p2pledger.wallet.recoveries import guardings
+
+    held, places = connection.wallet(), connection.places()
+
+    async def work(open_as: "OpenAs") -> "list[tuple[bytes, bytes, Guarding]]":
+        return [one async for one in guardings(open_as, held, await places(open_as, held))]
+
+    return connection.ask_as_many(work)
+
+
+def standing(found: "Guarding", now_ms: int) -> dict[str, Any]:
+    """How somebody is guarded, in words."""
+    from p2pledger.primitives.ids import Height
+
+    held = found.guardianship
+    is_frozen, now = held.frozen_at(now_ms), held.at(now_ms, Height(0))
+    recovery = found.recovery
+    said = "none waits"
+    if recovery is not None:
+        how = "no veto ends it" if recovery.is_beyond_veto else "the present key can veto"
+        waits = f"from {moment(recovery.due_ms)} on it can be made final; {how}"
+        said = waits if recovery.progress == "pending" else recovery.progress
+    return {
+        "needed": f"{now.terms.threshold} of {len(now.terms.guardians)}",
+        "delay": f"{now.terms.delay_ms / 3_600_000:g} h",
+        "change": "none" if now.proposed is None else f"others from {moment(now.proposed.from_ms)} on",
+        "recovery": said,
+        "vetoes": now.vetoes,
+        "frozen": f"until {moment(held.frozen_ms)}" if is_frozen else "no",
+    }
+
+
+def write_file(path: Path, text: str) -> None:
+    """A new file; raises InvalidInput where there is one."""
+    from p2pledger.node.home.home import write_new
+
+    write_new(path, text.encode(), 0o600)
+
+
+def read_file(kind: Any, path: Path, connection: Connection) -> Any:
+    """A file that somebody handed over, of this kind and for this chain; raises InvalidInput, ConfigError."""
+    from p2pledger.node.home.home import read_text
+    from p2pledger.wallet.guardians import load
+
+    text = read_text(path)
+    try:
+        return load(kind, text, connection.founding().chain)
+    except InvalidInput as error:
+        raise InvalidInput(f"{path}: {error}") from error
+
+
+def by_anybody(connection: Connection, *operations: "Record") -> "list[Receipt]":
+    """Each operation sent by a key that is made for it and forgotten: guardians have signed what counts in it."""
+    import secrets
+
+    from p2pledger.primitives.crypto import SigningKey
+
+    async def work(open_as: "OpenAs") -> "list[Receipt]":
+        receipts = []
+        for operation in operations:
+            async with open_as(SigningKey(secrets.token_bytes(32))) as ledger:
+                receipts.append(await ledger.submit(operation))
+        return receipts
+
+    return connection.ask_as_many(work)
+
+
+def place_row(connection: Connection, organisation: bytes, pid: bytes) -> dict[str, Any]:
+    """Where a pid is known, for people."""
+    from p2pledger.audit import words
+
+    return {"organisation": words.organisation(organisation, connection.members()), "pid": pid}
+
+
+def _send_freeze(connection: Connection, card: "GuardianCard", files: "list[GuardianApproval]") -> list[dict[str, Any]]:
+    from p2pledger.wallet import guardians
+
+    receipts = by_anybody(connection, *(guardians.freezing(place.pid, files) for place in card.places))
+    return [
+        {
+            **place_row(connection, place.organisation, place.pid),
+            "height": receipt.executed.receipt.height,
+            "until": moment(files[0].until_ms) if files[0].kind == "freeze" else "ended",
+        }
+        for place, receipt in zip(card.places, receipts, strict=True)
+    ]
+
+
+def _patient_at(connection: Connection) -> "list[Known]":
+    """Where the chain knows the wallet's owner as a patient; raises Rejected(E_NOT_FOUND)."""
+    from p2pledger.wallet.identities import known
+
+    held, places = connection.wallet(), connection.places()
+
+    async def work(open_as: "OpenAs") -> "list[Known]":
+        return await known(open_as, held, await places(open_as, held))
+
+    found = [one for one in connection.ask_as_many(work) if one.kind == "patient"]
+    if not found:
+        where = connection.at or "any organisation"
+        raise Rejected(Code.E_NOT_FOUND, f"the wallet's owner is not a patient at {where}; see 'identity register'")
+    return found
+
+
+def _since(receipt: "Receipt") -> dict[str, Any]:
+    from p2pledger.health.identity.guardians import GuardiansChanged
+    from p2pledger.wallet.consents import events_of
+
+    changed = next(event for event in events_of(receipt.executed) if isinstance(event, GuardiansChanged))
+    return {"height": receipt.executed.receipt.height, "from": moment(changed.from_ms)}
+
+
+def _write_cards(folder: Path, names: list[str], cards: "list[GuardianCard]", spare: "GuardianCard") -> None:
+    """One file a guardian, named as its acceptance; raises InvalidInput where the folder is there already."""
+    from p2pledger.storage.files import sync_folder
+
+    if len(set(names)) < len(names) or "copy" in names:
+        raise InvalidInput("acceptances need different file names, because cards are named after them; 'copy' is taken")
+    try:
+        folder.mkdir(mode=0o700, parents=True)
+    except FileExistsError as error:
+        raise InvalidInput(f"{folder} already exists; choose another --cards") from error
+    sync_folder(folder.parent)
+    for name, card in zip(names, cards, strict=True):
+        write_file(folder / f"{name}.card", card.dump())
+    write_file(folder / "copy.card", spare.dump())

@@ -1,0 +1,322 @@
+"""`p2pledger identity`: registrations that a person and an organisation sign, and what an organisation says of its
+people.
+"""
+
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from p2pledger.cli.common.connection import FILE, Connection, with_connection
+from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.values import Hex, Span
+from p2pledger.client.time_display import moment
+from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from p2pledger.client.ledger import LedgerClient, Receipt
+    from p2pledger.client.organisations import KeyedMember
+    from p2pledger.primitives.codec import Record
+    from p2pledger.primitives.crypto import SigningKey
+    from p2pledger.wallet.credentials import Signer, Statement
+    from p2pledger.wallet.keyring import Persona
+
+KINDS = ("patient", "practitioner", "researcher", "auditor", "device", "service")
+ROLES = ("physician", "nurse", "pharmacist", "paramedic", "therapist", "clerk", "claims", "researcher", "auditor")
+_FIRST = 1
+"""The nonce of a registration: nothing else can be the first transaction of a key."""
+
+
+@click.group(cls=CommandGroup)
+def identity() -> None:
+    """Register people and their roles."""
+
+
+@identity.command("register")
+@click.option("--organisation", metavar="NAME", help="The patient's custodian, or the employer; the same as --at.")
+@click.option("--kind", type=click.Choice(KINDS), default="patient", show_default=True)
+@click.option("--sponsor-key", type=Hex(32), help="The organisation's account key. [default: as the members know it]")
+@click.option("--attestation", type=Hex(32), help="Commitment to the record of the identity check. [default: random]")
+@click.option("--valid-for", "valid_ms", type=Span(), default="12h", show_default=True, help="Below 24h.")
+@click.option("--to", "target", type=FILE, help="Write the draft here. [default: stdout]")
+@with_connection
+def register(
+    connection: Connection,
+    organisation: str | None,
+    kind: Any,
+    sponsor_key: bytes | None,
+    attestation: bytes | None,
+    valid_ms: int,
+    target: Path | None,
+) -> None:
+    """Draft a registration. The organisation signs it with 'tx sign'."""
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.cli.governance.tx import write_draft
+    from p2pledger.client.drafts import Draft
+    from p2pledger.primitives.ids import AccountKey, Millis, Nonce
+    from p2pledger.wallet.consents import register_identity
+
+    founding = connection.founding()
+    persona = replace(connection, at=organisation or connection.at).persona()
+    sponsor = _with_keys(founding.genesis.cards, persona)
+    if sponsor is None and sponsor_key is None:
+        sponsor = _with_keys(connection.members().later, persona)
+    name = persona.organisation.hex() if sponsor is None else sponsor.name
+    account = sponsor.account if sponsor_key is None and sponsor is not None else sponsor_key
+    if account is None:
+        raise InvalidInput(f"no node knows organisation {name}: --sponsor-key must say what its account key is")
+    operation = register_identity(persona, kind, attestation)
+    expires = Millis(now_ms() + valid_ms)
+    draft = Draft.new(founding.chain, persona.account, Nonce(_FIRST), expires, [operation], [AccountKey(account)])
+    write_draft(draft.signed(persona.signing), target)
+    say(f"id {persona.did.hex()} at {name}")
+    say(f"next: {name} runs 'tx sign', then 'tx submit', before {moment(expires)}")
+
+
+def _with_keys(members: "Sequence[KeyedMember]", persona: "Persona") -> "KeyedMember | None":
+    """The one at which somebody is known."""
+    return next((member for member in members if member.organisation == persona.organisation), None)
+
+
+@identity.command("credential")
+@click.option("--subject", required=True, type=Hex(16), help="The id of one of this organisation's people.")
+@click.option("--role", required=True, type=click.Choice(ROLES))
+@click.option("--for", "span_ms", type=Span(), default="365d", show_default=True)
+@click.option("--group", "groups", type=Hex(16), multiple=True, help="A group that consents can name; repeat.")
+@click.option("--break-glass-group", "emergency", type=Hex(16), multiple=True, help="A group that may break the glass.")
+@click.option("--licence", type=Hex(32), help="Commitment to the licence. [default: random, or the token's]")
+@click.option("--licence-number", help="Also make a verifiable credential with this number; needs --token.")
+@click.option("--token", "token_file", type=FILE, help="Write the verifiable credential here.")
+@with_connection
+def credential(
+    connection: Connection,
+    subject: bytes,
+    role: Any,
+    span_ms: int,
+    groups: tuple[bytes, ...],
+    emergency: tuple[bytes, ...],
+    licence: bytes | None,
+    licence_number: str | None,
+    token_file: Path | None,
+) -> None:
+    """As an organisation, give one of your people a role.
+
+    With --licence-number and --token the person gets a verifiable credential (VC-JWT) to show; what it says of the
+    licence stays outside the chain.
+    """
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.health.identity.credentials import Group
+    from p2pledger.node.home.home import write_new
+    from p2pledger.wallet.consents import issue_credential
+    from p2pledger.wallet.credentials import commitment, issue
+
+    if (licence_number is None) != (token_file is None) or (licence is not None and token_file is not None):
+        raise InvalidInput("use --licence-number and --token together, without --licence")
+
+    named = [Group(handle, False) for handle in groups] + [Group(handle, True) for handle in emergency]
+    now = now_ms()
+    start = now - connection.founding().parameters.drift_ms  # our clock may be ahead of the chain's
+    if licence_number is not None and token_file is not None:
+        signer = _signer(connection, connection.organisation().account)
+        token = issue(signer, subject, role, licence_number, start, now + span_ms)
+        write_new(token_file, token.encode() + b"\n", 0o600)  # first: without its token the entry proves nothing
+        licence = commitment(token)
+    operation = issue_credential(subject, role, start, now + span_ms, groups=named, licence_commit=licence)
+    try:
+        _submit(connection, operation)
+    except (Refused, Rejected):
+        if token_file is not None:
+            token_file.unlink()  # the chain does not have this token and never will
+        raise
+
+
+@identity.command("withdraw")
+@click.option("--subject", required=True, type=Hex(16))
+@click.option("--role", required=True, type=click.Choice(ROLES))
+@with_connection
+def withdraw(connection: Connection, subject: bytes, role: Any) -> None:
+    """As an organisation, take a role back."""
+    from p2pledger.health.identity.credentials import CredentialRevoke
+
+    _submit(connection, CredentialRevoke(subject, role))
+
+
+@identity.command("suspend")
+@click.option("--subject", required=True, type=Hex(16))
+@with_connection
+def suspend(connection: Connection, subject: bytes) -> None:
+    """Suspend one of this organisation's people."""
+    from p2pledger.health.identity.directory import IdentitySuspend
+
+    _submit(connection, IdentitySuspend(subject))
+
+
+@identity.command("resume")
+@click.option("--subject", required=True, type=Hex(16))
+@with_connection
+def resume(connection: Connection, subject: bytes) -> None:
+    """End the suspension of one of this organisation's people."""
+    from p2pledger.health.identity.directory import IdentityResume
+
+    _submit(connection, IdentityResume(subject))
+
+
+@identity.command("present")
+@click.argument("token_file", type=FILE, metavar="TOKEN")
+@click.option("--audience", required=True, help="The verifier's name, as the verifier gave it.")
+@click.option("--nonce", required=True, help="The nonce that the verifier has just chosen.")
+@with_connection
+def present(connection: Connection, token_file: Path, audience: str, nonce: str) -> None:
+    """Present the credential TOKEN to one verifier. The result is valid for two minutes."""
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.wallet.credentials import present as presented
+
+    signer = _signer(connection, connection.persona().signing)
+    click.echo(presented(signer, _token(token_file), audience, nonce, now_ms() // 1000))
+
+
+@identity.command("verify")
+@click.argument("token_file", type=FILE, metavar="TOKEN")
+@click.option("--audience", help="For a presentation: the verifier's name that its holder was given.")
+@click.option("--nonce", help="For a presentation: the nonce that its holder was given.")
+@with_connection
+def verify(connection: Connection, token_file: Path, audience: str | None, nonce: str | None) -> None:
+    """Check a credential, or a presentation with --audience and --nonce. Status 4: not valid."""
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.wallet.credentials import verify_credential, verify_presentation
+
+    token = _token(token_file)
+
+    async def work(ledger: "LedgerClient") -> "Statement":
+        if audience is None or nonce is None:
+            return await verify_credential(ledger, token, now_ms())
+        return await verify_presentation(ledger, token, audience, nonce, now_ms())
+
+    if (audience is None) != (nonce is None):
+        raise InvalidInput("a presentation needs both --audience and --nonce, a credential neither")
+    said = connection.ask(connection.signer(), work)
+    names = {card.organisation: card.name for card in connection.founding().genesis.cards}
+    connection.session.show(
+        {
+            "person": said.subject,
+            "role": said.role,
+            "licence": said.licence,
+            "issuer": names.get(said.issuer.id, str(said.issuer)),
+            "from": moment(said.valid_from_ms),
+            "until": moment(said.valid_to_ms),
+            "shown by the person": audience is not None,
+            "proven": True,
+        }
+    )
+
+
+@identity.command("show")
+@click.argument("did_text", metavar="[DID]", required=False)
+@with_connection
+def show(connection: Connection, did_text: str | None) -> None:
+    """Print the DID document of DID, or your own, as proven by the last checkpoint.
+
+    A patient's document is for the patient and for members; those of practitioners and members for all registered.
+    """
+    import json
+
+    from p2pledger.health.identity.did import Did, parse_did
+    from p2pledger.primitives.ids import Bytes16
+    from p2pledger.wallet.did_documents import resolve
+
+    given = None if did_text is None else parse_did(did_text)
+
+    async def work(ledger: "LedgerClient") -> "dict[str, Any]":
+        asked = given
+        if asked is None:
+            standing = await ledger.standing()
+            if standing.identity is None:
+                raise Rejected(Code.E_NOT_FOUND, "the chain does not know you; name a DID")
+            asked = Did(connection.founding().chain, Bytes16(standing.identity))
+        return (await resolve(ledger, asked)).document
+
+    click.echo(json.dumps(connection.ask(connection.signer(), work), indent=2))
+
+
+@identity.command("revoke-key")
+@click.option("--subject", required=True, type=Hex(16))
+@click.option("--key", required=True, type=Hex(32), help="The stolen key; see 'identity show'.")
+@with_connection
+def revoke_key(connection: Connection, subject: bytes, key: bytes) -> None:
+    """Revoke the stolen key of one of this organisation's people, at once. 'identity rekey' gives them a new one."""
+    from p2pledger.health.identity.stolen_keys import KeyRevoke
+    from p2pledger.primitives.ids import AccountKey
+
+    _submit(connection, KeyRevoke(subject, AccountKey(key)))
+    say("next: the person makes a new wallet and runs 'identity rekey'. This organisation and a witness sign it")
+
+
+@identity.command("rekey")
+@click.option("--subject", required=True, type=Hex(16), help="The id whose key was revoked.")
+@click.option("--organisation", metavar="NAME", help="The employer; the same as --at.")
+@click.option("--witness", required=True, metavar="NAME", help="Another organisation that has seen the person.")
+@click.option("--valid-for", "valid_ms", type=Span(), default="12h", show_default=True, help="Below 24h.")
+@click.option("--to", "target", type=FILE, help="Write the draft here. [default: stdout]")
+@with_connection
+def rekey(
+    connection: Connection, subject: bytes, organisation: str | None, witness: str, valid_ms: int, target: Path | None
+) -> None:
+    """With a new wallet, draft the replacement of your revoked key. Two organisations sign it.
+
+    The employer and the witness run 'tx sign'. The wallet remembers the id.
+    """
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.cli.governance.tx import write_draft
+    from p2pledger.client.drafts import Draft
+    from p2pledger.health.identity.stolen_keys import IdentityRekey
+    from p2pledger.primitives.ids import Millis, Nonce
+
+    founding = connection.founding()
+    at = replace(connection, at=organisation or connection.at)
+    if at.at is None:
+        raise InvalidInput("name the employer: --organisation NAME")
+    sponsor = connection.card(at.at)
+    file = at.wallet_to_change()
+    persona = file.keep(file.wallet.known_as(sponsor.organisation, subject)).wallet.at(sponsor.organisation)
+    operation = IdentityRekey(subject, persona.account, persona.box.public)
+    expires, cosigners = Millis(now_ms() + valid_ms), [sponsor.account, connection.card(witness).account]
+    draft = Draft.new(founding.chain, persona.account, Nonce(_FIRST), expires, [operation], cosigners)
+    write_draft(draft.signed(persona.signing), target)
+    say(
+        f"next: {sponsor.name} and {witness} run 'tx sign', one after the other, then 'tx submit', "
+        f"before {moment(expires)}"
+    )
+
+
+def _signer(connection: Connection, account: "SigningKey") -> "Signer":
+    """An account as the chain knows it, with the number of its key."""
+    from p2pledger.health.identity.did import Did
+    from p2pledger.primitives.ids import Bytes16
+    from p2pledger.wallet.credentials import Signer
+    from p2pledger.wallet.did_documents import resolve
+
+    async def work(ledger: "LedgerClient") -> "Signer":
+        standing = await ledger.standing()
+        if standing.identity is None:
+            raise Rejected(Code.E_NOT_FOUND, f"the chain does not know key {account.public.hex()}")
+        return Signer.of(await resolve(ledger, Did(ledger.founding.chain, Bytes16(standing.identity))), account)
+
+    return connection.ask(account, work)
+
+
+def _token(path: Path) -> str:
+    from p2pledger.node.home.home import read_text
+
+    return read_text(path).strip()
+
+
+def _submit(connection: Connection, operation: "Record") -> None:
+    from p2pledger.cli.governance.tx import show_receipt
+
+    async def work(ledger: "LedgerClient") -> "Receipt":
+        return await ledger.submit(operation)
+
+    show_receipt(connection, connection.ask(connection.organisation().account, work).executed)

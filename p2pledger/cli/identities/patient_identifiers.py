@@ -1,0 +1,33 @@
+"""`p2pledger people`: which identifiers of a house's patients stand for whom on the ledger."""
+
+from pathlib import Path
+
+import click
+
+from p2pledger.cli.common.connection import FILE, Connection, with_connection
+from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.client.plurals import counted
+
+
+@click.group(cls=CommandGroup)
+def people() -> None:
+    """Tell the house's gateways who a patient is, by the identifiers that hospitals use."""
+
+
+@people.command("import")
+@click.argument("table", type=FILE)
+@with_connection
+def import_(connection: Connection, table: Path) -> None:
+    """Enter the identifiers in the CSV file TABLE: system, value, pid, and if not ours the custodian's name.
+
+    Those that are known already are replaced. They are kept sealed in the home.
+    """
+    from p2pledger.custodian.service.database import Tables
+    from p2pledger.custodian.service.patient_index import PeopleTable, read_people
+    from p2pledger.node.home.home import read_text
+
+    home, wallet = connection.home(), connection.organisation()
+    members = {member.name: member.organisation for member in connection.members()}
+    rows = read_people(read_text(table, 256 * 1024 * 1024), home.card.organisation, members)
+    PeopleTable(Tables(home.layout.office_tables, wallet.custodian)).enter(rows)
+    say(f"{counted(len(rows), 'identifier is', 'identifiers are')} known now")

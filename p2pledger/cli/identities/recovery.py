@@ -1,0 +1,243 @@
+"""`p2pledger recovery`: a new wallet in place of a lost one, with the guardians' approval and after a delay (F-23)."""
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from p2pledger.cli.common.connection import FILE, Connection, with_connection
+from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.values import Span
+from p2pledger.cli.identities.guardian import by_anybody, guarded_places, place_row, read_file, standing, write_file
+from p2pledger.client.plurals import counted
+from p2pledger.client.time_display import moment
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected
+
+if TYPE_CHECKING:
+    from p2pledger.client.guardian_status import Guarding
+    from p2pledger.client.ledger import LedgerClient
+    from p2pledger.health.identity.guardian_state import RecoveryStart
+    from p2pledger.wallet.guardians import RecoveryRequest, RequestedPlace
+    from p2pledger.wallet.identities import OpenAs
+
+_FIRST = 1
+"""The nonce of a start: nothing else can be the first transaction of a new key."""
+
+
+@click.group(cls=CommandGroup)
+def recovery() -> None:
+    """Replace a lost wallet, or veto that."""
+
+
+@recovery.command("request")
+@click.argument("card", type=FILE)
+@click.option("--for", "span_ms", type=Span(), default="30d", show_default=True, help="How long approvals are valid.")
+@click.option("--to", "target", type=FILE, required=True, help="Write the request here, for the guardians.")
+@with_connection
+def request(connection: Connection, card: Path, span_ms: int, target: Path) -> None:
+    """With a new --wallet, write a request for your guardians. CARD: any guardian's, or the custodian's copy."""
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.wallet import guardians
+
+    read = read_file(guardians.GuardianCard, card, connection)
+    file = connection.wallet_to_change()
+    asked, wallet = guardians.ask(read, file.wallet, now_ms() + span_ms)
+    write_file(target, asked.dump())
+    file.keep(wallet)
+    connection.session.show({"request": target, "word": asked.word, "needed": f"{read.threshold} of {read.guardians}"})
+    say(f"give it to {read.threshold} guardians or more. When they call you, read them this word: {asked.word}")
+
+
+@recovery.command("start")
+@click.argument("request_file", metavar="REQUEST", type=FILE)
+@click.argument("approvals", metavar="APPROVAL...", type=FILE, nargs=-1, required=True)
+@click.option("--beyond-veto", is_flag=True, help="After two vetoes: with one more guardian and the custodian.")
+@click.option("--to", "target", type=FILE, help="With --beyond-veto: write the draft here. [default: stdout]")
+@with_connection
+def start(
+    connection: Connection, request_file: Path, approvals: tuple[Path, ...], beyond_veto: bool, target: Path | None
+) -> None:
+    """With the new --wallet, start the recovery with the guardians' APPROVALs. The delay begins."""
+    from p2pledger.wallet import guardians
+
+    asked = read_file(guardians.RecoveryRequest, request_file, connection)
+    files = [read_file(guardians.GuardianApproval, path, connection) for path in approvals]
+    places = [place for place in asked.places if connection.at is None or place.organisation == _at(connection)]
+    operations = [guardians.start_recovery(place, asked, files, is_beyond_veto=beyond_veto) for place in places]
+    if beyond_veto:
+        _draft_beyond_veto(connection, asked, operations, target)
+        return
+    held = connection.wallet()
+
+    async def work(open_as: "OpenAs") -> list[dict[str, Any]]:
+        rows = []
+        for place, operation in zip(places, operations, strict=True):
+            persona = held.at(place.organisation)
+            _demand_own(persona.account, place.key)
+            async with open_as(persona.signing) as ledger:
+                if not await _waits(ledger, place):  # done already where a connection was lost in the middle
+                    await ledger.submit(operation)
+                found = await ledger.guarding(place.pid)
+            due = found.recovery.due_ms if found.recovery is not None else 0
+            rows.append({**place_row(connection, place.organisation, place.pid), "final from": moment(due)})
+        return rows
+
+    connection.session.show_all(connection.ask_as_many(work), ["organisation", "pid", "final from"])
+    say("until then the lost wallet can veto. Afterwards: p2pledger recovery finalize, then recovery open")
+
+
+@recovery.command("veto")
+@click.option("--yes", is_flag=True, help="Do not ask.")
+@with_connection
+def veto(connection: Connection, yes: bool) -> None:
+    """With the present --wallet, end a recovery that is not yours."""
+    from p2pledger.health.identity.guardian_state import RecoveryVeto
+
+    found = [one for one in guarded_places(connection) if one[2].guardianship.pending is not None]
+    if not found:
+        raise InvalidInput("there is no recovery to veto")
+    if not yes and not click.confirm(f"Veto at {counted(len(found), 'organisation')}?", err=True):
+        raise InvalidInput("nothing was vetoed")
+    held = connection.wallet()
+
+    async def work(open_as: "OpenAs") -> list[dict[str, Any]]:
+        rows = []
+        for organisation, pid, guarding in found:
+            assert guarding.guardianship.pending is not None
+            async with open_as(held.at(organisation).signing) as ledger:
+                receipt = await ledger.submit(RecoveryVeto(pid, guarding.guardianship.pending))
+            row = place_row(connection, organisation, pid)
+            rows.append({**row, "height": receipt.executed.receipt.height})
+        return rows
+
+    connection.session.show_all(connection.ask_as_many(work), ["organisation", "pid", "height"])
+    say("if you do not trust your guardians, name others: p2pledger guardian set. They can override a third veto")
+
+
+@recovery.command("finalize")
+@with_connection
+def finalize(connection: Connection) -> None:
+    """After the delay, replace the lost keys with those of the new --wallet."""
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.health.identity.guardian_state import RecoveryFinalize
+
+    found = [one for one in guarded_places(connection) if one[2].guardianship.pending is not None]
+    if not found:
+        raise InvalidInput(
+            "there is no recovery to this wallet. See 'recovery status', or begin with 'recovery request'"
+        )
+    early = [one for one in found if one[2].recovery is not None and now_ms() < one[2].recovery.due_ms]
+    if early:
+        raise Rejected(Code.E_TIMELOCK, _too_early(early))
+    operations = [RecoveryFinalize(pid, _pending(guarding)) for _, pid, guarding in found]
+    receipts = by_anybody(connection, *operations)
+    rows = [
+        {**place_row(connection, organisation, pid), "height": receipt.executed.receipt.height}
+        for (organisation, pid, _), receipt in zip(found, receipts, strict=True)
+    ]
+    connection.session.show_all(rows, ["organisation", "pid", "height"])
+    say("the old key is invalid now. Next: p2pledger recovery open CARD; then check 'wallet consents' and 'wallet log'")
+
+
+@recovery.command("status")
+@with_connection
+def status(connection: Connection) -> None:
+    """Show recoveries of --wallet's owner, with the present wallet or the new one."""
+    from p2pledger.cli.common.clock import now_ms
+
+    rows = [
+        {**place_row(connection, organisation, pid), **standing(found, now_ms())}
+        for organisation, pid, found in guarded_places(connection)
+    ]
+    connection.session.show_all(rows, ["organisation", "pid", "recovery", "vetoes", "frozen"])
+    if not rows:
+        say("the wallet's owner has no guardians, and there is no recovery to this wallet")
+
+
+@recovery.command("open")
+@click.argument("card", type=FILE)
+@with_connection
+def open_(connection: Connection, card: Path) -> None:
+    """After 'recovery finalize', get the old box keys into --wallet, so that it opens old records.
+
+    Do it before 'wallet rotate', because validators seal to the key that the guardians approved. CARD: any guardian's,
+    or the custodian's copy.
+    """
+    from p2pledger.wallet import guardians
+    from p2pledger.wallet.recoveries import open_place
+
+    read = read_file(guardians.GuardianCard, card, connection)
+    file = connection.wallet_to_change()
+    rows = []
+    for place in read.places:
+        if connection.at is not None and place.organisation != _at(connection):
+            continue
+        held = file.wallet
+
+        async def work(open_as: "OpenAs", place: Any = place, held: Any = held) -> Any:
+            async with open_as(held.at(place.organisation).signing) as ledger:
+                return await open_place(ledger, place, held)
+
+        opened = connection.ask_as_many(work)
+        file = file.keep(held.with_recovered(place.organisation, opened.boxes))
+        row = place_row(connection, place.organisation, place.pid)
+        rows.append({**row, "box keys": len(opened.boxes), "wrong shares of": list(opened.wrong)})
+    connection.session.show_all(rows, ["organisation", "pid", "box keys", "wrong shares of"])
+    say(f"{file.path} opens old records again. Next: p2pledger guardian set, for cards with the new keys")
+
+
+async def _waits(ledger: "LedgerClient", place: "RequestedPlace") -> bool:
+    """Whether this very recovery was started there and still waits."""
+    try:
+        found = await ledger.guarding(place.pid, recovery=place.recovery)
+    except Rejected:  # it may not even ask: nothing that concerns this key was started
+        return False
+    return found.recovery is not None and found.recovery.progress == "pending"
+
+
+def _draft_beyond_veto(
+    connection: Connection, asked: "RecoveryRequest", operations: "list[RecoveryStart]", target: Path | None
+) -> None:
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.cli.governance.tx import write_draft
+    from p2pledger.client.drafts import Draft
+    from p2pledger.primitives.ids import Millis, Nonce
+
+    if len(operations) != 1:
+        raise InvalidInput("this works for one custodian at a time: use --at NAME")
+    (operation,) = operations
+    custodian = connection.card(connection.at or _organisation_of(asked, operation.pid).hex())
+    persona = connection.wallet().at(custodian.organisation)
+    _demand_own(persona.account, operation.key)
+    expires = Millis(now_ms() + 12 * 3_600_000)
+    draft = Draft.new(
+        connection.founding().chain, persona.account, Nonce(_FIRST), expires, [operation], [custodian.account]
+    )
+    write_draft(draft.signed(persona.signing), target)
+    say(f"next: {custodian.name} sees the person and runs 'tx sign', then 'tx submit', before {moment(expires)}")
+
+
+def _organisation_of(asked: "RecoveryRequest", pid: bytes) -> bytes:
+    return next(place.organisation for place in asked.places if place.pid == pid)
+
+
+def _demand_own(own: bytes, asked: bytes) -> None:
+    if own != asked:
+        raise InvalidInput(
+            f"the request is for key {asked.hex()}, but this wallet has {own.hex()}. Use the wallet that made it"
+        )
+
+
+def _at(connection: Connection) -> bytes:
+    assert connection.at is not None
+    return connection.member(connection.at).organisation
+
+
+def _pending(found: "Guarding") -> bytes:
+    assert found.guardianship.pending is not None
+    return found.guardianship.pending
+
+
+def _too_early(early: "list[tuple[bytes, bytes, Guarding]]") -> str:
+    due = max(found.recovery.due_ms for _, _, found in early if found.recovery is not None)
+    return f"the delay is not over: come again from {moment(due)} on; the present key can veto until it is final"

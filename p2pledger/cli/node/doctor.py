@@ -1,0 +1,150 @@
+"""`p2pledger doctor`."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from p2pledger.cli.common.connection import Connection, with_connection
+from p2pledger.cli.common.exit_statuses import FAILURE, UNREACHABLE
+from p2pledger.cli.common.node_survey import chain_in_short, diagnose, member_rows
+from p2pledger.cli.common.output import say
+from p2pledger.primitives.errors import P2PLedgerError
+
+if TYPE_CHECKING:
+    from p2pledger.client.doctor import Ailment, Diagnosis
+    from p2pledger.client.ledger import LedgerClient
+
+_COLUMNS = ["member", "answers", "version", "height", "votes", "clock_offset_s"]
+_DECISIONS_S_MAX = 3.0
+CERTIFICATES = click.option(
+    "--certificate",
+    "certificates",
+    multiple=True,
+    metavar="FILE|URL",
+    help="Also say when this certificate ends: a PEM file, or https://HOST; repeat.",
+)
+
+
+@dataclass(frozen=True, slots=True)
+class _Certificates:
+    """How those are that were named."""
+
+    rows: list[dict[str, Any]] = field(default_factory=list)
+    findings: "list[Ailment]" = field(default_factory=list)
+    remarks: "list[Ailment]" = field(default_factory=list)
+
+
+@click.command()
+@CERTIFICATES
+@with_connection
+def doctor(connection: Connection, certificates: tuple[str, ...]) -> None:
+    """Say why the chain does not move, or what will stop it soon, and what to do.
+
+    Asks this home's node and those in --node, and through them all others. Status 0: all is well. 1: something is
+    wrong. 3: no node answers.
+    """
+    status, checked = [0], _checked(connection, certificates)
+
+    async def show(found: "Diagnosis", ledger: "LedgerClient | None") -> None:
+        decisions = [] if ledger is None or not found.answers else await _decisions(connection, ledger)
+        _show(connection, found, decisions, checked)
+        if found.findings or checked.findings:
+            status[0] = FAILURE if found.answers else UNREACHABLE
+
+    diagnose(connection, show)
+    if status[0]:
+        raise click.exceptions.Exit(status[0])
+
+
+async def _decisions(connection: Connection, ledger: "LedgerClient") -> list[dict[str, Any]]:
+    """What the members are to decide and whose vote or node it waits for; nothing for who may not know."""
+    import trio
+
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.cli.governance.proposals import open_proposals
+    from p2pledger.client.members import membership
+
+    with trio.move_on_after(_DECISIONS_S_MAX):
+        try:
+            return open_proposals(await membership(ledger), now_ms())
+        except P2PLedgerError:  # a chain with rules 1, a stranger who asks, or nodes that cannot prove anything now
+            pass
+    return []
+
+
+def _checked(connection: Connection, places: Sequence[str]) -> _Certificates:
+    checked = _Certificates()
+    if not places:
+        return checked
+
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.client.expiry import expiry_of, troubles_of
+    from p2pledger.client.times import day
+
+    found, now = [expiry_of(place) for place in places], now_ms()
+    for one in found:
+        ends = None if one.until_ms is None else day(one.until_ms)
+        checked.rows.append({"certificate": one.place, "ends": ends, "days_left": one.days_left(now)})
+    member = connection.home().card.name if connection.genesis_file is None else None
+    for is_fault, trouble in troubles_of(found, member, now):
+        (checked.findings if is_fault else checked.remarks).append(trouble)
+    return checked
+
+
+def examine(connection: Connection, certificates: Sequence[str] = ()) -> dict[str, Any]:
+    """What the command prints as JSON, for the operator's console."""
+    report: dict[str, Any] = {}
+    checked = _checked(connection, certificates)
+
+    async def keep(found: "Diagnosis", ledger: "LedgerClient | None") -> None:
+        decisions = [] if ledger is None or not found.answers else await _decisions(connection, ledger)
+        report.update(_report(found, decisions, checked))
+
+    diagnose(connection, keep)
+    return report
+
+
+def _report(found: "Diagnosis", decisions: list[dict[str, Any]], checked: _Certificates) -> dict[str, Any]:
+    from dataclasses import asdict
+
+    findings = [asdict(one) for one in (*found.findings, *checked.findings)]
+    remarks = [asdict(one) for one in (*found.remarks, *checked.remarks)]
+    told = {"findings": findings, "remarks": remarks, "proposals": decisions}
+    if checked.rows:
+        told["certificates"] = checked.rows
+    return {"chain": chain_in_short(found), "spare": found.spare, "members": list(member_rows(found)), **told}
+
+
+def _show(connection: Connection, found: "Diagnosis", decisions: list[dict[str, Any]], checked: _Certificates) -> None:
+    session, members = connection.session, list(member_rows(found))
+    chain = chain_in_short(found)
+    if session.form != "table":
+        session.show(_report(found, decisions, checked))
+    else:
+        is_last = found.moves and not found.spare and found.sees_members
+        session.show({"chain": chain + ("; if one more member stops, it stops" if is_last else "")})
+        click.echo()
+        session.show_all(members, _COLUMNS)
+        if checked.rows:
+            click.echo()
+            session.show_all(checked.rows, list(checked.rows[0]))
+        for one in (*found.findings, *checked.findings):
+            _show_one(connection, "wrong", one)
+        for one in (*found.remarks, *checked.remarks):
+            _show_one(connection, "note", one)
+        for row in decisions:
+            click.echo()
+            number = row["number"]
+            to_do = f"'p2pledger proposals agree {number}' or 'reject {number}'"
+            session.show({"proposal": f"{number}: {row['change']}", "waits for": row["waits for"], "to do": to_do})
+    unasked = sum(row["answers"] is None for row in members)
+    if unasked:
+        say(f"{unasked} of {len(members)} members were not asked themselves: name their nodes with --node")
+
+
+def _show_one(connection: Connection, what: str, one: "Ailment") -> None:
+    click.echo()
+    told = {"told by": one.told_by} if one.told_by else {}
+    connection.session.show({"who": one.member or "everybody", what: one.reason, "to do": one.remedy, **told})

@@ -1,0 +1,35 @@
+"""`p2pledger reload`."""
+
+from typing import TYPE_CHECKING
+
+import click
+
+from p2pledger.cli.common.connection import Connection, with_connection
+from p2pledger.cli.common.output import say
+from p2pledger.primitives.errors import ConfigError
+
+if TYPE_CHECKING:
+    from p2pledger.client.ledger import LedgerClient
+    from p2pledger.network.settings_api import ReloadReply
+
+
+@click.command()
+@click.option(
+    "--log-level",
+    type=click.Choice(["debug", "info", "warning", "error"]),
+    help="In place of the one in config.toml, until the next reload or start.",
+)
+@with_connection
+def reload(connection: Connection, log_level: str | None) -> None:
+    """Have this home's running node take over config.toml. SIGHUP does the same."""
+    from p2pledger.network.settings_api import Reload, ReloadReply
+
+    async def work(ledger: "LedgerClient") -> "ReloadReply":
+        return await ledger.told(Reload(0, log_level), ReloadReply)  # type: ignore[arg-type]  # click has checked it
+
+    done = connection.ask(connection.home().keys.node, work)
+    if done.failure:
+        raise ConfigError(f"nothing has changed: {done.failure}")
+    connection.session.show({"changed": done.changed, "need_restart": done.pending})
+    if done.pending:
+        say("restart the node for these, for vault.* the vault's service")

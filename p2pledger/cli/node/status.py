@@ -1,0 +1,132 @@
+"""`p2pledger status`."""
+
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from p2pledger.cli.common.connection import Connection, with_connection
+from p2pledger.cli.common.output import say
+from p2pledger.client.plurals import counted
+from p2pledger.primitives.errors import Unreachable
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from p2pledger.client.doctor import Diagnosis
+    from p2pledger.client.ledger import LedgerClient
+    from p2pledger.engine.diagnosis import Seen
+    from p2pledger.network.status_api import (
+        ConditionReply,
+        Equivocation,
+        ObservingFacts,
+        StatusReply,
+        ValidatorStatus,
+    )
+
+
+@click.command()
+@click.option("--all", "shows_all", is_flag=True, help="Ask all members' nodes, and show them in one table.")
+@with_connection
+def status(connection: Connection, shows_all: bool) -> None:
+    """Show where a node and its consortium are, and what is wrong, as this node sees it."""
+    if shows_all:
+        _show_all(connection)
+    else:
+        _show_one(connection)
+
+
+def _show_all(connection: Connection) -> None:
+    from p2pledger.cli.common.node_survey import diagnose, show_members
+
+    async def show(found: "Diagnosis", _: "LedgerClient | None") -> None:
+        show_members(connection, found)
+        if not found.answers:
+            raise Unreachable("no node answers; 'p2pledger doctor' says what to do")
+
+    diagnose(connection, show)
+
+
+def _show_one(connection: Connection) -> None:
+    from msgspec.structs import asdict
+
+    async def work(ledger: "LedgerClient") -> "tuple[StatusReply, ConditionReply | None]":
+        found = await ledger.status()
+        asked = next((node for node in ledger.nodes if node.key == found.node), ledger.nodes[0])
+        return found, await ledger.condition(asked)
+
+    found, condition = connection.ask(connection.anybody(), work)
+    session = connection.session
+    seen = {} if condition is None else {bytes(one.node): one for one in condition.validators}
+    troubles = () if condition is None else condition.troubles
+    peers = [_peer(peer, seen.get(peer.node)) for peer in found.peers]
+    record = _record(found)
+    caught = [_in_words(one) for one in found.equivocations]
+    observing = None if condition is None else condition.observing
+    linked = [] if observing is None else list(_linked(observing))
+    if session.form == "table":
+        session.show({**record, "caught contradicting themselves": "; ".join(caught) or "nobody"})
+        click.echo()
+        session.show_all(peers, ["peer", "connected", "height", "votes", "clock_offset_s", "node"])
+        if linked:
+            click.echo()
+            session.show_all(linked, ["observing", "name", "height", "node"])
+        for trouble in troubles:
+            click.echo()
+            session.show({"wrong": trouble.reason, "to do": trouble.remedy})
+    else:
+        equivocations = [asdict(one) for one in found.equivocations]
+        fields = {name.replace(" ", "_"): value for name, value in record.items()}
+        session.show(
+            fields
+            | {"equivocations": equivocations, "peers": peers, "troubles": [asdict(one) for one in troubles]}
+            | {"observing": linked}
+        )
+    if found.n < 4:
+        say(f"with {counted(found.n, 'member')} no fault is tolerated: if one stops, all stop, and a liar is believed")
+
+
+def _record(found: "StatusReply") -> dict[str, Any]:
+    from p2pledger.client.time_display import moment
+
+    return {
+        "chain": found.chain,
+        "node": found.node,
+        "version": found.version,
+        "ready": found.is_ready,
+        "height": found.height,
+        "executed": found.executed,
+        "block time": moment(found.block_time_ms),
+        "epoch": found.epoch,
+        "view": found.view,
+        "primary": found.primary,
+        "n": found.n,
+        "f": found.f,
+        "q": found.q,
+        "pending transactions": found.pending_transactions,
+        "view changes": found.view_changes,
+    }
+
+
+def _peer(peer: "ValidatorStatus", seen: "Seen | None") -> dict[str, Any]:
+    """Votes and clock are None where the node that was asked, or the peer, does not tell."""
+    return {
+        "peer": peer.organisation,
+        "connected": peer.is_connected,
+        "height": peer.committed,
+        "votes": None if seen is None else seen.votes,
+        "clock_offset_s": None if seen is None or seen.clock_ms is None else round(seen.clock_ms / 1000, 1),
+        "node": peer.node,
+    }
+
+
+def _linked(observing: "ObservingFacts") -> "Iterator[dict[str, Any]]":
+    """Links without votes."""
+    for what, nodes in (("source", observing.sources), ("observer", observing.observers)):
+        for one in nodes:
+            yield {"observing": what, "name": one.name, "height": one.height, "node": one.node}
+
+
+def _in_words(one: "Equivocation") -> str:
+    place = f"view {one.view}, height {one.height}" if one.height else f"view {one.view}"
+    where = "known to this node only" if one.recorded is None else f"on the chain since height {one.recorded}"
+    return f"{one.organisation} ({one.kind}, {place}; {where})"

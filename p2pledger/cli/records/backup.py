@@ -1,0 +1,124 @@
+"""`p2pledger backup`: sealed sets of the home's vault, each with a key of its own, which an erasure can end."""
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from p2pledger.cli.common.connection import Connection, vault_of, with_connection
+from p2pledger.cli.common.output import CommandContext, CommandGroup, say, with_session
+from p2pledger.cli.common.values import Hex
+from p2pledger.client.time_display import moment
+
+if TYPE_CHECKING:
+    from p2pledger.custodian.backup import Backups, BackupSet
+    from p2pledger.vault.objects import ObjectStore
+
+_SET = click.argument("set_id", metavar="SET", type=Hex(16))
+_FROM = click.option(
+    "--from",
+    "folder",
+    type=click.Path(path_type=Path),
+    help="Where the set's file is now, if it was moved. The home remembers it.",
+)
+
+
+@click.group(cls=CommandGroup)
+def backup() -> None:
+    """Back up the vault, or the home of a running node; check and restore."""
+
+
+@backup.command("make")
+@click.option("--to", "folder", required=True, type=click.Path(path_type=Path), help="The folder for the sets.")
+@with_connection
+def make(connection: Connection, folder: Path) -> None:
+    """Write everything in the vault into a new set, and read it back. The key stays in the home."""
+    from p2pledger.cli.common.clock import now_ms
+
+    one = _backups(connection).make(_store(connection), folder, now_ms())
+    connection.session.show({"set": one.set_id, "file": str(one.path), "batches": len(one.manifests)})
+
+
+@backup.command("list")
+@with_connection
+def list_(connection: Connection) -> None:
+    """List the sets whose keys are in the home, the oldest first."""
+    rows = [
+        {
+            "set": one.set_id,
+            "made": moment(one.created_ms),
+            "batches": len(one.manifests),
+            "file": str(one.path),
+            "is there": one.path.exists(),
+        }
+        for one in _backups(connection).sets()
+    ]
+    connection.session.show_all(rows, ["set", "made", "batches", "file", "is there"])
+
+
+@backup.command("check")
+@_SET
+@_FROM
+@with_connection
+def check(connection: Connection, set_id: bytes, folder: Path | None) -> None:
+    """Read a whole set and check it. Status 5: a byte was changed."""
+    backups = _backups(connection)
+    files = backups.check(_found(backups, set_id, folder))
+    connection.session.show({"set": set_id, "files": files, "whole": True})
+
+
+@backup.command("restore")
+@_SET
+@_FROM
+@with_connection
+def restore(connection: Connection, set_id: bytes, folder: Path | None) -> None:
+    """Restore a set into the home's vault. Manifests in the set replace those in the vault."""
+    backups = _backups(connection)
+    files = backups.restore(_found(backups, set_id, folder), _store(connection))
+    connection.session.show({"set": set_id, "files": files})
+    say("restored. Next: p2pledger erase recheck, which deletes again what was erased since")
+
+
+@backup.command("home")
+@click.option("--to", "folder", required=True, type=click.Path(path_type=Path), help="A new folder for the copy.")
+@click.option(
+    "--mib-per-s",
+    type=click.IntRange(1),
+    default=50,
+    show_default=True,
+    help="Copy no faster than this.",
+)
+@with_session
+def home_(session: CommandContext, folder: Path, mib_per_s: int) -> None:
+    """Copy this home with its stores while the node runs, and prove that a node can go on from the copy.
+
+    It holds the home's keys: keep it as you keep those. The vault has sets of its own ('backup make').
+    """
+    import os
+
+    from p2pledger.cli.node.resync import progress_shown
+    from p2pledger.node.home.backup import CopyPace, copy_home
+
+    os.nice(10)
+    with progress_shown() as progress:
+        made = copy_home(session.load_home(), folder.absolute(), CopyPace(mib_per_s << 20), progress)
+    proven = made.proven
+    shown = {"folder": made.folder, "bytes": made.bytes, "height": proven.height, "keys of the state": proven.keys}
+    session.show({**shown, "seconds": round(made.seconds, 1)})
+    say("proven. It has neither shares of the joint key nor the vault, and votes only as docs/running.md says")
+
+
+def _found(backups: "Backups", set_id: bytes, folder: Path | None) -> "BackupSet":
+    one = backups.set_of(set_id)
+    return one if folder is None else backups.moved(one, folder)
+
+
+def _backups(connection: Connection) -> "Backups":
+    from p2pledger.cli.records.erase import backups_of
+
+    return backups_of(connection)
+
+
+def _store(connection: Connection) -> "ObjectStore":
+
+    return vault_of(connection, connection.organisation()).store

@@ -1,0 +1,285 @@
+"""`p2pledger erase`: ask for erasure, decide it, carry it out, certify it, and see where it stands (F-26, F-27)."""
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from p2pledger.cli.common.connection import FILE, Connection, vault_of, with_connection
+from p2pledger.cli.common.languages import explainer_for, language_option, show_told
+from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.values import Hex
+from p2pledger.cli.records.erase_request import ERASURE, decide, erasures_of, request, submit
+from p2pledger.client.time_display import moment
+from p2pledger.primitives.errors import Code, InvalidInput, Refused, Unavailable
+
+if TYPE_CHECKING:
+    from p2pledger.client.ledger import LedgerClient, Receipt
+    from p2pledger.custodian.backup import Backups
+    from p2pledger.custodian.erasure import EraseOrder, EraseReport, House, Papers
+    from p2pledger.health.records.erasure import ErasedPart, Erasure
+    from p2pledger.wallet.keyring import Patient
+
+
+@click.group(cls=CommandGroup)
+def erase() -> None:
+    """Erase records: request, decide, carry out, certify."""
+
+
+erase.add_command(request)
+erase.add_command(decide)
+
+
+@erase.command("run")
+@ERASURE
+@click.option("--order-to", type=FILE, help="Write the order for the holders of copies here.")
+@click.option(
+    "--compact",
+    "compacts",
+    is_flag=True,
+    help="Then compact the stores of the stopped node; needs another member's --node.",
+)
+@with_connection
+def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts: bool) -> None:
+    """Delete what was decided from this home's vault and backups. After a crash, run it again.
+
+    Deleted data stays in free pages of the node's stores until they are compacted: use --compact while this house's
+    node is stopped, or run 'p2pledger compact' later.
+    """
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.cli.identities.guardian import cards_in
+    from p2pledger.custodian.erasure import carry_out, proven_erasure, sign_order
+    from p2pledger.custodian.ingest.commit import patient_of
+    from p2pledger.node.home.home import write_new
+    from p2pledger.primitives.codec import encode
+
+    organisation = connection.organisation()
+
+    async def work(ledger: "LedgerClient") -> "tuple[Erasure, Patient]":
+        asked = await proven_erasure(ledger, erase_id)
+        return asked, await patient_of(ledger, asked.request.pid)
+
+    asked, patient = connection.ask(organisation.account, work)
+    if asked.custodian != organisation.custodian.organisation:
+        raise InvalidInput(f"erasure {erase_id.hex()} is another custodian's. Holders of copies run 'erase replica'")
+    if asked.status == "refused":
+        raise InvalidInput(f"erasure {erase_id.hex()} was refused: there is nothing to delete")
+    house = _house(connection)
+    for step in carry_out(asked, house, patient, now_ms()):
+        say(f"done: {step}")
+    order = house.papers.order(erase_id)
+    if order is not None:
+        _erase_copies(connection, house, order)
+    if order_to is not None:
+        if order is None:
+            raise InvalidInput(f"erasure {erase_id.hex()} is certified here already: its order is gone")
+        write_new(order_to, encode(sign_order(order, house.vault.store, house.chain, organisation.account)), 0o600)
+        say(f"each holder of copies runs: p2pledger erase replica {erase_id.hex()} --order {order_to.name}")
+    _show_report(connection, house.papers.report(erase_id))
+    card = cards_in(connection).of(asked.request.pid)
+    if card is not None:
+        say(f"a copy of this patient's guardian card is in {card}. It opens no record; delete it with the last")
+    _compact(connection, f"next: p2pledger erase certify {erase_id.hex()}", compacts)
+
+
+def _compact(connection: Connection, following: str, is_now: bool) -> None:
+    """Now, or say that it remains to be done after what follows."""
+    from p2pledger.cli.node.compact import compacted_stores
+
+    if not is_now:
+        say(f"{following}; then stop the node, run 'p2pledger compact', and start it")
+        return
+    for store in compacted_stores(connection.session):
+        say(f"done: {store['store']} compacted, {store['before']} bytes before, {store['after']} after")
+    say(following)
+
+
+@erase.command("replica")
+@ERASURE
+@click.option("--order", "order_file", type=FILE, required=True, help="The custodian's order.")
+@with_connection
+def replica(connection: Connection, erase_id: bytes, order_file: Path) -> None:
+    """Delete copies that this home keeps for another custodian. After a crash, run it again."""
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.custodian.daemon import copies_of
+    from p2pledger.custodian.erasure import (
+        EraseReport,
+        account_of,
+        check_order,
+        erase_in_replica,
+        proven_erasure,
+        remains,
+    )
+    from p2pledger.node.home.home import read_bounded
+    from p2pledger.primitives.ids import Bytes16, Millis
+
+    organisation = connection.organisation()
+
+    async def work(ledger: "LedgerClient") -> "tuple[Erasure, bytes]":
+        asked = await proven_erasure(ledger, erase_id)
+        return asked, await account_of(ledger, asked.custodian)
+
+    asked, account = connection.ask(organisation.account, work)
+    chain = connection.founding().chain
+    signed = check_order(read_bounded(order_file, 4 * 1024 * 1024), chain, account, asked)
+    order, papers = signed.order, _papers(connection)
+    copies = copies_of(connection.home(), asked.custodian)
+    steps = []
+    for step in erase_in_replica(signed, copies):
+        steps.append(step)
+        say(f"done: {step}")
+    assert not remains(order, [copies]), "what a store has deleted is not there"
+    if papers.report(erase_id) is None:
+        holder = Bytes16(organisation.custodian.organisation)
+        papers.keep(EraseReport(Bytes16(erase_id), holder, len(order.names), tuple(steps), Millis(now_ms())))
+    _show_report(connection, papers.report(erase_id))
+    say(f"next: p2pledger erase certify {erase_id.hex()}")
+
+
+@erase.command("certify")
+@ERASURE
+@with_connection
+def certify(connection: Connection, erase_id: bytes) -> None:
+    """Certify on the chain that this organisation has deleted everything, after 'erase run' or 'erase replica'."""
+    from p2pledger.cli.governance.tx import show_receipt
+    from p2pledger.custodian.erasure import certify as sign
+
+    papers = _papers(connection)
+    account = connection.organisation().account
+
+    async def work(ledger: "LedgerClient") -> "Receipt | None":
+        return await sign(ledger, papers, erase_id)
+
+    receipt = connection.ask(account, work)
+    if receipt is None:
+        say("the chain has this certificate already")
+    else:
+        show_receipt(connection, receipt.executed)
+
+
+@erase.command("recheck")
+@with_connection
+def recheck(connection: Connection) -> None:
+    """After a restore, delete again all records that were erased."""
+    from p2pledger.custodian.erasure import erased_parts
+    from p2pledger.custodian.erasure import recheck as delete_again
+    from p2pledger.custodian.ingest.commit import patient_of
+
+    house = _house(connection)
+    batches = list(house.vault.batches())
+
+    async def work(ledger: "LedgerClient") -> "dict[ErasedPart, Patient]":
+        parts = await erased_parts(ledger, batches)
+        return {part: await patient_of(ledger, house.vault.manifest(part.batch_id).pid) for part in parts}
+
+    parts = connection.ask(connection.organisation().account, work)
+    deleted = delete_again(house, parts)
+    connection.session.show({"batches": len(batches), "with erased records": len(parts), "deleted again": deleted})
+
+
+@erase.command("status")
+@click.option("--pid", type=Hex(16), help="The patient. [default: the wallet's owner; for members all open requests]")
+@language_option("With --wallet: the table in plain sentences of this language.")
+@with_connection
+def status(connection: Connection, pid: bytes | None, language: str | None) -> None:
+    """Show requests for erasure, the first due first."""
+    from p2pledger.audit import words
+    from p2pledger.cli.common.clock import now_ms
+
+    if connection.wallet_file is not None and pid is None:
+        pid = connection.persona().did
+    if connection.wallet_file is not None and (explainer := explainer_for(connection, language)):
+        told = [
+            {"erasure": one.request.erase_id, "when": moment(one.requested_ms), **explainer.deletion(one)}
+            for one in erasures_of(connection, pid)
+        ]
+        show_told(connection, explainer.language, told, ["erasure", "when", "who", "what", "now"])
+        return
+    cards = connection.members()
+    rows = [
+        {
+            "erasure": one.request.erase_id,
+            "pid": one.request.pid,
+            "asked": moment(one.requested_ms),
+            "due": moment(one.due_ms),
+            "overdue": one.decided is None and now_ms() >= one.due_ms,
+            "status": one.status,
+            "missing": [words.organisation(holder, cards) for holder in one.missing],
+            **words.erasure(one, cards, now_ms()),
+        }
+        for one in erasures_of(connection, pid)
+    ]
+    connection.session.show_all(rows, ["erasure", "asked by", "records", "due", "status", "now"])
+
+
+@erase.command("holder")
+@click.argument("name")
+@click.option("--leave", is_flag=True, help="This organisation keeps no more copies for NAME.")
+@with_connection
+def holder(connection: Connection, name: str, leave: bool) -> None:
+    """Register NAME as a holder of copies for this custodian. Holders must certify erasures.
+
+    The custodians in vault.replicas are registered by themselves; use this for others.
+    """
+    from p2pledger.health.records.erasure import HolderRegister
+    from p2pledger.primitives.ids import Bytes16
+
+    own, other = connection.organisation().custodian.organisation, connection.member(name).organisation
+    custodian, keeper = (other, own) if leave else (own, other)
+    try:
+        submit(connection, HolderRegister(Bytes16(custodian), Bytes16(keeper), not leave))
+    except Refused as error:
+        if leave or error.code is not Code.E_DUP:
+            raise
+        say(f"{name} is registered already")
+
+
+def _house(connection: Connection) -> "House":
+    from p2pledger.custodian.erasure import House
+
+    organisation = connection.organisation()
+    vault, chain = vault_of(connection, organisation), connection.founding().chain
+    return House(vault, chain, organisation.custodian, backups_of(connection), _papers(connection))
+
+
+def backups_of(connection: Connection) -> "Backups":
+    """The keys of the backups in the home."""
+    from p2pledger.custodian.backup import Backups
+
+    return Backups(connection.session.home / "vault-backups")
+
+
+def _papers(connection: Connection) -> "Papers":
+    from p2pledger.custodian.erasure import Papers
+
+    return Papers(connection.session.home / "erasures")
+
+
+def _erase_copies(connection: Connection, house: "House", order: "EraseOrder") -> None:
+    """At the replicas that answer; those that do not, and all of them to be sure, get the order by hand."""
+    import trio
+
+    from p2pledger.custodian.daemon import replicas_of
+
+    replicas = replicas_of(connection.home(), house.vault)
+    if not replicas.holders:
+        return
+    try:
+        trio.run(replicas.delete, order.names)
+        trio.run(replicas.keep, [batch for batch in order.batches if house.vault.has_batch(batch)])
+        say(f"done: copies at {', '.join(holder.name for holder in replicas.holders)}")
+    except Unavailable as error:
+        say(f"not done: {error}; run it again, or hand over the order (--order-to)")
+
+
+def _show_report(connection: Connection, report: "EraseReport | None") -> None:
+    assert report is not None, "what was carried out has its report"
+    connection.session.show(
+        {
+            "erasure": report.erase_id,
+            "deleted": report.names,
+            "steps": list(report.steps),
+            "finished": moment(report.finished_ms),
+            "report": report.certificate().report,
+        }
+    )

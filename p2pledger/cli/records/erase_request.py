@@ -1,0 +1,261 @@
+"""`p2pledger erase request` and `decide`: what is asked to be erased, and what its custodian answers."""
+
+import re
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, get_args
+
+import click
+
+from p2pledger.cli.common.connection import FILE, Connection, vault_of, with_connection
+from p2pledger.cli.common.output import say
+from p2pledger.cli.common.values import Hex
+from p2pledger.client.plurals import counted
+from p2pledger.health.vocabulary import ErasureBasis
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
+
+if TYPE_CHECKING:
+    from p2pledger.client.ledger import LedgerClient, Receipt
+    from p2pledger.custodian.erasure import EraseLetter
+    from p2pledger.custodian.erasure_versions import Plans
+    from p2pledger.health.records.commitments import RecordRef
+    from p2pledger.health.records.erasure import Erasure
+    from p2pledger.primitives.codec import Record
+    from p2pledger.wallet.keyring import Persona
+
+ERASURE = click.argument("erase_id", metavar="ERASURE", type=Hex(16))
+_BASES = click.Choice(get_args(ErasureBasis))
+_REFS = re.compile(r"([0-9a-fA-F]{32})(?:/([0-9]{1,5})(?:-([0-9]{1,5}))?)?")
+
+
+@click.command("request")
+@click.option(
+    "--record",
+    "texts",
+    required=True,
+    multiple=True,
+    metavar="BATCH/INDEX[-LAST]",
+    help="What to erase; repeat. Custodians can name a whole BATCH.",
+)
+@click.option("--pid", type=Hex(16), help="The patient, for proxies and custodians. [default: the wallet's owner]")
+@click.option("--custodian", "name", metavar="NAME", help="The custodian, for proxies. [default: --at]")
+@click.option(
+    "--letter", type=FILE, required=True, help="Write the letter here, which names the records to the custodian."
+)
+@with_connection
+def request(connection: Connection, texts: tuple[str, ...], pid: bytes | None, name: str | None, letter: Path) -> None:
+    """Request erasure as the patient or a proxy; without --wallet as the custodian, after its duty to keep records.
+
+    The chain learns how many records are meant, and not which. The letter is sealed to the custodian; hand it over by
+    any way.
+    """
+    from p2pledger.custodian.erasure import EraseLetter
+    from p2pledger.health.records.erasure import Asker
+    from p2pledger.node.home.home import write_new
+
+    asker: Asker
+    if connection.wallet_file is None:
+        home, asker = connection.home(), "custodian"
+        box, sizes = home.card.box, _batch_size(connection)
+        if pid is None:
+            raise InvalidInput("name the patient: --pid HEX")
+    else:
+        persona = connection.persona()
+        asker = "patient" if pid in (None, persona.did) else "proxy"
+        pid = persona.did if pid is None else pid
+        custodian = persona.organisation if name is None else connection.organisation_id(name)
+        box, sizes = box_of(connection, persona, custodian), _no_size
+    made = EraseLetter.of(pid, [ref for text in texts for ref in _refs(text, sizes)])
+    write_new(letter, made.sealed(box), 0o600)
+    submit(connection, made.request(asker))
+    say(f"erasure {made.erase_id.hex()} is requested. Give {letter} to the custodian; 'erase status' shows the answer")
+
+
+def box_of(connection: Connection, asking: "Persona", custodian: bytes) -> bytes:
+    """The key for letters to a custodian: by its card, or as the chain has it of one that joined later."""
+    from p2pledger.health import state_keys
+    from p2pledger.health.identity.directory import Organisation
+    from p2pledger.primitives import limits
+    from p2pledger.primitives.codec import decode
+
+    for card in connection.founding().genesis.cards:
+        if card.organisation == custodian:
+            return card.box
+
+    async def work(ledger: "LedgerClient") -> bytes:
+        _, data = await ledger.state(state_keys.organisation(custodian))
+        if data is None:
+            raise Unavailable(f"no checkpoint has organisation {custodian.hex()} yet: try again soon")
+        return decode(Organisation, data, limits.STATE_VALUE_BYTES_MAX).box
+
+    return connection.ask(asking.signing, work)
+
+
+@click.command("decide")
+@ERASURE
+@click.option("--letter", type=FILE, help="The patient's letter; not needed to refuse everything.")
+@click.option("--refuse", is_flag=True, help="Erase nothing.")
+@click.option("--keep", "kept", multiple=True, metavar="BATCH/INDEX[-LAST]", help="Keep these; repeat.")
+@click.option("--basis", type=_BASES, help="The legal basis for keeping records.")
+@click.option("--reason", type=Hex(32), help="Commitment to the written answer to the patient.")
+@with_connection
+def decide(
+    connection: Connection,
+    erase_id: bytes,
+    letter: Path | None,
+    refuse: bool,
+    kept: tuple[str, ...],
+    basis: Any,
+    reason: bytes | None,
+) -> None:
+    """As the custodian, accept or refuse a request. From then on nobody can open the records that you accept.
+
+    Custodians in vault.replicas that are not registered as holders yet are registered first. After an interruption,
+    give the same decision again.
+    """
+    from p2pledger.cli.records.vault import enter_keepers
+    from p2pledger.custodian.erasure import EraseLetter, letters_of, parts_of
+    from p2pledger.health.records.erasure import EraseDecision
+    from p2pledger.node.home.home import read_bounded
+    from p2pledger.primitives.ids import Bytes16, Bytes32
+    from p2pledger.records.version_history import Lineage
+
+    if (basis is None) == (refuse or bool(kept)):
+        raise InvalidInput("--refuse and --keep need --basis; without them leave it out")
+    why = None if reason is None else Bytes32(reason)
+    if refuse:
+        submit(connection, EraseDecision(Bytes16(erase_id), "refuse", basis, (), None, why))
+        _plans(connection).finish(erase_id)  # of a decision that did not reach the chain
+        return
+    if letter is None:
+        raise InvalidInput("--letter FILE is needed: only the letter names the records")
+    if _go_on(connection, erase_id):
+        return
+    asked = _asked(connection, erase_id)
+    box = connection.organisation().custodian.box
+    opened = EraseLetter.opened(read_bounded(letter, 4 * 1024 * 1024), box, asked.request)
+    sizes = _batch_size(connection)
+    staying = {ref for text in kept for ref in _refs(text, sizes)}
+    unknown = staying - set(opened.refs)
+    if unknown:
+        raise InvalidInput(f"the request does not include record {min(map(str, unknown))}")
+    connection.ask(connection.organisation().account, partial(enter_keepers, connection))
+    leaving = [ref for ref in opened.refs if ref not in staying]
+    versions = Lineage(vault_of(connection, connection.organisation()).chart(asked.request.pid)).others(leaving)
+    _tell_copies(connection, asked.request.pid, [*leaving, *versions])
+    parts = parts_of(leaving, sizes)
+    salt = None if staying else opened.salt
+    verdict = EraseDecision(Bytes16(erase_id), "partial" if staying else "accept", basis, parts, salt, why)
+    if not versions:
+        submit(connection, verdict)
+        _plans(connection).finish(erase_id)
+        say(f"next: p2pledger erase run {erase_id.hex()}")
+        return
+    # Nobody can read them from now on; what is left of them goes by requests of the custodian's own.
+    plans = _plans(connection)
+    if {ref for one in plans.of(erase_id) for ref in one.refs} != set(versions):  # what was sent may still arrive
+        plans.keep(erase_id, tuple(letters_of(asked.request.pid, versions)))
+    first, *_ = plans.of(erase_id)
+    submit(connection, verdict, *_accepted(connection, first))
+    _go_on(connection, erase_id)
+
+
+def _accepted(connection: Connection, letter: "EraseLetter") -> "list[Record]":
+    """A request of the custodian's own, and its answer."""
+    from p2pledger.custodian.erasure import parts_of
+    from p2pledger.health.records.erasure import EraseDecision
+
+    parts = parts_of(letter.refs, _batch_size(connection))
+    return [letter.request("custodian"), EraseDecision(letter.erase_id, "accept", None, parts, letter.salt)]
+
+
+def _go_on(connection: Connection, erase_id: bytes) -> bool:
+    """Send what is left of a decision that has begun; whether it had."""
+    plans = _plans(connection)
+    letters = plans.of(erase_id)
+    sent = {one.request.erase_id for one in erasures_of(connection, letters[0].pid)} if letters else set[bytes]()
+    if not letters or letters[0].erase_id not in sent:
+        return False
+    for one in letters:
+        if one.erase_id not in sent:
+            submit(connection, *_accepted(connection, one))
+    plans.finish(erase_id)
+    others = ", then ".join(one.erase_id.hex() for one in letters)
+    say(f"next: p2pledger erase run {erase_id.hex()}, and once that is certified {others}")
+    versions = sum(len(one.refs) for one in letters)
+    say(f"what comes after the first is about {counted(versions, 'other version')} of these records")
+    return True
+
+
+def _plans(connection: Connection) -> "Plans":
+    from p2pledger.custodian.erasure_versions import Plans
+
+    return Plans(connection.session.home / "erasures")
+
+
+def _tell_copies(connection: Connection, pid: bytes, refs: "list[RecordRef]") -> None:
+    from p2pledger.custodian.erasure import further_copies
+
+    found = further_copies(vault_of(connection, connection.organisation()), pid, set(refs))
+    if found:
+        more = f" and {len(found) - 3} more" if len(found) > 3 else ""
+        say(
+            f"warning: other copies or versions of these records stay, because nobody asked to erase them: "
+            f"{', '.join(map(str, found[:3]))}{more}"
+        )
+
+
+def submit(connection: Connection, *operations: "Record") -> None:
+    from p2pledger.cli.governance.tx import show_receipt
+
+    async def work(ledger: "LedgerClient") -> "Receipt":
+        return await ledger.submit(*operations)
+
+    show_receipt(connection, connection.ask(connection.signer(), work).executed)
+
+
+def erasures_of(connection: Connection, pid: bytes | None) -> "list[Erasure]":
+    async def work(ledger: "LedgerClient") -> "list[Erasure]":
+        return await ledger.erasures(pid)
+
+    return connection.ask(connection.signer(), work)
+
+
+def _asked(connection: Connection, erase_id: bytes) -> "Erasure":
+    for one in erasures_of(connection, None):
+        if one.request.erase_id == erase_id:
+            return one
+    raise Rejected(Code.E_NOT_FOUND, f"no request {erase_id.hex()} waits for a decision; see 'erase status'")
+
+
+def _refs(text: str, size: Any) -> "list[RecordRef]":
+    """BATCH/INDEX, BATCH/FIRST-LAST, or BATCH where its size is known. Raises InvalidInput."""
+    from p2pledger.health.records.commitments import RecordRef
+
+    match = _REFS.fullmatch(text)
+    if match is None:
+        raise InvalidInput(f"record {text!r} is not BATCH/INDEX or BATCH/FIRST-LAST")
+    batch = bytes.fromhex(match[1])
+    if match[2] is None:
+        return [RecordRef(batch, index) for index in range(size(batch))]
+    first = int(match[2])
+    last = int(match[3] or match[2])
+    if last < first:
+        raise InvalidInput(f"record {text!r}: {last} is before {first}")
+    return [RecordRef(batch, index) for index in range(first, last + 1)]
+
+
+def _no_size(batch: bytes) -> int:
+    raise InvalidInput(f"only the custodian knows the size of batch {batch.hex()}; use {batch.hex()}/FIRST-LAST")
+
+
+def _batch_size(connection: Connection) -> Any:
+    """How many records a batch of this house's vault has."""
+
+    vault = vault_of(connection, connection.organisation())
+
+    def size(batch: bytes) -> int:
+        manifest = vault.manifest(batch)
+        return len(manifest.entries) + len(manifest.erased)
+
+    return size

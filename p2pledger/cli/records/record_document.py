@@ -1,0 +1,88 @@
+"""`p2pledger record document`: a file that is no FHIR resource becomes a record."""
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from p2pledger.cli.common.connection import Connection, vault_of, with_connection
+from p2pledger.cli.common.output import say
+from p2pledger.cli.records.patients import patients_given
+from p2pledger.cli.records.record_ingest import ONE_TIME, WITHOUT_RELEASE, deposit_all, origin_of
+
+if TYPE_CHECKING:
+    from p2pledger.client.ledger import LedgerClient, Receipt
+
+
+@click.command("document")
+@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.option("--patient", required=True, metavar="PID[:BOXKEY]|CARD", help="The patient's card or pid.")
+@click.option("--date", required=True, help="When it was so for the patient, like 2022-03-05 or 2022.")
+@click.option(
+    "--label",
+    "labels",
+    multiple=True,
+    required=True,
+    help="N if it is not sensitive, R if it is, or why: a sensitivity code of HL7 like PSY or HIV; repeat.",
+)
+@click.option("--media-type", metavar="TYPE", help="Like application/pdf. [default: by its content and name]")
+@click.option("--author", "authors", multiple=True, metavar="TYPE/ID", help="Who made it, like Practitioner/7; repeat.")
+@click.option("--encounter", metavar="ID", help="The FHIR id of the encounter that it belongs to.")
+@click.option("--id", "identifier", metavar="ID", help="The FHIR id of its DocumentReference, for consents to name it.")
+@ONE_TIME
+@WITHOUT_RELEASE
+@with_connection
+def document(
+    connection: Connection,
+    file: Path,
+    patient: str,
+    date: str,
+    labels: tuple[str, ...],
+    media_type: str | None,
+    authors: tuple[str, ...],
+    encounter: str | None,
+    identifier: str | None,
+    one_time: bool,
+    without_release: bool,
+) -> None:
+    """Seal FILE as a record: a PDF, a picture, DICOM, C-CDA, CSV or anything else up to 16 MiB.
+
+    Nobody reads from it what consents need to know: you state it.
+    """
+    from p2pledger.cli.records.vault import enter_keepers
+    from p2pledger.custodian.daemon import replicas_of
+    from p2pledger.custodian.ingest import documents
+    from p2pledger.custodian.ingest.reingest import ChartStanding
+    from p2pledger.node.home.home import read_bounded
+    from p2pledger.primitives import limits
+    from p2pledger.records.media import media_type_of
+
+    data = read_bounded(file, limits.FHIR_RESOURCE_BYTES_MAX)
+    stated = documents.Stated(date, [label.upper() for label in labels], authors, encounter, identifier)
+    item = documents.document(data, media_type or media_type_of(data, file.name), stated)
+    custodian = connection.organisation()
+    vault = vault_of(connection, custodian)
+    given = {"": patients_given([patient], None)[None]}
+    origin, people = origin_of(connection, vault, given, one_time, without_release)
+    standing = None
+    if origin.tells_reasons:
+        standing = ChartStanding(vault, people[""].pid, origin, knows_versions=True)
+    made = documents.prepare_document(item, origin, people[""], standing)
+
+    async def commit(ledger: "LedgerClient") -> "Receipt":
+        await enter_keepers(connection, ledger)
+        return await documents.commit_document(ledger, vault, made, standing, replicas_of(connection.home(), vault))
+
+    receipt = connection.ask(custodian.account, commit)
+    (entry,) = made.manifest.entries
+    row = {
+        "record": str(made.manifest.ref(0)),
+        "pid": made.operation.pid,
+        "media type": entry.media_type,
+        "labels": list(entry.labels),
+        "height": receipt.executed.receipt.height,
+    }
+    connection.session.show_all([row], list(row))
+    say("committed, proven")
+    if one_time:
+        deposit_all(connection, vault, [made.operation.batch_id])

@@ -1,0 +1,248 @@
+"""`p2pledger vault`: where sealed records lie; copies at other custodians; who proves to hold what."""
+
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from p2pledger.cli.common.connection import FILE, Connection, node_at, own_node, with_connection
+from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.values import Hex
+from p2pledger.client.plurals import counted
+from p2pledger.primitives.errors import InvalidInput, Unavailable
+from p2pledger.primitives.ids import Bytes16
+
+if TYPE_CHECKING:
+    from p2pledger.client.ledger import LedgerClient
+    from p2pledger.custodian.repair import Restored
+    from p2pledger.node.home.home import Home
+    from p2pledger.records.vault import Vault
+    from p2pledger.vault.connection import VaultAddress
+    from p2pledger.vault.replicas import Replicas
+
+SAMPLE = 100
+"""A holder that has lost one object in fifty is found out by a hundred questions in 87 of 100 audits."""
+
+
+@click.group(cls=CommandGroup)
+def vault() -> None:
+    """Serve, copy, audit and repair the vault of sealed records."""
+
+
+@vault.command("serve")
+@with_connection
+def serve(connection: Connection) -> None:
+    """Serve this home's vault to permitted readers, and keep copies for other custodians. SIGTERM stops it."""
+    import trio
+
+    from p2pledger.custodian.daemon import serve_vault
+    from p2pledger.custodian.node_client import OwnNode
+    from p2pledger.node.monitoring.logs import configure_logs
+    from p2pledger.node.process import become_daemon
+
+    become_daemon()
+    home, wallet = connection.home(), connection.organisation()
+    configure_logs(home.config.node.log_level, home.config.node.log_format)
+    node = OwnNode(home, lambda: own_node(home), wallet.account)
+    trio.run(serve_vault, home, home_vault(connection, home), node)
+
+
+@vault.command("put")
+@click.argument("files", nargs=-1, required=True, type=FILE)
+@with_connection
+def put(connection: Connection, files: tuple[Path, ...]) -> None:
+    """Put FILES, sealed objects or capsules from a backup, into the vault and its replicas."""
+    from p2pledger.node.home.home import read_bounded
+    from p2pledger.primitives.crypto import sha256
+    from p2pledger.vault.objects import OBJECT_BYTES_MAX
+
+    replicas = _replicas(connection)
+    names = {}
+    for path in files:
+        try:
+            data = read_bounded(path, OBJECT_BYTES_MAX)
+        except FileNotFoundError as error:
+            raise InvalidInput(f"{path} does not exist") from error
+        names[sha256(data)] = path
+        replicas.own.put(sha256(data), data)
+    kept = _run(replicas.keep, list(names))
+    connection.session.show_all([{"name": name, "file": path} for name, path in names.items()], ["name", "file"])
+    _say_failures(kept.failures)
+    say(f"{counted(len(names), 'object')}, {counted(kept.copies, 'durable copy', 'durable copies')} of each")
+
+
+@vault.command("get")
+@click.argument("name", type=Hex(16, 32))
+@click.option("--to", "target", type=FILE, required=True, help="Write the sealed bytes here.")
+@with_connection
+def get(connection: Connection, name: bytes, target: Path) -> None:
+    """Fetch the sealed object or manifest NAME from this vault or any copy, and check it."""
+    from p2pledger.node.home.home import write_new
+
+    data = _run(_replicas(connection).get, name)
+    write_new(target, data, 0o600)
+    say(f"{name.hex()}: {len(data)} sealed bytes")
+
+
+@vault.command("list")
+@with_connection
+def list_(connection: Connection) -> None:
+    """List this vault's manifests, and the objects and capsules that they name."""
+    from p2pledger.records.vault import names_of
+
+    ours = home_vault(connection, connection.home())
+    rows: list[dict[str, object]] = []
+    known = set()
+    for batch in ours.batches():
+        rows.append({"name": batch, "kind": "manifest", "record": ""})
+        manifest = ours.manifest(batch)
+        for entry in manifest.entries:
+            ref = manifest.ref(entry.index)
+            for kind, name in zip(("object", "capsule"), names_of(entry), strict=False):
+                known.add(name)
+                rows.append({"name": name, "kind": kind if ours.store.has(name) else f"{kind}, missing", "record": ref})
+    rows += [
+        {"name": name, "kind": "named by no manifest", "record": ""}
+        for name in ours.store.names()
+        if name not in known and len(name) == 32
+    ]
+    connection.session.show_all([{**row, "record": str(row["record"])} for row in rows], ["name", "kind", "record"])
+
+
+@vault.command("audit")
+@click.option(
+    "--sample", type=click.IntRange(1, 4096), default=SAMPLE, show_default=True, help="How many objects to ask for."
+)
+@with_connection
+def audit(connection: Connection, sample: int) -> None:
+    """Have this vault and all replicas prove that they hold random objects. Status 1: one did not.
+
+    Batches that are on the chain but not in the vault count as lost.
+    """
+    from p2pledger.cli.common.clock import now_ms
+    from p2pledger.custodian.daemon import committed_batches, note_audit
+
+    home = connection.home()
+    ours = home_vault(connection, home)
+    committed = committed_batches(home)
+    if committed is None:
+        say("this home has no node's state, so missing batches cannot be found")
+    unlisted = sorted(set(committed or ()).difference(ours.batches()))
+    findings = _run(_replicas(connection).audit, ours.wanted(), sample, unlisted)
+    note_audit(home, findings, now_ms())
+    rows = [
+        {
+            "holder": one.holder,
+            "asked": one.asked,
+            "held": one.held,
+            "missing": [name.hex() for name in one.missing],
+            "says": one.failure or ("all held" if one.is_good else "lost or changed"),
+        }
+        for one in findings
+    ]
+    connection.session.show_all(rows, ["holder", "asked", "held", "says"])
+    for one in findings:
+        for name in one.missing:
+            say(f"{one.holder} does not hold {name.hex()}")
+    if not all(one.is_good for one in findings):
+        restore = " --restore, or p2pledger backup restore: whole batches are gone" if unlisted else ""
+        say(f"to repair it: p2pledger vault repair{restore}")
+        raise click.exceptions.Exit(1)
+
+
+@vault.command("repair")
+@click.option("--restore", is_flag=True, help="After the vault was lost, fetch everything that replicas keep for it.")
+@with_connection
+def repair(connection: Connection, restore: bool) -> None:
+    """Restore missing objects, here and at all replicas, from any whole copy.
+
+    Erased records stay erased: the chain is asked about each batch first.
+    """
+    from p2pledger.custodian.repair import mend, nothing_erased, proven_erased
+
+    organisation, ours = connection.organisation(), home_vault(connection, connection.home())
+    replicas = _replicas(connection)
+
+    async def work(ledger: "LedgerClient") -> "Restored":
+        await enter_keepers(connection, ledger)
+        known = await replicas.known() if restore else ()
+        return await mend(ours, organisation.custodian, replicas, partial(proven_erased, ledger), known)
+
+    if replicas.holders:
+        done = connection.ask(organisation.account, work)
+    else:
+        done = _run(mend, ours, organisation.custodian, replicas, nothing_erased)
+    mended = done.mended
+    connection.session.show(
+        {
+            "wanted": done.wanted,
+            "restored": mended.restored,
+            **{f"sent to {name}": count for name, count in mended.sent.items()},
+            "lost": [name.hex() for name in mended.lost],
+            "erased, not restored": len(done.erased),
+        }
+    )
+    if done.erased:
+        say(
+            f"erased records still have {counted(len(done.erased), 'object')}: 'erase recheck' here, "
+            "'erase replica' there"
+        )
+    if done.unnamed:
+        say(f"{counted(done.unnamed, 'object')} without a manifest stayed at replicas")
+    _say_failures(mended.failures)
+    if mended.lost:
+        raise Unavailable(
+            f"{counted(len(mended.lost), 'object is', 'objects are')} lost everywhere; "
+            "restore from a backup with 'vault put'"
+        )
+    if mended.failures:
+        raise Unavailable(
+            f"{counted(len(mended.failures), 'replica is', 'replicas are')} not complete; try again when all are back"
+        )
+
+
+async def enter_keepers(connection: Connection, ledger: "LedgerClient") -> None:
+    """Have those who keep copies for this house entered as holders, and say who was entered."""
+    from p2pledger.custodian.daemon import keepers_of
+    from p2pledger.custodian.ingest.commit import register_holders
+
+    names = keepers_of(connection.home())
+    custodian = connection.organisation().custodian.organisation
+    for keeper in await register_holders(ledger, custodian, list(names)):
+        say(f"{names[Bytes16(keeper)]} is registered as a holder of copies, and will certify erasures")
+
+
+def home_vault(connection: Connection, home: "Home") -> "Vault":
+    """The vault of a home, in its folder or bucket."""
+    from p2pledger.custodian.daemon import own_store
+    from p2pledger.records.vault import Vault
+
+    return Vault(own_store(home), connection.organisation().custodian.box, home.layout.charts, home.layout.withheld)
+
+
+def vault_address(connection: Connection, text: str) -> "VaultAddress":
+    """The vault service in HOST:PORT=NODE, which answers with the key of its member's node; raises InvalidInput."""
+    from p2pledger.vault.connection import VaultAddress
+
+    epochs = connection.epochs()
+    node = node_at(text, epochs.charters, "vault")
+    return VaultAddress(epochs.names.get(node.key, f"node {node.key[:4].hex()}"), node.host, node.port, node.key)
+
+
+def _replicas(connection: Connection) -> "Replicas":
+    from p2pledger.custodian.daemon import replicas_of
+
+    home = connection.home()
+    return replicas_of(home, home_vault(connection, home))
+
+
+def _run(work: Any, *arguments: Any) -> Any:
+    import trio
+
+    return trio.run(work, *arguments)
+
+
+def _say_failures(failures: "tuple[str, ...] | list[str]") -> None:
+    for failure in failures:
+        say(f"not complete: {failure}")

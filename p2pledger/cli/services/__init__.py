@@ -1,0 +1,1 @@
+"""Commands that run the FHIR gateway, the portal and e-mail notices."""

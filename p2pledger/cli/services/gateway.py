@@ -1,0 +1,240 @@
+"""`p2pledger gateway`: FHIR over HTTP for the systems that a hospital has."""
+
+import gc
+from importlib.util import find_spec
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from p2pledger.cli.common.connection import FILE, Connection, with_connection
+from p2pledger.cli.common.output import CommandContext, CommandGroup, say, with_session
+from p2pledger.client.plurals import counted
+from p2pledger.primitives.errors import ConfigError, InvalidInput
+
+if TYPE_CHECKING:
+    from p2pledger.client.ledger import LedgerClient
+    from p2pledger.client.organisations import KeyedMember
+    from p2pledger.gateway.wiring import GatewaySetup
+    from p2pledger.primitives.ids import NodeId
+
+FOLDER = click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
+_HEADER = "Authorization: Bearer "
+_LIBRARIES = ("anycorn", "starlette", "httpx2")
+
+
+@click.group(cls=CommandGroup)
+def gateway() -> None:
+    """Serve FHIR R4 in front of a hospital's own server: consents are enforced and accesses logged."""
+    missing = [name for name in _LIBRARIES if find_spec(name) is None]
+    if missing:
+        raise ConfigError(f"the gateway needs {', '.join(missing)}: pip install 'p2pledger[gateway]'")
+
+
+@gateway.command("init")
+@FOLDER
+@click.option("--base", required=True, metavar="URL", help="By which clients will know the gateway.")
+@click.option("--upstream", required=True, metavar="URL", help="The FHIR R4 server behind.")
+@click.option("--issuer", required=True, metavar="URL", help="The identity provider, as its tokens name it.")
+@with_connection
+def init(connection: Connection, folder: Path, base: str, upstream: str, issuer: str) -> None:
+    """Make FOLDER with settings and keys for a gateway of this home's member. It may go to another machine."""
+    from p2pledger.gateway.folder import Addresses, create
+
+    home = connection.home()
+    name = home.card.name if home.is_founder else home.node.hex()  # by which others find it
+    listen = home.config.client_listen
+    where = Addresses(base, upstream, issuer, f"{listen}={name}", f"{home.config.vault_listen}={name}")
+    account = create(folder, where, home.layout.genesis.read_bytes(), home.card.organisation)
+    say(
+        f"{folder} is ready. Let it ask the vault service: in {home.layout.config}, under [vault.gateways], write\n"
+        f'  fhir = "{account.hex()}"\nand in the staff list the line gateway,clerk,'
+    )
+
+
+@gateway.command("check")
+@FOLDER
+@with_session
+def check(session: CommandContext, folder: Path) -> None:
+    """Check the settings in FOLDER, and whoever the gateway needs. Status 1: something is wrong."""
+    import trio
+
+    from p2pledger.gateway.health import check_house
+
+    rows = trio.run(check_house, house_in(session, folder))
+    session.show_all([{"checked": name, "says": said} for name, said in rows.items()], ["checked", "says"])
+    if any(said != "ok" for said in rows.values()):
+        raise click.exceptions.Exit(1)
+
+
+@gateway.command("keep")
+@FOLDER
+@click.argument("cards", nargs=-1, required=True, type=FILE)
+@with_session
+def keep(session: CommandContext, folder: Path, cards: tuple[Path, ...]) -> None:
+    """Hand CARDS, consent cards of patients, to the house's office, which shows them for its staff."""
+    import trio
+
+    from p2pledger.cli.consents.consent import read_card
+    from p2pledger.gateway.wiring import hand_over
+
+    trio.run(hand_over, house_in(session, folder), [read_card(path) for path in cards])
+    say(f"{counted(len(cards), 'consent card is', 'consent cards are')} kept")
+
+
+@gateway.command("start")
+@click.argument("folder", required=False, type=click.Path(file_okay=False, path_type=Path))
+@click.option("--vault", "vaults", multiple=True, metavar="HOST:PORT=NAME", help="With --wallet: who has your records.")
+@click.option(
+    "--port", type=click.IntRange(0, 65_535), default=8443, show_default=True, help="With --wallet: on this machine."
+)
+@with_connection
+def start(connection: Connection, folder: Path | None, vaults: tuple[str, ...], port: int) -> None:
+    """Run the gateway in FOLDER, or one for the owner of --wallet alone. SIGTERM stops it."""
+    import trio
+
+    from p2pledger.gateway.serve import run
+    from p2pledger.node.monitoring.logs import configure_logs
+    from p2pledger.node.process import become_daemon
+
+    if folder is None:
+        _start_own(connection, vaults, port)
+        return
+    house = house_in(connection.session, folder)
+    become_daemon()
+    configure_logs(house.config.log_level, house.config.log_format)
+    gc.freeze()  # or each full collection walks through all modules, while every answer waits
+    trio.run(run, house)
+
+
+def _start_own(connection: Connection, vaults: tuple[str, ...], port: int) -> None:
+    """A patient's, for the programs on this machine."""
+    import tempfile
+
+    import trio
+
+    from p2pledger.cli.records.vault import vault_address
+    from p2pledger.gateway.patient_gateway import OwnCustodian, OwnGateway
+    from p2pledger.gateway.serve import run_own
+    from p2pledger.node.monitoring.logs import configure_logs
+
+    if connection.wallet_file is None or not vaults:
+        raise InvalidInput("name the gateway's FOLDER; patients use --wallet FILE and --vault HOST:PORT=NAME")
+    wallet, custodians = connection.wallet(), list[OwnCustodian]()
+    for text in vaults:
+        where = vault_address(connection, text)
+        member = _member_of(connection, where.node)
+        if member is None:
+            raise InvalidInput(f"--vault {text} names no member's node")
+        custodians.append(OwnCustodian(member.name, wallet.at(member.organisation), where))
+    token = connection.wallet_file.with_name(f"{connection.wallet_file.name}.token")
+    configure_logs("warning", "console")
+    with tempfile.TemporaryDirectory(prefix="p2pledger-own-") as folder:
+        own = OwnGateway(own_token(token), custodians, connection.nodes(), connection.epochs(), Path(folder))
+
+        def started(urls: list[str]) -> None:
+            for url in urls:
+                say(f"curl -H @{token} {url}/Patient")
+
+        trio.run(run_own, own, port, started)
+
+
+@gateway.command("try")
+@click.option("--once", is_flag=True, help="End after the examples have been tried.")
+@click.option("--vault", is_flag=True, help="With records in a vault, and no FHIR server.")
+def try_(once: bool, vault: bool) -> None:
+    """Run a consortium, a hospital's systems and the gateway here, and print requests to try. Demonstration only."""
+    import trio
+
+    from p2pledger.demo.gateway import try_out
+    from p2pledger.node.monitoring.logs import configure_logs
+
+    configure_logs("error", "console")
+    trio.run(lambda: try_out(click.echo, once=once, vault=vault), restrict_keyboard_interrupt_to_checkpoints=True)
+
+
+def own_token(path: Path) -> str:
+    """What programs show to a patient's gateway, in a file that curl reads as a header; made where there is none.
+
+    Delete it for another one. Raises ConfigError where others can read it.
+    """
+    import secrets
+
+    from p2pledger.storage.files import create_private, read_private
+
+    if not path.exists():
+        create_private(path, f"{_HEADER}{secrets.token_urlsafe(32)}\n".encode())
+    return read_private(path, 1024).decode().strip().removeprefix(_HEADER)
+
+
+def house_in(session: CommandContext, folder: Path) -> "GatewaySetup":
+    """What the settings in a folder name."""
+    from p2pledger.cli.records.vault import vault_address
+    from p2pledger.gateway.config import load_config
+    from p2pledger.gateway.federation.client import OtherHouse
+    from p2pledger.gateway.folder import GENESIS
+    from p2pledger.gateway.wiring import GatewaySetup, Neighbour
+
+    config = load_config(folder)
+    connection = Connection(session, folder / GENESIS, config.ledger.nodes, None, None)
+    founding, nodes = connection.founding(), connection.nodes()
+    office, others = vault_address(connection, config.ledger.office), list[Neighbour]()
+    card = _member_of(connection, nodes[0].key)
+    if card is None:
+        raise ConfigError(f"ledger.nodes begins with {config.ledger.nodes[0]!r}, which is no member's node")
+    for name, one in config.vault.custodians.items():
+        where = vault_address(connection, one.office)
+        neighbour = _member_of(connection, where.node)
+        if neighbour is None:
+            raise ConfigError(f"vault.custodians.{name}.office = {one.office!r} names no member's node")
+        others.append(Neighbour(name, neighbour.organisation, where, one.people))
+    houses = [
+        OtherHouse(name, _named(connection, f"houses.{name}.member", one.member), one.base.rstrip("/"), one.people)
+        for name, one in config.houses.items()
+    ]
+    guests = () if config.overlay is None else config.overlay.welcome
+    welcome = frozenset(_named(connection, "overlay.welcome", name) for name in guests)
+    named = {one.organisation: config.vault.custodians[one.name].stand_in for one in others}
+    named[card.organisation] = config.vault.stand_in
+    stand_ins = {whose: vault_address(connection, text) for whose, text in named.items() if text}
+    return GatewaySetup(folder, config, founding, card, nodes, office, others, houses, welcome, stand_ins=stand_ins)
+
+
+def _named(connection: Connection, setting: str, name: str) -> bytes:
+    """The organisation of this name. Raises ConfigError, and Unreachable as `_all_members` does."""
+    known = {one.name: one.organisation for one in connection.founding().genesis.cards}
+    if name not in known:
+        known |= {one.name: one.organisation for one in _all_members(connection)}
+    if name not in known:
+        raise ConfigError(f"{setting} = {name!r} names no member")
+    return known[name]
+
+
+def _all_members(connection: Connection) -> "list[KeyedMember]":
+    """Also those whom the genesis does not have: the nodes are asked. Raises Unreachable."""
+    import secrets
+
+    from p2pledger.client.organisations import later_members
+    from p2pledger.primitives.crypto import SigningKey
+
+    async def ask(ledger: "LedgerClient") -> "list[KeyedMember]":
+        await ledger.learn_charters()
+        return [*connection.founding().genesis.cards, *await later_members(ledger)]
+
+    return connection.ask(SigningKey(secrets.token_bytes(32)), ask)
+
+
+def _member_of(connection: Connection, node: "NodeId") -> "KeyedMember | None":
+    """Whose node this is. The nodes are asked about those whom the genesis does not have; raises Unreachable."""
+    cards, epochs = connection.founding().genesis.cards, connection.epochs()
+
+    def organisation() -> bytes | None:
+        members = epochs.charters.newest.validators.members
+        return next((seat.organisation for seat in members if seat.node == node), None)
+
+    ours = organisation()
+    founder = next((card for card in cards if card.organisation == ours or (ours is None and card.node == node)), None)
+    if founder is not None:
+        return founder
+    known = _all_members(connection)
+    return next((one for one in known if one.organisation == organisation()), None)

@@ -1,0 +1,134 @@
+"""`p2pledger pages notices`: e-mail for patients who want to hear when somebody has asked for their records."""
+
+import os
+import re
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from p2pledger.cli.common.connection import FILE, Connection, with_connection
+from p2pledger.cli.common.output import say
+from p2pledger.cli.common.values import Hex
+from p2pledger.primitives.errors import ConfigError
+
+if TYPE_CHECKING:
+    from p2pledger.portal.notices.messages import Letterhead
+    from p2pledger.portal.notices.smtp import MailServer, Security
+
+USER, PASSWORD = "P2PLEDGER_SMTP_USER", "P2PLEDGER_SMTP_PASSWORD"
+
+
+@click.group()
+def notices() -> None:
+    """E-mail that tells patients of accesses."""
+
+
+@notices.command("serve")
+@click.option("--smtp", required=True, metavar="HOST:PORT", help="The organisation's mail server.")
+@click.option(
+    "--smtp-security",
+    "security",
+    type=click.Choice(["starttls", "tls", "none"]),
+    default="starttls",
+    show_default=True,
+    help="'none' only for a server on this machine.",
+)
+@click.option("--smtp-ca", "authorities", type=FILE, help="Trust these certificates instead of the system's.")
+@click.option("--sender", required=True, metavar="ADDRESS", help="Whom the e-mails are from.")
+@click.option("--pages", "link", required=True, metavar="URL", help="Where patients find the pages.")
+@click.option(
+    "--bundle-seconds",
+    "bundle_s",
+    type=click.IntRange(1, 86_400),
+    default=900,
+    show_default=True,
+    help="A patient gets at most one notice in this time.",
+)
+@click.option("--listen", default="127.0.0.1:7429", show_default=True, help="For 'pages serve --notices'.")
+@with_connection
+def serve(
+    connection: Connection,
+    smtp: str,
+    security: "Security",
+    authorities: Path | None,
+    sender: str,
+    link: str,
+    bundle_s: int,
+    listen: str,
+) -> None:
+    """Send notices until Ctrl-C.
+
+    Patients switch them on under "This device". It needs the organisation's keys. User and password for the mail
+    server come from P2PLEDGER_SMTP_USER and P2PLEDGER_SMTP_PASSWORD.
+    """
+    from p2pledger.node.config import Address
+    from p2pledger.node.monitoring.logs import configure_logs
+    from p2pledger.portal.notices.messages import Letterhead
+    from p2pledger.portal.notices.smtp import MailServer
+
+    if not Address.parse(listen).is_loopback:
+        raise ConfigError(f"--listen {listen} would carry addresses unencrypted: use 127.0.0.1, behind an HTTPS proxy")
+    if not re.fullmatch(r"https?://[!-~]{1,500}", link):
+        raise ConfigError(f"--pages {link!r} is no web address")
+    server = MailServer(Address.parse(smtp), security, sender, _login(), authorities)
+    home = connection.home()
+    configure_logs(home.config.node.log_level, home.config.node.log_format)
+    _run(connection, server, Letterhead(home.card.name, link), bundle_s, listen)
+
+
+@notices.command("end")
+@click.argument("pid", type=Hex(16))
+@with_connection
+def end(connection: Connection, pid: bytes) -> None:
+    """Delete a patient's address. For those who cannot do it themselves any more."""
+    from p2pledger.portal.notices.addresses import open_addresses
+
+    custodian = connection.organisation().custodian
+    with open_addresses(_folder(connection), custodian) as book:
+        had_one = book.get(pid) is not None
+        book.remove(pid)
+    connection.session.show({"deleted": had_one})
+
+
+def _run(connection: Connection, server: "MailServer", head: "Letterhead", bundle_s: int, listen: str) -> None:
+    from functools import partial
+
+    import trio
+
+    from p2pledger.client.feed import open_feed
+    from p2pledger.client.ledger import LedgerClient
+    from p2pledger.portal.app import serve_pages
+    from p2pledger.portal.notices.addresses import open_addresses
+    from p2pledger.portal.notices.preferences import WishDesk
+    from p2pledger.portal.notices.sender import NoticeSender
+    from p2pledger.portal.notices.server import notices_app
+    from p2pledger.storage.home_lock import exclusive_lock
+
+    house, folder = connection.organisation(), _folder(connection)
+
+    async def work(ledger: LedgerClient) -> None:
+        feed = partial(open_feed, ledger.founding, ledger.nodes, house.account, ["access"], epochs=ledger.epochs)
+        sender = NoticeSender(ledger, feed, book, server, head, bundle_s)
+        desk = WishDesk(house.organisation, ledger, book, server, head, sender.look_at)
+        async with trio.open_nursery() as nursery:
+            (address, *_) = await nursery.start(serve_pages, notices_app(desk), listen)
+            say(f"notices: {address}")
+            await sender.run()
+
+    with (
+        open_addresses(folder, house.custodian) as book,
+        exclusive_lock(folder / "lock", "a second sender would write to each patient twice"),
+    ):
+        connection.ask(house.account, work)
+
+
+def _folder(connection: Connection) -> Path:
+    return connection.session.home / "notices"
+
+
+def _login() -> tuple[str, str] | None:
+    user, password = os.environ.get(USER, ""), os.environ.get(PASSWORD, "")
+    if bool(user) != bool(password):
+        raise ConfigError(f"set both {USER} and {PASSWORD}, or neither")
+    return (user, password) if user else None

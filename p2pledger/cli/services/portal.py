@@ -1,0 +1,186 @@
+"""`p2pledger pages`: the web pages of patients and staff, and what the desk does for them."""
+
+from pathlib import Path
+from typing import TYPE_CHECKING, TextIO
+
+import click
+
+from p2pledger.cli.common.connection import FILE, Connection, node_at, vault_of, with_connection
+from p2pledger.cli.common.output import say
+from p2pledger.cli.common.values import Hex
+from p2pledger.cli.services.notices import notices
+from p2pledger.primitives.errors import InvalidInput
+
+if TYPE_CHECKING:
+    from p2pledger.client.ledger import LedgerClient
+    from p2pledger.portal.servers import PagesReach
+
+_FOLDER = click.Path(file_okay=False, path_type=Path)
+_DAY_MS = 24 * 3600 * 1000
+
+
+@click.group()
+def pages() -> None:
+    """Web pages for patients, privacy officers and operators."""
+
+
+pages.add_command(notices)
+
+
+@pages.command("serve")
+@click.option("--listen", default="127.0.0.1:7428", show_default=True, help="Where the browser finds them.")
+@click.option(
+    "--names", "files", type=FILE, multiple=True, help="A file from 'pages sign-names' or 'staff names'; repeat."
+)
+@click.option("--operator", is_flag=True, help="Also serve the operator's console, at a secret address.")
+@click.option("--proxied", is_flag=True, help="All come through one proxy, which adds X-Forwarded-For.")
+@click.option("--vault", "vaults", multiple=True, metavar="HOST:PORT=NAME", help="Where patients fetch their records.")
+@click.option("--server", "servers", multiple=True, metavar="NAME=URL", help="A member's server of pages; repeat.")
+@click.option("--notices", "sender", metavar="URL", help="Offer e-mail: where 'pages notices serve' listens.")
+@with_connection
+def serve(
+    connection: Connection,
+    listen: str,
+    files: tuple[Path, ...],
+    operator: bool,
+    proxied: bool,
+    vaults: tuple[str, ...],
+    servers: tuple[str, ...],
+    sender: str | None,
+) -> None:
+    """Serve the pages until Ctrl-C.
+
+    Keys stay in the browser, and it checks what it shows. Other machines need a server with HTTPS in front. A
+    server for the public needs no keys: give it --genesis and every --node instead of a home.
+    """
+    from p2pledger.portal.assets_path import require_pages
+
+    require_pages()
+
+    import trio
+
+    from p2pledger.cli.node.doctor import examine
+    from p2pledger.gateway.http.websocket import forwarded_visitor_of, visitor_of
+    from p2pledger.portal.app import pages_app, serve_pages
+    from p2pledger.portal.console import OperatorConsole
+    from p2pledger.portal.names import read_names
+    from p2pledger.portal.notices.relay import forwarding_route
+
+    names = [name for file in files for name in read_names(_read(file))]
+    console = OperatorConsole(lambda: examine(connection)) if operator else None
+    visitor, reach = forwarded_visitor_of if proxied else None, _reach(connection, vaults, servers)
+    further = [] if sender is None else [forwarding_route(sender, visitor or visitor_of)]
+    app = pages_app(connection.founding(), connection.nodes(), names, console, visitor, reach=reach, further=further)
+
+    async def main() -> None:
+        async with trio.open_nursery() as nursery:
+            (address, *_) = await nursery.start(serve_pages, app, listen)
+            say(f"patients: {address}/")
+            say(f"privacy officers: {address}/?officer")
+            if console is not None:
+                say(f"operator: {address}/?operator#{console.secret}")
+
+    trio.run(main)
+
+
+def _reach(connection: Connection, vaults: tuple[str, ...], servers: tuple[str, ...]) -> "PagesReach":
+    from p2pledger.portal.servers import PagesReach, origin_of
+
+    origins = {}
+    for text in servers:
+        name, _, address = text.rpartition("=")
+        if not name:
+            raise InvalidInput(f"--server {text[:100]!r} is not NAME=URL")
+        origins[connection.organisation_id(name)] = origin_of(address)
+    return PagesReach([node_at(text, connection.epochs().charters, "vault") for text in vaults], origins)
+
+
+@pages.command("admit")
+@click.argument("slip", type=click.File(errors="replace"), default="-")
+@click.option(
+    "--auditor-days",
+    type=click.IntRange(1, 3650),
+    help="Admit a privacy officer's device instead of a patient, for so many days.",
+)
+@with_connection
+def admit(connection: Connection, slip: TextIO, auditor_days: int | None) -> None:
+    """Register the person whose browser made SLIP. Check first who they are.
+
+    Without SLIP it reads one line, as a scanner types the QR code.
+    """
+    from p2pledger.portal.registration_requests import SLIP_CHARACTERS_MAX, read_slip
+    from p2pledger.wallet.consents import issue_credential
+
+    house, chain = connection.organisation(), connection.founding().chain
+    text = slip.readline(SLIP_CHARACTERS_MAX)
+    draft, entry = read_slip(text, chain, house.organisation, "patient" if auditor_days is None else "auditor")
+
+    async def work(ledger: "LedgerClient") -> None:
+        await ledger.send(draft.signed(house.account).transaction().data)
+        if auditor_days is not None:
+            from_ms = (await ledger.status()).block_time_ms
+            await ledger.submit(issue_credential(entry.did, "auditor", from_ms, from_ms + auditor_days * _DAY_MS))
+
+    connection.ask(house.account, work)
+    connection.session.show({"registered": entry.kind, "id": entry.did})
+
+
+@pages.command("copy")
+@click.argument("pid", type=Hex(16))
+@click.option("--to", "target", type=FILE, required=True, help="Write the sealed copy here.")
+@with_connection
+def copy(connection: Connection, pid: bytes, target: Path) -> None:
+    """Copy a patient's sealed records into one file. The patient opens it under "My records"."""
+    from p2pledger.node.home.home import write_new
+    from p2pledger.portal.record_copies import sealed_copy
+
+    write_new(target, sealed_copy(vault_of(connection, connection.organisation()), pid), 0o600)
+    say(f"written to {target}")
+
+
+@pages.command("reason")
+@click.argument("access_id", metavar="ACCESS", type=Hex(16))
+@click.option("--tickets", "folder", type=_FOLDER, required=True, help="The reader's tickets: WALLET.accesses.")
+@click.option("--reason", "text", required=True, help="Exactly as it was given with the request.")
+@click.option("--to", "target", type=FILE, required=True, help="Write the file here.")
+def reason(access_id: bytes, folder: Path, text: str, target: Path) -> None:
+    """Write the reason of an emergency access into a file. It is for the patient and the reviewer, unencrypted.
+
+    Their browsers show it only if the chain has the commitment to these very words. It needs the ticket, which
+    'record get' deletes unless it has --keep.
+    """
+    from p2pledger.node.home.home import write_new
+    from p2pledger.portal.reasons import reason_file
+    from p2pledger.records.tickets import Tickets
+
+    write_new(target, reason_file(Tickets(folder).load(access_id), text), 0o600)
+    say(f"written to {target}")
+
+
+@pages.command("sign-names")
+@click.argument("table", type=FILE)
+@click.option("--to", "target", type=FILE, required=True, help="Write the signed names here.")
+@with_connection
+def sign(connection: Connection, table: Path, target: Path) -> None:
+    """Sign the names of this organisation's staff. Patients then see who looked. TABLE has CSV rows: id,name.
+
+    Give the file to every member that serves pages. Whoever knows an id can ask there for its name.
+    """
+    from p2pledger.node.home.home import write_new
+    from p2pledger.portal.names import FILE_BYTES_MAX, people_in, sign_names
+    from p2pledger.primitives.text import text_of
+
+    house = connection.organisation()
+    people = dict(people_in(text_of(_read(table), str(table), FILE_BYTES_MAX)))
+    write_new(target, sign_names(house.account, house.organisation, connection.founding().chain, people.items()), 0o600)
+    say(f"written to {target}; serve it with 'pages serve --names'")
+
+
+def _read(path: Path) -> bytes:
+    from p2pledger.node.home.home import read_bounded
+    from p2pledger.portal.names import FILE_BYTES_MAX
+
+    try:
+        return read_bounded(path, FILE_BYTES_MAX)
+    except FileNotFoundError as error:
+        raise InvalidInput(f"{path} does not exist") from error

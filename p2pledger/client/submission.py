@@ -1,0 +1,395 @@
+"""Transactions of one account on their way: signed with the next nonce, sent, and followed to their receipts.
+
+`submit` believes proofs only. A node that stays silent, breaks off or shows a wrong one is passed over, and the
+identical bytes go through f + 1 others, at least one of them honest; the nonce makes sure that they execute once.
+`submit_all` sends hundreds in one request and believes the node that it asks, unless proofs are wanted. Either way one
+node's refusal is not the last word: others are asked (`Objections`).
+"""
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import TypeAlias
+
+import trio
+
+from p2pledger.chain.genesis import Founding
+from p2pledger.chain.receipt import Executed
+from p2pledger.chain.transaction import Transaction, parse, sign
+from p2pledger.client.bulk import Sending, Told, Word, requests
+from p2pledger.client.epochs import Epochs
+from p2pledger.client.links import Links, Node
+from p2pledger.client.nonces import AllNumbers, Lane, Numbers
+from p2pledger.client.requests import FAULTS, Asker, Objections
+from p2pledger.client.timeouts import Patience
+from p2pledger.client.transaction_time import ChainTime
+from p2pledger.consensus.anchor import Anchor, ReceiptEvidence, check_receipt
+from p2pledger.network.api import Accepted, AwaitReceipt, ReceiptReply, Submit
+from p2pledger.primitives import limits
+from p2pledger.primitives.codec import Record
+from p2pledger.primitives.crypto import SigningKey
+from p2pledger.primitives.errors import Code, ProofError, Refused, Rejected, Unavailable
+from p2pledger.primitives.ids import Millis, Nonce, TransactionId
+
+_ID = 0
+"""Of a request, until the connection sets it."""
+_ANCHORS_MAX = 8
+_PROOFS_AT_ONCE = 64
+_TRIES_MAX = 8
+"""Of a transaction whose number somebody else with the same key was faster to use."""
+
+
+@dataclass(frozen=True, slots=True)
+class Receipt:
+    """What became of a transaction, with its proof."""
+
+    executed: Executed
+    evidence: ReceiptEvidence = field(repr=False)
+
+    @property
+    def code(self) -> int:
+        return self.executed.receipt.code
+
+
+Outcome: TypeAlias = Receipt | Word
+"""Of a transaction that was sent with others: proven, or told by one node; or why there is neither."""
+Settled = Callable[[int, Outcome], None]
+
+
+class Submitter(Asker):
+    """What `LedgerClient` submits with; any number of its calls may run at the same time."""
+
+    def __init__(
+        self,
+        founding: Founding,
+        links: Links,
+        account: SigningKey,
+        patience: Patience,
+        now_s: Callable[[], float],
+        epochs: Epochs | None = None,
+        lane: Lane | None = None,
+    ) -> None:
+        """`lane`: of a program that shares its accounts with others."""
+        super().__init__(founding, links, account, patience, epochs)
+        self.time = ChainTime(self, now_s)
+        numbers = lane or AllNumbers()
+        self._numbers = Numbers(self, self.time.ask, patience.silence_s, numbers)
+        self._anchors: deque[Anchor] = deque(maxlen=_ANCHORS_MAX)
+        """Checked already: the receipts of one block come with one anchor, and signatures are what takes time."""
+        self._in_flight = trio.Semaphore(numbers.width)
+
+    async def submit(self, *operations: Record, cosigners: Sequence[SigningKey] = ()) -> Receipt:
+        """Sign, submit and wait for the proven receipt; with another nonce where the key was used elsewhere meanwhile.
+
+        Raises Refused(code) where the chain executed it and said no, Rejected(code) where a node did not take it in,
+        Unavailable where nobody proved a receipt in time: it may still execute until it expires.
+        """
+        async with self._in_flight:
+            receipt = await self._send_anew(operations, cosigners)
+        if receipt.code != Code.OK:
+            raise Refused(Code(receipt.code) if receipt.code in Code.__members__.values() else Code.E_INTERNAL)
+        return receipt
+
+    async def sign(self, *operations: Record, cosigners: Sequence[SigningKey] = ()) -> bytes:
+        """A signed transaction with our next nonce."""
+        return self._signed(await self.next_nonce(), operations, cosigners)
+
+    def _signed(self, nonce: Nonce, operations: Sequence[Record], cosigners: Sequence[SigningKey]) -> bytes:
+        return sign(self.founding.chain, self._account, nonce, self.expiry(), operations, cosigners)
+
+    async def _send_anew(self, operations: Sequence[Record], cosigners: Sequence[SigningKey]) -> Receipt:
+        """With one nonce after the other, as long as each is lost to somebody else for good."""
+        tries = _TRIES_MAX
+        while True:
+            tries -= 1
+            nonce = await self.next_nonce()
+            data = self._signed(nonce, operations, cosigners)
+            try:
+                return await self.send(data)
+            except Rejected as error:
+                if error.code is Code.E_TX_EXPIRED and await self._is_over(parse(data).body.expires_ms):
+                    # The chain's time has leapt beyond what we dated it by; one nonce executes once.
+                    return await self.send(self._signed(nonce, operations, cosigners))
+                if error.code is not Code.E_NONCE:
+                    raise
+                self._numbers.collided()
+                if not tries or not await self._numbers.is_lost(parse(data)):
+                    raise
+
+    async def _is_over(self, expiry: Millis) -> bool:
+        """Whether the chain is beyond what was the future for us."""
+        await self.time.ask_again()
+        return self.time.now_ms() > expiry
+
+    def expiry(self) -> Millis:
+        """When a transaction that is signed now should expire."""
+        return Millis(self.time.now_ms() + int(self._patience.expiry_s * 1000))
+
+    async def next_nonce(self) -> Nonce:
+        """A nonce that this client has not used; the first time the nodes are asked."""
+        return await self._numbers.take()
+
+    def collided(self) -> None:
+        """A nonce of `sign` or `next_nonce` was refused: the nodes are asked before the next one."""
+        self._numbers.collided()
+
+    async def send(self, data: bytes) -> Receipt:
+        """Submit signed bytes and wait for the proven receipt, whatever its code; for those signed elsewhere too.
+
+        Raises Rejected(code, detail) and Unavailable, as `submit` does.
+        """
+        transaction = parse(data)
+        objections = self.objections()
+        first = self._links.preferred
+        with trio.move_on_after(self._patience.total_s):
+            try:
+                return await self._decided_at(first, transaction, is_repeated=False)
+            except FAULTS as error:
+                objections.add(first, error)
+                if not isinstance(error, Rejected):
+                    self._links.pass_over(first)
+            receipt = await self._decided_somewhere(transaction, objections)
+            self._links.pass_over(first)  # it has refused what others took in
+            return receipt
+        raise self._unproven(transaction, objections)
+
+    def _unproven(self, transaction: Transaction, objections: Objections) -> Unavailable:
+        return Unavailable(
+            f"no node proved a receipt of transaction {transaction.id.hex()} within {self._patience.total_s:g} s; "
+            f"it may still execute until it expires; {objections}"
+        )
+
+    async def submit_all(
+        self, operations: Sequence[Sequence[Record]], *, prove: bool = False, told: Settled | None = None
+    ) -> "list[Outcome]":
+        """Sign and submit many transactions, each of some operations, hundreds in one request: their outcomes in order.
+
+        A `Told` is what the node that was asked says: durable there, and **not proven**. With `prove`, proofs are
+        fetched after it, and a transaction that was executed has a `Receipt`, as from `submit`. Neither is raised:
+        what the chain refused has its code, what was not taken in is a Rejected, what nobody decided in time an
+        Unavailable. `told` is called with each outcome as it becomes known.
+        """
+        outcomes: dict[int, Outcome] = {}
+
+        def settle(place: int, outcome: Outcome) -> None:
+            self._in_flight.release()
+            outcomes[place] = outcome
+            if told is not None:
+                told(place, outcome)
+
+        async with trio.open_nursery() as nursery:
+            start = 0
+            while start < len(operations):
+                width = await self._room_in_window(min(len(operations) - start, limits.BATCH_TRANSACTIONS_MAX))
+                some = operations[start : start + width]
+                try:
+                    signed = [parse(await self.sign(*each)) for each in some]
+                except Unavailable as error:
+                    for place in range(start, start + width):
+                        settle(place, error)
+                else:
+                    first = start
+                    nursery.start_soon(
+                        self._decide_in_time, some, signed, prove, lambda at, one, first=first: settle(first + at, one)
+                    )
+                start += width
+        return [outcomes[place] for place in range(len(operations))]
+
+    async def _room_in_window(self, most: int) -> int:
+        """How many more transactions may be under way, at least one; they are counted from now on."""
+        await self._in_flight.acquire()
+        count = 1
+        while count < most and self._in_flight.value:
+            self._in_flight.acquire_nowait()
+            count += 1
+        return count
+
+    async def send_all(
+        self, data: Sequence[bytes], *, prove: bool = False, told: Settled | None = None
+    ) -> "list[Outcome]":
+        """As `submit_all`, for bytes that are signed already: by others, or in an earlier life."""
+        outcomes: dict[int, Outcome] = {}
+
+        def settle(place: int, outcome: Outcome) -> None:
+            outcomes[place] = outcome
+            if told is not None:
+                told(place, outcome)
+
+        await self._decide([parse(one) for one in data], prove, settle)
+        return [outcomes[place] for place in range(len(data))]
+
+    async def _decide_in_time(
+        self, operations: Sequence[Sequence[Record]], signed: Sequence[Transaction], prove: bool, settle: Settled
+    ) -> None:
+        """As `_send_anew`, for many."""
+        expired: dict[int, Rejected] = {}
+        outrun: dict[int, Rejected] = {}
+
+        def note(at: int, outcome: Outcome) -> None:
+            if isinstance(outcome, Rejected) and outcome.code is Code.E_TX_EXPIRED:
+                expired[at] = outcome
+            elif isinstance(outcome, Rejected) and outcome.code is Code.E_NONCE:
+                outrun[at] = outcome
+            else:
+                settle(at, outcome)
+
+        await self._decide(signed, prove, note)
+        if outrun:
+            await self._decide_anew(operations, signed, outrun, prove, settle)
+        places = list(expired)
+        if places and await self._is_over(max(signed[at].body.expires_ms for at in places)):
+            again = [parse(self._signed(signed[at].body.nonce, operations[at], ())) for at in places]
+            await self._decide(again, prove, lambda at, outcome: settle(places[at], outcome))
+        else:
+            for at, refusal in expired.items():
+                settle(at, refusal)
+
+    async def _decide_anew(
+        self,
+        operations: Sequence[Sequence[Record]],
+        signed: Sequence[Transaction],
+        outrun: dict[int, Rejected],
+        prove: bool,
+        settle: Settled,
+    ) -> None:
+        """With other nonces, where those are lost to somebody else who uses the key."""
+        self._numbers.collided()
+        lost: list[int] = []
+
+        async def judge(at: int) -> None:
+            if await self._numbers.is_lost(signed[at]):
+                lost.append(at)
+            else:
+                settle(at, outrun[at])
+
+        async with trio.open_nursery() as nursery:
+            for at in outrun:
+                nursery.start_soon(judge, at)
+        if not lost:
+            return
+        try:
+            again = [parse(await self.sign(*operations[at])) for at in lost]
+        except Unavailable as error:
+            for at in lost:
+                settle(at, error)
+        else:
+            some = [operations[at] for at in lost]
+            await self._decide_in_time(some, again, prove, lambda at, outcome: settle(lost[at], outcome))
+
+    async def _decide(self, transactions: Sequence[Transaction], prove: bool, settle: Settled) -> None:
+        """Call `settle` once for each place."""
+        unproven: list[tuple[int, Told]] = []
+
+        def note(place: int, word: Word) -> None:
+            if prove and isinstance(word, Told):
+                unproven.append((place, word))
+            else:
+                settle(place, word)
+
+        async def fetch_proofs() -> None:
+            while unproven:
+                place, told = unproven.pop()
+                settle(place, await self._proven(told.node, transactions[place]))
+
+        async with trio.open_nursery() as nursery:
+            for places in requests(transactions):
+                sending = Sending(self._links, self._patience, places, note, self.epochs.faulty_max)
+                nursery.start_soon(sending.run)
+        async with trio.open_nursery() as nursery:
+            for _ in range(min(_PROOFS_AT_ONCE, len(unproven))):
+                nursery.start_soon(fetch_proofs)
+
+    async def _proven(self, node: Node, transaction: Transaction) -> "Receipt | Rejected | Unavailable":
+        """From the node that says it was executed; where it cannot prove that, from others."""
+        body, timeout_ms = transaction.body, int(self._patience.silence_s * 1000)
+        try:
+            question = AwaitReceipt(_ID, body.sender, body.nonce, True, timeout_ms)
+            reply = await self.ask_one(node, question, ReceiptReply)
+            return await self.checked(node, partial(self._believed, reply, transaction))
+        except FAULTS as error:
+            objections = self.objections()
+            objections.add(node, error)
+        with trio.move_on_after(self._patience.total_s):
+            try:
+                return await self._decided_somewhere(transaction, objections)
+            except Rejected as rejected:
+                return rejected
+        return self._unproven(transaction, objections)
+
+    async def _decided_somewhere(self, transaction: Transaction, objections: Objections) -> Receipt:
+        """The first proof, through f + 1 nodes at a time; until cancelled. Raises a Rejected that is to be believed."""
+        width = self.epochs.faulty_max + 1
+        while objections.refusal is None:
+            others = [node for node in self.nodes if not objections.is_refused_by(node)]
+            for start in range(0, len(others), width):
+                receipt = await self._first_decided(others[start : start + width], transaction, objections)
+                if receipt is not None:
+                    return receipt
+                if objections.refusal is not None:
+                    raise objections.refusal
+            await trio.sleep(self._patience.busy_most_s)
+        raise objections.refusal
+
+    async def _first_decided(
+        self, nodes: Sequence[Node], transaction: Transaction, objections: Objections
+    ) -> Receipt | None:
+        """The identical bytes through several nodes at once; the first proof wins."""
+        receipts: list[Receipt] = []
+        is_repeated = not objections.only_refusals
+
+        async def at(node: Node) -> None:
+            try:
+                receipts.append(await self._decided_at(node, transaction, is_repeated=is_repeated))
+                nursery.cancel_scope.cancel()
+            except FAULTS as error:
+                objections.add(node, error)
+
+        async with trio.open_nursery() as nursery:
+            for node in nodes:
+                nursery.start_soon(at, node)
+        return receipts[0] if receipts else None
+
+    async def _decided_at(self, node: Node, transaction: Transaction, *, is_repeated: bool) -> Receipt:
+        """Through one node. A repeated transaction may be in the chain already: its nonce is then no objection."""
+        with trio.fail_after(self._patience.silence_s):
+            try:
+                await self._take_in(node, transaction)
+            except Rejected as error:
+                if error.code not in (Code.E_NONCE, Code.E_DUP, Code.E_TX_EXPIRED):
+                    raise
+                decided = await self._decided_by(node, transaction)
+                may_come = is_repeated and decided is None and error.code is not Code.E_TX_EXPIRED
+                if decided != transaction.id and not may_come:
+                    raise
+            timeout_ms = int(self._patience.silence_s * 1000)
+            question = AwaitReceipt(_ID, transaction.body.sender, transaction.body.nonce, True, timeout_ms)
+            reply = await self.patiently(node, question, ReceiptReply)
+        return await self.checked(node, partial(self._believed, reply, transaction))
+
+    async def _decided_by(self, node: Node, transaction: Transaction) -> TransactionId | None:
+        """Which transaction has used the nonce: this very one, where it is sent again because nobody proved it."""
+        body = transaction.body
+        reply = await self._links.call(node, AwaitReceipt(_ID, body.sender, body.nonce, False, 0))
+        return reply.executed.receipt.transaction if isinstance(reply, ReceiptReply) else None
+
+    async def _take_in(self, node: Node, transaction: Transaction) -> None:
+        reply = await self.patiently(node, Submit(_ID, transaction.data), Accepted)
+        if reply.transaction != transaction.id:
+            raise ProofError(f"{node} accepted transaction {reply.transaction.hex()}, not {transaction.id.hex()}")
+
+    def _believed(self, reply: ReceiptReply, transaction: Transaction) -> Receipt:
+        if reply.evidence is None:
+            raise ProofError(f"receipt of transaction {transaction.id.hex()} without its proof")
+        anchor = reply.evidence.anchor
+        is_anchored = anchor in self._anchors
+        executed = check_receipt(reply.evidence, self.epochs.charters, is_anchored)
+        if not is_anchored:
+            self._anchors.append(anchor)
+            self.time.proven(anchor.headers[-1])
+        if executed.receipt.transaction != transaction.id:
+            raise ProofError(
+                f"nonce {transaction.body.nonce} was used by transaction {executed.receipt.transaction.hex()}, "
+                f"not by {transaction.id.hex()}"
+            )
+        return Receipt(executed, reply.evidence)

@@ -1,0 +1,414 @@
+"""The vault of a home: where its records lie, who keeps copies, and the process that serves both.
+
+It is a process of its own: what it reads and sends must not hold up votes, and it may run on another machine than the
+node, with the same keys. It asks its own node before it hands anything to a reader.
+"""
+
+import json
+import os
+import re
+import signal
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+
+import structlog
+import trio
+from prometheus_client import CollectorRegistry
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+from p2pledger import __version__
+from p2pledger.client.epochs import Epochs
+from p2pledger.custodian.node_client import OwnNode
+from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.dispatch import Desk
+from p2pledger.custodian.service.failover import StandIn
+from p2pledger.custodian.service.replica_handover import Briefer
+from p2pledger.health import state_keys
+from p2pledger.health.records.batches import RecordedBatch
+from p2pledger.health.records.commitments import RecordRef
+from p2pledger.health.records.integrity import IntegrityAlert
+from p2pledger.network.port import ClientCounters
+from p2pledger.node.home.disk_space import has_room
+from p2pledger.node.home.home import Home
+from p2pledger.node.monitoring.ops_server import Board, Facts, OpsServer
+from p2pledger.node.process import connections_that_fit
+from p2pledger.node.systemd import keep_telling, tell
+from p2pledger.primitives.codec import decode
+from p2pledger.primitives.errors import Code, ConfigError, PeerFault, Refused, Rejected, Unavailable
+from p2pledger.primitives.ids import AccountKey, Bytes16, NodeId
+from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
+from p2pledger.records.integrity import alert
+from p2pledger.records.own_records import OwnRecords
+from p2pledger.records.vault import Vault
+from p2pledger.records.vault_service import RecordService
+from p2pledger.storage.home_lock import exclusive_lock
+from p2pledger.storage.state_store import LmdbStateStore
+from p2pledger.vault.bucket import BucketStore
+from p2pledger.vault.connection import VaultAddress, VaultConnection, open_vault
+from p2pledger.vault.copies import Copies
+from p2pledger.vault.custodian_wire import OfficeQuestion
+from p2pledger.vault.objects import DirectoryStore, ObjectStore, Spoiled
+from p2pledger.vault.patient_wire import FetchOwn
+from p2pledger.vault.replicas import Finding, Replicas
+from p2pledger.vault.service import SETTINGS, Caller, vault_port
+from p2pledger.vault.wire import Answer, AskStandIn, Briefing, FetchRecords, PutObject, Question, StandInTerms
+from p2pledger.wallet.keyring import Custodian, OrganisationWallet
+
+POST_EVERY_S = 0.5
+ALARMS_MAX = 256
+_OTHER_FILES = 128
+"""Open beside the sessions: connections that have not said who they are, our own to others, records."""
+RETRY_S = 5.0
+MEMBERS_EVERY_S = 60.0
+"""Members replace their machines, join and leave while the service runs."""
+FETCHES_MAX = 4
+"""Readers whose records are gathered at the same time; others wait."""
+
+log = structlog.get_logger()
+
+
+def own_store(home: Home) -> ObjectStore:
+    """Where the home's own records lie; raises ConfigError."""
+    vault = home.config.vault
+    if vault.store:
+        return BucketStore.at(vault.store, vault.s3_endpoint, vault.s3_region)
+    return DirectoryStore(home.layout.vault)
+
+
+def copies_of(home: Home, owner: Bytes16) -> ObjectStore:
+    """Where the copies for another custodian lie, beside our own records; raises ConfigError."""
+    vault = home.config.vault
+    if vault.store:
+        url = f"{vault.store.rstrip('/')}/copies/{owner.hex()}"
+        return BucketStore.at(url, vault.s3_endpoint, vault.s3_region)
+    return DirectoryStore(home.layout.vault_copies / owner.hex())
+
+
+def holders_of(home: Home) -> list[VaultAddress]:
+    """Who keeps copies for this home; raises ConfigError."""
+    names, organisations = home.founding.names, _founders(home)
+    members = custodians(home)
+    present = {organisation: node for node, organisation in members.items()}
+    found = []
+    for node, address in home.vault_replicas().items():
+        # A founder that has replaced its machine answers with the new one's key.
+        now = present[organisations[node]] if node in organisations and node not in members else node
+        found.append(VaultAddress(names.get(node, f"node {node[:4].hex()}"), address.host, address.port, now))
+    return found
+
+
+def stand_ins_of(home: Home) -> list[int]:
+    """Which of `holders_of` also serve this home's readers, by their places; raises ConfigError."""
+    vault = home.config.vault
+    for name, address in vault.stand_ins.items():
+        if vault.replicas.get(name) != address:
+            raise ConfigError(f"vault.stand_ins.{name} = {address!r} needs the same line in vault.replicas")
+    return [place for place, name in enumerate(vault.replicas) if name in vault.stand_ins]
+
+
+def custodians(home: Home) -> dict[NodeId, Bytes16]:
+    """The organisations by their node keys: those with seats, as this home has learnt them, and other founders."""
+    seats = Epochs(home.founding, home.layout.passages).charters.newest.validators.members
+    seated = {seat.organisation for seat in seats}
+    others = {node: organisation for node, organisation in _founders(home).items() if organisation not in seated}
+    return others | {seat.node: seat.organisation for seat in seats}
+
+
+def _founders(home: Home) -> dict[NodeId, Bytes16]:
+    return {card.node: Bytes16(card.organisation) for card in home.founding.genesis.cards}
+
+
+def keepers_of(home: Home) -> dict[Bytes16, str]:
+    """The same as organisations: id and name. Raises ConfigError, also for a later member of whom it has not learnt."""
+    names, members = home.founding.names, _founders(home) | custodians(home)
+    found: dict[Bytes16, str] = {}
+    for node in home.vault_replicas():
+        if node not in members:
+            raise ConfigError(f"vault.replicas names node {node.hex()}, and this home knows of no member with that one")
+        found[members[node]] = names.get(node, f"node {node[:4].hex()}")
+    return found
+
+
+def gateways_of(setting: str, named: Mapping[str, str]) -> frozenset[AccountKey]:
+    """The keys in `vault.gateways` or `vault.partners`; raises ConfigError."""
+    found = set()
+    for name, key in named.items():
+        if not re.fullmatch("[0-9a-fA-F]{64}", key):
+            raise ConfigError(f"{setting}.{name} = {key!r} is no account key of 64 hexadecimal digits")
+        found.add(AccountKey(bytes.fromhex(key)))
+    return frozenset(found)
+
+
+def replicas_of(home: Home, vault: Vault) -> Replicas:
+    """The home's own store with the copies elsewhere; raises ConfigError."""
+    return Replicas(
+        vault.store,
+        holders_of(home),
+        home.keys.node,
+        home.founding.chain,
+        home.config.vault_copies,
+        vault.can_open,
+    )
+
+
+class VaultProcess:
+    """The vault service of one home."""
+
+    def __init__(self, home: Home, vault: Vault, node: OwnNode) -> None:
+        """Raises ConfigError."""
+        self.home = home
+        self.members: dict[NodeId, Bytes16] = {}
+        """Who may keep copies here, by node key."""
+        self._node = node
+        self.replicas = replicas = replicas_of(home, vault)
+        self.look_at_members()
+        self._records = RecordService(vault, replicas, node.judge, self._note)
+        self._own = OwnRecords(vault, self._current, node.now_ms)
+        self._tell, self._alarms = trio.open_memory_channel[IntegrityAlert](ALARMS_MAX)
+        self._told: set[tuple[bytes, int]] = set()
+        self._copies = Copies(NodeId(home.node), lambda owner: copies_of(home, owner), self._has_room)
+        self._gathering = trio.Semaphore(FETCHES_MAX)
+        settings, house = home.config.vault, home.card.organisation
+        own, custodian = (
+            gateways_of("vault.gateways", settings.gateways),
+            Custodian.of_box_seed(house, home.office().box.seed),
+        )
+        layout, staff = home.layout, home.layout.root / settings.staff
+        self._office = Desk(
+            lambda: node.ledger,
+            lambda: OrganisationWallet(house, node.account, custodian),
+            vault,
+            replicas,
+            layout.office_tables,
+            layout.labels,
+            staff,
+            own,
+            layout.root / "emergency",
+        )
+        gateways, tables = (
+            own | gateways_of("vault.partners", settings.partners),
+            Tables(layout.office_tables, custodian),
+        )
+        self._briefers = {place: Briefer(vault, tables, gateways, node.now_ms) for place in stand_ins_of(home)}
+        self._custodian, self._standing_in = custodian, dict[bytes, StandIn]()
+        sessions_max = connections_that_fit(home.config.vault.sessions_max, _OTHER_FILES)
+        self.service = vault_port(
+            home.keys.node,
+            home.card.certificate,
+            home.founding.chain,
+            self.members,
+            self._answer,
+            gateways,
+            replace(SETTINGS, sessions_max=sessions_max, strangers_max=sessions_max * 3 // 4),
+        )
+        self.board = Board()
+
+    async def run(self, *, task_status: trio.TaskStatus[dict[str, int]] = trio.TASK_STATUS_IGNORED) -> None:
+        """Serve until cancelled; reports the bound ports. Raises ConfigError, StoreError."""
+        registry = CollectorRegistry()
+        service = self.service
+        registry.register(VaultMetrics(service.counters, lambda: len(service.sessions), self.home.layout.vault_audit))
+        listen = self.home.config.vault_listen
+        with OpsServer(self.home.config.vault_ops_listen, self.board, registry) as ops:
+            async with trio.open_nursery() as nursery:
+                try:
+                    port: int = await nursery.start(self.service.serve, listen.host, listen.port)
+                except OSError as error:
+                    raise ConfigError(
+                        f"vault.listen = {str(listen)!r} cannot be listened on: {error.strerror or error}"
+                    ) from error
+                nursery.start_soon(self._raise_alarms)
+                nursery.start_soon(self._follow_members)
+                for place, briefer in self._briefers.items():
+                    nursery.start_soon(briefer.brief_always, partial(self._open_holder, place))
+                if self.home.config.vault.gateways:
+                    nursery.start_soon(self._office.staff.check_always)
+                    nursery.start_soon(self._office.staff.enter_always)
+                    nursery.start_soon(self._office.summaries.anchor_always)
+                ports = {"vault": port, "ops": ops.port}
+                _write_ports(self.home, ports)
+                log.info("vault_started", version=__version__, **ports)
+                nursery.start_soon(keep_telling)
+                task_status.started(ports)
+                while True:
+                    self.board.post(Facts({"listening": True, "room": self._has_room()}, {"version": __version__}))
+                    await trio.sleep(POST_EVERY_S)
+
+    async def _follow_members(self) -> None:
+        while True:
+            await trio.sleep(MEMBERS_EVERY_S)
+            try:
+                self._node.follow_account()
+            except ConfigError as error:
+                log.warning("account_key_not_read", reason=str(error))
+            await self._node.tell_members()
+            self.look_at_members()
+
+    def look_at_members(self) -> None:
+        """Know the custodians, and the keys of those who keep our copies, as the home has learnt them by now."""
+        self.members.clear()
+        self.members.update((node, one) for node, one in custodians(self.home).items() if node != self.home.node)
+        self.replicas.holders = tuple(holders_of(self.home))
+
+    async def _answer(self, caller: Caller, question: Question) -> Answer:
+        if caller.organisation is not None:
+            return await self._answer_custodian(caller.organisation, question)
+        if isinstance(question, AskStandIn):
+            async with self._gathering:
+                return await self._stand_in(question.custodian).answer(caller, question.question)
+        if isinstance(question, FetchOwn):
+            async with self._gathering:
+                return await self._own.answer(caller.key, question)
+        if isinstance(question, OfficeQuestion):
+            return await self._office.answer(caller, question)
+        if not isinstance(question, FetchRecords):
+            raise Rejected(Code.E_ROLE, f"{type(question).__name__} is for custodians, who show their node key")
+        async with self._gathering:
+            return await self._records.fetch(caller.key, question)
+
+    async def _current(self, key: bytes) -> bytes | None:
+        return await self._node.ledger.current(key)
+
+    async def _answer_custodian(self, owner: Bytes16, question: Question) -> Answer:
+        if isinstance(question, Briefing):
+            # Terms replace the last ones, and must arrive: they say what is withheld.
+            if not isinstance(question, StandInTerms) and not has_room(self.home, self.home.layout.root):
+                raise Rejected(Code.E_BUSY, "this vault has no room for more cards and keys")
+            return await self._stand_in(owner).learn(question)
+        answer = await self._copies.answer(owner, question)
+        if isinstance(question, PutObject) and owner in self._standing_in:
+            self._standing_in[owner].vault.forget(question.name)
+        return answer
+
+    def _stand_in(self, owner: Bytes16) -> StandIn:
+        """Raises Rejected for what is no other member."""
+        if owner not in self.members.values():
+            raise Rejected(Code.E_UNAVAILABLE, f"this vault keeps no copies for organisation {owner.hex()}")
+        if owner not in self._standing_in:
+            tables, node = Tables(self.home.layout.stand_in_tables(owner), self._custodian), self._node
+            self._standing_in[owner] = StandIn(copies_of(self.home, owner), tables, lambda: node.ledger, node.judge)
+        return self._standing_in[owner]
+
+    def _open_holder(self, place: int) -> AbstractAsyncContextManager[VaultConnection]:
+        return open_vault(self.replicas.holders[place], self.home.keys.node, self.home.founding.chain)
+
+    def _note(self, ref: RecordRef, spoiled: Spoiled) -> None:
+        """A changed byte in our own store: the chain is told, once for each record (F-36)."""
+        if (ref.batch_id, ref.index) in self._told:
+            return
+        self._told.add((ref.batch_id, ref.index))
+        log.error("object_spoiled", batch=ref.batch_id[:4].hex(), index=ref.index)
+        alarm = alert(ref, spoiled.name, spoiled.found)
+        with suppress(trio.WouldBlock):  # the store is in ruins: it has been told often enough
+            trio.from_thread.run_sync(self._tell.send_nowait, alarm)
+
+    async def _raise_alarms(self) -> None:
+        """One after the other: while the node cannot take an alert, it waits."""
+        async for alarm in self._alarms:
+            while not await self._submitted(alarm):
+                await trio.sleep(RETRY_S)
+
+    async def _submitted(self, alarm: IntegrityAlert) -> bool:
+        try:
+            await self._node.ledger.submit(alarm)
+        except Refused as error:
+            log.info("alert_refused", code=int(error.code))  # told before this process started
+        except (Unavailable, PeerFault, Rejected) as error:  # or our account was used elsewhere at the same time
+            log.warning("alert_waits", reason=str(error))
+            return False
+        return True
+
+    def _has_room(self) -> bool:
+        return bool(self.home.config.vault.store) or has_room(self.home, self.home.layout.root)
+
+
+@dataclass(frozen=True, eq=False)  # a registry finds its collectors by identity
+class VaultMetrics(Collector):
+    """The service's counters and the last audit as metrics, read when they are asked for."""
+
+    counters: ClientCounters
+    callers: Callable[[], int]
+    audit: Path
+
+    def collect(self) -> Iterator[Metric]:
+        counters = self.counters
+        for name, value in (
+            ("sessions", counters.sessions),
+            ("refused", counters.refused),
+            ("questions", counters.requests),
+            ("failures", counters.failures),
+            ("malformed", counters.malformed),
+            ("slow", counters.slow_readers + counters.silent),
+            ("throttled", counters.throttled),
+            ("bytes_in", counters.bytes_in),
+            ("bytes_out", counters.bytes_out),
+        ):
+            yield CounterMetricFamily(
+                f"p2pledger_vault_{name}", f"Vault service: {name.replace('_', ' ')}.", value=value
+            )
+        yield GaugeMetricFamily("p2pledger_vault_callers", "Sessions of the vault service now.", value=self.callers())
+        at_s, failed = last_audit(self.audit)
+        yield GaugeMetricFamily(
+            "p2pledger_vault_audit_timestamp_seconds", "When 'vault audit' ran last; 0: never.", value=at_s
+        )
+        yield GaugeMetricFamily(
+            "p2pledger_vault_audit_failed_holders", "Holders that did not prove what they hold then.", value=failed
+        )
+
+
+def committed_batches(home: Home) -> list[bytes] | None:
+    """Ids of what this house has committed to, by the last checkpoint; None where no node's state is in the home."""
+    if not home.state.is_dir():
+        return None
+    state = LmdbStateStore(home.state, home.founding.chain, home.map_size)
+    try:
+        with state.snapshot() as snapshot:
+            found = (
+                (key, decode(RecordedBatch, value, STATE_VALUE_BYTES_MAX))
+                for key, value in snapshot.scan(state_keys.BATCH)
+            )
+            return [key[1:] for key, batch in found if batch.terms.custodian == home.card.organisation]
+    finally:
+        state.close()
+
+
+def note_audit(home: Home, findings: Sequence[Finding], now_ms: int) -> None:
+    """Leave for the service's metrics what an audit has found."""
+    failed = sum(not one.is_good for one in findings)
+    _replace(home.layout.vault_audit, {"time_ms": now_ms, "holders": len(findings), "failed": failed})
+
+
+def last_audit(path: Path) -> tuple[float, int]:
+    """(time in seconds, holders that failed) of the last audit; zeros where there was none, or its note is damaged."""
+    try:
+        parts = json.loads(path.read_text())
+        return parts["time_ms"] / 1000, int(parts["failed"])
+    except (OSError, ValueError, KeyError, TypeError):
+        return 0.0, 0
+
+
+def _write_ports(home: Home, ports: dict[str, int]) -> None:
+    _replace(home.layout.vault_ports, {**ports, "pid": os.getpid()})
+
+
+def _replace(path: Path, document: Mapping[str, int]) -> None:
+    temporary = path.with_suffix(".new")
+    temporary.write_text(json.dumps(document) + "\n")
+    temporary.replace(path)
+
+
+async def serve_vault(home: Home, vault: Vault, node: OwnNode) -> None:
+    """Run the home's vault service until SIGTERM or SIGINT, one for each home. Raises ConfigError, StoreError."""
+    with exclusive_lock(home.layout.vault_lock), trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
+        async with node.reached(), trio.open_nursery() as nursery:
+            await node.tell_members()
+            await nursery.start(VaultProcess(home, vault, node).run)
+            async for number in signals:
+                log.info("vault_stopping", signal=int(number))
+                tell("STOPPING=1")
+                nursery.cancel_scope.cancel()
+                return

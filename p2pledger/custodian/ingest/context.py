@@ -1,0 +1,37 @@
+"""What a house seals records with and judges them by: from its vault, its tables of codes and the chain."""
+
+from collections.abc import Iterable
+
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.ingest.exclusions import excluded, excluded_months
+from p2pledger.custodian.ingest.existing import earlier_identifiers, earlier_records, earlier_stays
+from p2pledger.custodian.ingest.labelling import Judges
+from p2pledger.custodian.ingest.seal import Capsules, Origin
+from p2pledger.health.records.versions import RecordSupersede
+from p2pledger.records.vault import Vault
+from p2pledger.wallet.keyring import Custodian, Patient
+
+
+async def house_origin(
+    ledger: LedgerClient,
+    vault: Vault,
+    custodian: Custodian,
+    judges: Judges,
+    patients: Iterable[Patient],
+    capsules: Capsules | None,
+    source: str = "",
+) -> Origin:
+    """For records of these patients; `capsules`: None where nobody else may ever read them. Members only."""
+    consents = {patient.pid: await ledger.consents(patient.pid) for patient in patients}
+    return Origin(
+        custodian,
+        capsules=capsules,
+        judges=judges,
+        earlier=earlier_records(vault),
+        identified=earlier_identifiers(vault),
+        stays=earlier_stays(vault),
+        tells_reasons=await ledger.can(RecordSupersede),
+        source=source,
+        excluded={pid: excluded(held) for pid, held in consents.items()},
+        excluded_months={pid: excluded_months(held) for pid, held in consents.items()},
+    )

@@ -1,0 +1,83 @@
+"""What a patient's chart has already, for those who take in more of it (`ingest.Origin`)."""
+
+import json
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import chain
+from typing import TypeVar
+
+from p2pledger.fhir.inheritance import Known, identifiers_of
+from p2pledger.fhir.sensitivity import plain
+from p2pledger.health.records.commitments import FHIR_JSON, RecordRef
+from p2pledger.records.manifest import Manifest, ManifestEntry
+from p2pledger.records.vault import Vault
+
+T = TypeVar("T")
+
+
+def _of_each_batch(vault: Vault, read: Callable[[Manifest], Iterable[T]]) -> Callable[[bytes], Iterator[T]]:
+    """What is found in the batches of a patient. While the same one is asked about, each is opened once."""
+    found: dict[bytes, dict[bytes, tuple[T, ...]]] = {}
+
+    def of(pid: bytes) -> Iterator[T]:
+        if pid not in found:
+            found.clear()
+        known = found.setdefault(pid, {})
+        for manifest in vault.chart(pid, known.keys()):
+            known[manifest.batch_id] = tuple(read(manifest))
+        return chain.from_iterable(known.values())
+
+    return of
+
+
+def earlier_records(vault: Vault) -> Callable[[bytes], Iterator[Known]]:
+    """The sensitive records of each patient in a vault, for `Origin.earlier`."""
+
+    def tell(_: Manifest, entry: ManifestEntry) -> Iterator[Known]:
+        if entry.resource_id is not None:
+            yield entry.resource_type, entry.resource_id, plain(entry.labels)
+
+    return _of_sensitive(vault, tell)
+
+
+def earlier_identifiers(vault: Vault) -> Callable[[bytes], Iterator[Known]]:
+    """As `earlier_records`, for `Origin.identified`: only the records themselves say how else they are called."""
+
+    def tell(manifest: Manifest, entry: ManifestEntry) -> Iterator[Known]:
+        if entry.media_type == FHIR_JSON:
+            for name in identifiers_of(json.loads(vault.open_entry(manifest, entry))):
+                yield entry.resource_type, name, plain(entry.labels)
+
+    return _of_sensitive(vault, tell)
+
+
+def _of_sensitive(
+    vault: Vault, tell: Callable[[Manifest, ManifestEntry], Iterable[Known]]
+) -> Callable[[bytes], Iterator[Known]]:
+    """What is told of sensitive records, each in its last version."""
+
+    def read(manifest: Manifest) -> Iterator[tuple[RecordRef, Known | None]]:
+        yield from ((superseded, None) for superseded in manifest.revisions.values())
+        for entry in manifest.entries:
+            if entry.labels != ("N",):
+                yield from ((manifest.ref(entry.index), known) for known in tell(manifest, entry))
+
+    def of(pid: bytes) -> Iterator[Known]:
+        found = list(batches(pid))
+        gone = {(ref.batch_id, ref.index) for ref, known in found if known is None}
+        return (known for ref, known in found if known is not None and (ref.batch_id, ref.index) not in gone)
+
+    batches = _of_each_batch(vault, read)
+    return of
+
+
+def earlier_stays(vault: Vault) -> Callable[[bytes], Mapping[str, str]]:
+    """What the encounters of each patient in a vault are part of, for `Origin.stays`."""
+
+    def read(manifest: Manifest) -> Iterator[tuple[str, str]]:
+        for entry in manifest.entries:
+            own, whole = entry.resource_id, entry.encounter
+            if entry.resource_type == "Encounter" and own is not None and whole and whole != own:
+                yield own, whole
+
+    found = _of_each_batch(vault, read)
+    return lambda pid: dict(found(pid))

@@ -1,0 +1,279 @@
+"""A chart that is taken in again: what of it is new, what has changed, and what is there already (F-28).
+
+A record is known by its type, its FHIR id and the server whose id that is (`fhir.identity`). If one of two sides does
+not say the server, it counts as the other's, unless the chart has this id from several. A record without an id is known
+by an identifier that no other has, and else by its bytes.
+
+The same is not taken in twice. A changed one is a new version of the one that is there, if the chain's rules know
+versions; else it stands beside it, as a record of its own.
+"""
+
+import json
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from datetime import datetime
+from functools import lru_cache, reduce
+from typing import Any
+
+from p2pledger.custodian.ingest.seal import Origin
+from p2pledger.custodian.ingest.split_by_patient import Part
+from p2pledger.fhir.identity import are_several, clearer, is_own, may_be_one, source_of
+from p2pledger.fhir.sensitivity import covers
+from p2pledger.fhir.spans import Extracted
+from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, commit
+from p2pledger.health.records.versions import RecordSupersede, Revision
+from p2pledger.primitives import limits
+from p2pledger.primitives.crypto import sha256
+from p2pledger.primitives.errors import Rejected
+from p2pledger.records.manifest import Manifest, ManifestEntry
+from p2pledger.records.vault import Vault
+
+REVISIONS_IN_BATCH = 2 * limits.REVISIONS_MAX
+"""The batch and all that it supersedes fit into one transaction."""
+_BATCHES_AT_HAND = 4
+
+Taken = tuple[int, RecordRef | None]
+"""Which item of a part, and of what it is a new version."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Held:
+    """A record of the chart."""
+
+    manifest: Manifest
+    entry: ManifestEntry
+    source: str
+
+    @property
+    def ref(self) -> RecordRef:
+        return self.manifest.ref(self.entry.index)
+
+
+class ChartStanding:
+    """The records of a patient's chart as they are now, and what became of those that came.
+
+    A chart may have millions of them: of each it knows by heart only where it is, in a hundred bytes.
+    """
+
+    def __init__(self, vault: Vault, pid: bytes, origin: Origin, *, knows_versions: bool) -> None:
+        """`origin` is that of what comes."""
+        self.unchanged = self.revised = self.beside = 0
+        self.unclear = 0
+        """How many are new because nobody says which of several servers they come from."""
+        self.older: list[str] = []
+        """Where records stand of which the chart has a newer version."""
+        self.relied_on: set[bytes] = set()
+        """Batches with records that were not taken in again."""
+        self._vault, self._pid, self._origin = vault, pid, origin
+        self._opened = lru_cache(_BATCHES_AT_HAND)(self._open_batch)
+        self._knows_versions = knows_versions
+        self._shared: frozenset[tuple[str, str]] = frozenset()
+        """Types and identifiers that several records of the part at hand have."""
+        self._sources: dict[int, str] = {}
+        """Of the part at hand, from where those records come of which the chart knows it."""
+        self._batches: list[bytes] = []
+        self._places: dict[int, tuple[int, ...] | int] = {}
+        """By the hash of its name, the number of a record's batch and its index there, as one number."""
+        self._superseded: set[tuple[bytes, int]] = set()
+        for manifest in vault.chart(pid):
+            self._enter(manifest)
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the chart has no batch."""
+        return not self._batches
+
+    def has(self, batch_id: bytes) -> bool:
+        """Whether a batch is in the chart."""
+        return batch_id in self._batches
+
+    def add(self, manifest: Manifest) -> None:
+        """A batch was taken in."""
+        self.revised += len(manifest.revisions)
+        if self._knows_versions:
+            self._enter(manifest)
+
+    def _enter(self, manifest: Manifest) -> None:
+        number = len(self._batches)
+        self._batches.append(manifest.batch_id)
+        self._superseded |= {(ref.batch_id, ref.index) for ref in manifest.revisions.values()}
+        for entry in manifest.entries:
+            if entry.resource_id is None:
+                continue
+            name, place = hash((entry.resource_type, entry.resource_id)), number << 32 | entry.index
+            known = self._places.get(name)
+            if known is not None:
+                self._places[name] = (*known, place) if isinstance(known, tuple) else (known, place)
+            else:
+                self._places[name] = place
+
+    def _open_batch(self, batch_id: bytes) -> dict[int, _Held]:
+        manifest = self._vault.manifest(batch_id)
+        sources = manifest.sources
+        return {entry.index: _Held(manifest, entry, sources.get(entry.index, "")) for entry in manifest.entries}
+
+    def _held(self, name: tuple[str, str]) -> Iterator[_Held]:
+        """The records of this type and name that no other has superseded."""
+        places = self._places.get(hash(name), ())
+        for place in places if isinstance(places, tuple) else (places,):
+            batch_id, index = self._batches[place >> 32], place & 0xFFFFFFFF
+            if (batch_id, index) not in self._superseded:
+                held = self._opened(batch_id).get(index)
+                if held is not None and (held.entry.resource_type, held.entry.resource_id) == name:
+                    yield held
+
+    def portions(self, part: Part, *, is_begun: bool = False) -> Iterator[Part]:
+        """What of a part is to be taken in, batch by batch; add each before you ask for the next.
+
+        The first is made from the part as a whole, so that the same files are known again. `is_begun`: it is there.
+        """
+        assert part.judged is not None, "what has become more sensitive is not the same"
+        labels, self._sources = part.judged.labels, {}
+        for places in self._rounds(part.items):
+            taken = [one for place in places for one in self._taken(place, part.items[place], labels[place])]
+            for some in _cut(taken):
+                digest = _digest(part, some) if is_begun else part.digest
+                yield replace(part, taken=some, sources=self._sources, digest=digest)
+                is_begun = True
+
+    def _rounds(self, items: Sequence[Extracted]) -> Iterator[Sequence[int]]:
+        """All places. Of a record in several versions each has a round of its own, the oldest first."""
+        if not self._knows_versions:
+            yield range(len(items))
+            return
+        alike: dict[tuple[str, str], list[int]] = defaultdict(list)
+        identifiers: Counter[tuple[str, str]] = Counter()
+        for place, item in enumerate(items):
+            name = self._origin.known_by(item, self._pid)
+            alike[item.resource_type, name if is_own(name) else f"{place}|"].append(place)
+            identifiers[item.resource_type, name] += not is_own(name)
+        self._shared = frozenset(name for name, count in identifiers.items() if count > 1)
+        for places in alike.values():
+            places.sort(key=lambda place: _order(items[place], place))
+        for number in range(max(map(len, alike.values()), default=0)):
+            yield sorted(places[number] for places in alike.values() if number < len(places))
+
+    def _taken(self, place: int, item: Extracted, labels: Sequence[str]) -> list[Taken]:
+        """Nothing, if it is there. Where the chart has several copies from earlier rules, each gets a new version."""
+        held = self._earlier(place, item)
+        same = [one for one in held if covers(one.entry.labels, labels) and self._is_same(one, item)]
+        if same:
+            self.unchanged += 1
+            self.relied_on.add(same[0].ref.batch_id)
+        others = [one for one in held if one not in same]
+        if not self._knows_versions:
+            self.beside += bool(others) and not same
+            return [] if same else [(place, None)]
+        earlier = [one for one in others if not self._is_newer(one, item)]
+        if len(earlier) < len(others) and not same:
+            self.older.append(item.place)
+        return [(place, one.ref) for one in earlier] if held else [(place, None)]
+
+    def _earlier(self, place: int, item: Extracted) -> list[_Held]:
+        """What the chart has of this record."""
+        name = self._origin.known_by(item, self._pid)
+        named, source = list(self._held((item.resource_type, name))), source_of(item, self._origin.source)
+        if are_several({source, *(one.source for one in named)}):
+            found = [one for one in named if one.source == source]
+        else:
+            found = named
+        if not is_own(name) and found:
+            is_shared = len(found) > 1 or (item.resource_type, name) in self._shared
+            if is_shared or not self._is_alike(found[0], item):
+                return [one for one in found if self._is_same(one, item)]
+        if found:
+            self._sources[place] = reduce(clearer, (one.source for one in found), source)
+            return found
+        perhaps = [one for one in named if may_be_one(one.source, source)]
+        same = [one for one in perhaps if self._is_same(one, item)]
+        self.unclear += bool(perhaps) and not same
+        return same
+
+    def _is_alike(self, held: _Held, item: Extracted) -> bool:
+        """Whether two with the same identifier say the same kind of thing: all results of one order may have it."""
+        resource = self._read(held)
+        return resource is None or resource.get("code") == item.resource.get("code")
+
+    def _is_same(self, held: _Held, item: Extracted) -> bool:
+        entry = held.entry
+        if self._origin.capsules is not None and entry.capsule is None:
+            return False
+        if item.media_type == entry.media_type and commit(entry.salt, item.media_type, item.data) == entry.commitment:
+            return True
+        return item.media_type == FHIR_JSON and self._read(held) == item.resource
+
+    def _is_newer(self, held: _Held, item: Extracted) -> bool:
+        resource = self._read(held) if item.media_type == FHIR_JSON else None
+        told = _version if _updated(item.resource) == _updated(resource) else _updated
+        mine, its = told(item.resource), told(resource)
+        return mine is not None and its is not None and its > mine
+
+    def _read(self, held: _Held) -> Any:
+        """The resource; None for what is none, or cannot be read."""
+        if held.entry.media_type != FHIR_JSON:
+            return None
+        try:
+            return json.loads(self._vault.open_entry(held.manifest, held.entry), parse_float=str)
+        except Rejected:  # a damaged one is found by whoever reads or audits it
+            return None
+
+
+def _updated(resource: Any) -> float | None:
+    """When its server says that it has changed it last."""
+    try:
+        return datetime.fromisoformat(resource["meta"]["lastUpdated"]).timestamp()
+    except (KeyError, TypeError, ValueError):
+        return None
+
+
+def _version(resource: Any) -> int | None:
+    """Its number among the versions, if its server counts them."""
+    try:
+        return int(resource["meta"]["versionId"])
+    except (KeyError, TypeError, ValueError):
+        return None
+
+
+def _order(item: Extracted, place: int) -> tuple[float, int, int]:
+    """Among the versions of a record, the oldest first. A history lists the newest first."""
+    is_history = item.around.get("type") == "history"
+    return _updated(item.resource) or 0.0, _version(item.resource) or 0, -place if is_history else place
+
+
+def _cut(taken: list[Taken]) -> Iterator[list[Taken]]:
+    """In pieces with as many new versions as a transaction holds."""
+    start = revisions = 0
+    for number, (_, earlier) in enumerate(taken):
+        if revisions == REVISIONS_IN_BATCH:
+            yield taken[start:number]
+            start, revisions = number, 0
+        revisions += earlier is not None
+    if taken:
+        yield taken[start:]
+
+
+def _digest(part: Part, taken: Sequence[Taken]) -> bytes:
+    """Another one for each choice from the same files."""
+    chosen = (f"{place} {earlier}" for place, earlier in taken)
+    return sha256(part.digest + "\n".join(chosen).encode())
+
+
+def succession_of(manifest: Manifest, vault: Vault) -> Iterator[RecordSupersede]:
+    """What tells the chain which records of a batch are new versions; nothing, if none is."""
+    leaves = {leaf.index: leaf for leaf in manifest.leaves()}
+    revisions = sorted(manifest.revisions.items())
+    before = {batch_id: _labels(vault.manifest(batch_id)) for batch_id in {ref.batch_id for _, ref in revisions}}
+    for start in range(0, len(revisions), limits.REVISIONS_MAX):
+        some = revisions[start : start + limits.REVISIONS_MAX]
+        lost = {one for new, old in some for one in before[old.batch_id].get(old.index, set()) - {*leaves[new].labels}}
+        yield RecordSupersede(
+            manifest.batch_id,
+            manifest.change,
+            tuple(Revision(old.batch_id, old.index, new) for new, old in some),
+            tuple(sorted(lost)),
+        )
+
+
+def _labels(manifest: Manifest) -> dict[int, set[bytes]]:
+    return {leaf.index: set(leaf.labels) for leaf in manifest.leaves()}

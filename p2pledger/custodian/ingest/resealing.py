@@ -1,0 +1,186 @@
+"""Records as new versions with the same bytes and other labels. All else that was known of them stays."""
+
+import secrets
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+
+from msgspec.structs import replace as replace_entry
+
+from p2pledger.custodian.ingest.reingest import REVISIONS_IN_BATCH
+from p2pledger.custodian.ingest.relabelling import Relabelled
+from p2pledger.custodian.ingest.seal import (
+    Handles,
+    Origin,
+    Prepared,
+    Sealed,
+    batch_operation,
+    compartment_name,
+    mark_lasting,
+)
+from p2pledger.health.records.commitments import SALT_BYTES, RecordRef, commit
+from p2pledger.primitives.crypto import sha256
+from p2pledger.primitives.ids import Bytes16
+from p2pledger.records.manifest import (
+    JUDGE,
+    LASTING,
+    HandleName,
+    Manifest,
+    ManifestEntry,
+    copies_of,
+    encounter_name,
+    revision_name,
+    seal_manifest,
+    source_names,
+)
+from p2pledger.records.multi_month import last_month, lasting_mark
+from p2pledger.records.openings import secret_of
+from p2pledger.records.vault import Vault
+from p2pledger.records.version_history import last_versions
+from p2pledger.threshold.one_time import ONE_TIME_EPOCH
+from p2pledger.wallet.keyring import Patient
+
+
+def with_one_time_secrets(vault: Vault, pid: bytes, but_table: int | None) -> Iterator[Relabelled]:
+    """A patient's records that open by shares which leave with their holders; `but_table`: not those of this table."""
+    for manifest, entry in _one_time(vault, last_versions(vault.chart(pid)), but_table):
+        yield Relabelled(manifest, entry, entry.labels)
+
+
+def earlier_with_one_time_secrets(vault: Vault, pid: bytes, but_table: int | None) -> list[RecordRef]:
+    """The same of earlier versions with other bytes than the one after: those are never sealed anew."""
+    chart = list(vault.chart(pid))
+    revised = {(ref.batch_id, ref.index) for one in chart if one.change == "revised" for ref in one.revisions.values()}
+    earlier = [(one, entry) for one in chart for entry in one.entries if (one.batch_id, entry.index) in revised]
+    return [manifest.ref(entry.index) for manifest, entry in _one_time(vault, earlier, but_table)]
+
+
+def _one_time(
+    vault: Vault, records: Iterable[tuple[Manifest, ManifestEntry]], but_table: int | None
+) -> Iterator[tuple[Manifest, ManifestEntry]]:
+    tables: dict[bytes, int] = {}
+    for manifest, entry in records:
+        if entry.capsule is None or manifest.key_epoch != ONE_TIME_EPOCH:
+            continue
+        if manifest.batch_id not in tables:
+            tables[manifest.batch_id] = secret_of(vault.openings(manifest.batch_id)[0])[1]
+        if tables[manifest.batch_id] != but_table:
+            yield manifest, entry
+
+
+def with_shares(vault: Vault, pid: bytes) -> Iterator[Relabelled]:
+    """All of a patient's records that open by validators' shares, whosoever they are."""
+    for manifest, entry in last_versions(vault.chart(pid)):
+        if entry.capsule is not None:
+            yield Relabelled(manifest, entry, entry.labels)
+
+
+def lasting_into(vault: Vault, pid: bytes, first: int) -> Iterator[Relabelled]:
+    """A patient's records that had begun before a month and lasted into it, and have no mark that says so."""
+    marked: dict[bytes, Mapping[int, Mapping[int, bytes]]] = {}
+    for manifest, entry in last_versions(vault.chart(pid)):
+        if entry.capsule is None or entry.month >= first:
+            continue
+        if manifest.batch_id not in marked:
+            marked[manifest.batch_id] = manifest.lasting
+        is_marked = not marked[manifest.batch_id].get(entry.index, {}).keys().isdisjoint((0, first))
+        if not is_marked and last_month(entry, partial(vault.open_entry, manifest, entry)) >= first:
+            yield Relabelled(manifest, entry, entry.labels)
+
+
+def prepared_for(origin: Origin, people: Iterable[bytes], first: int) -> Origin:
+    """As if each of these patients had excluded a time that begins with this month."""
+    excluded, months = dict(origin.excluded), dict(origin.excluded_months)
+    for pid in people:
+        mark = lasting_mark(origin.custodian.handle(pid, "author", LASTING), first)
+        excluded[pid] = {*excluded.get(pid, ()), mark}
+        months[pid] = {*months.get(pid, ()), (first, first)}
+    return replace(origin, excluded=excluded, excluded_months=months)
+
+
+def sealed_anew(
+    vault: Vault, found: Sequence[Relabelled], origin: Origin, patient: Patient, *, also_less: bool = False
+) -> Iterator[Prepared]:
+    """New versions of records of one patient, with the labels of today. Unless `also_less`, none loses a label."""
+    alike: dict[tuple[bytes, bool], list[Relabelled]] = defaultdict(list)
+    for one in found:
+        alike[one.batch.author_org, one.entry.capsule is not None].append(one)
+    for (author_org, is_released), some in sorted(alike.items()):
+        capsules = origin.capsules if is_released else None
+        house = replace(origin, author_org=author_org, capsules=capsules)
+        for start in range(0, len(some), REVISIONS_IN_BATCH):
+            yield _sealed_anew(vault, some[start : start + REVISIONS_IN_BATCH], house, patient, also_less)
+
+
+def _sealed_anew(
+    vault: Vault, found: Sequence[Relabelled], origin: Origin, patient: Patient, also_less: bool
+) -> Prepared:
+    custodian, handles = origin.custodian, Handles(origin.custodian, patient.pid)
+    told = [(one, one.labels if also_less else one.joined) for one in found]
+    digest = sha256("\n".join(f"{one.ref} {labels}" for one, labels in told).encode())
+    batch_id = Bytes16(custodian.derived(b"labels" + patient.pid + digest))
+    entries, sources, objects = list[ManifestEntry](), list[str](), dict[bytes, bytes]()
+    batches = {batch.batch_id: _Said.of(batch) for batch in {one.batch.batch_id: one.batch for one in found}.values()}
+    for index, (one, labels) in enumerate(told):
+        data, salt = vault.open_entry(one.batch, one.entry), secrets.token_bytes(SALT_BYTES)
+        sealed = Sealed.of(data, RecordRef(batch_id, index), origin, patient)
+        objects |= sealed.objects
+        entry = replace_entry(
+            one.entry,
+            index=index,
+            object=sealed.name,
+            salt=salt,
+            commitment=commit(salt, one.entry.media_type, data),
+            labels=labels,
+            compartment=handles.add("compartment", compartment_name(one.entry.resource_class, labels)),
+            capsule=sealed.capsule,
+        )
+        before = batches[one.batch.batch_id]
+        _name(handles, entry, one, before)
+        lasted = entry.month, last_month(entry, partial(bytes, data))
+        mark_lasting(handles, index, lasted, origin, before.lasting.get(one.entry.index, ()))
+        entries.append(entry)
+        sources.append(before.sources.get(one.entry.index, ""))
+    for name in (*(JUDGE + judge for judge in origin.judges.names), *source_names(sources)):
+        handles.add("author", name)
+    manifest = Manifest(
+        batch_id=batch_id,
+        pid=Bytes16(patient.pid),
+        custodian=Bytes16(custodian.organisation),
+        author_org=Bytes16(origin.author_org or custodian.organisation),
+        entries=tuple(entries),
+        handles=tuple(handles.names.values()),
+        schema=found[0].batch.schema,
+        key_epoch=0 if origin.capsules is None else origin.capsules.key_epoch,
+    )
+    return Prepared(batch_operation(manifest), manifest, seal_manifest(manifest, custodian, patient), objects)
+
+
+@dataclass(frozen=True, slots=True)
+class _Said:
+    """What a batch says of its records beside their entries."""
+
+    names: frozenset[str]
+    sources: Mapping[int, str]
+    lasting: Mapping[int, Mapping[int, bytes]]
+
+    @staticmethod
+    def of(batch: Manifest) -> "_Said":
+        """Found out once, for a batch is long."""
+        return _Said(frozenset(one.name for one in batch.handles), batch.sources, batch.lasting)
+
+
+def _name(handles: Handles, entry: ManifestEntry, one: Relabelled, before: _Said) -> None:
+    """All that consents can call it by, as before."""
+    handles.add("class", entry.resource_class)
+    for label in entry.labels:
+        handles.add("label", label)
+    for author in entry.authors:
+        handles.add("author", author)
+    if entry.encounter is not None:
+        handles.add("encounter", encounter_name(entry.encounter))
+    if copies_of(entry) in before.names:
+        handles.add("author", copies_of(entry))
+    revision = revision_name(entry.index, one.ref, "relabelled")
+    handles.put(HandleName(one.ref.batch_id, "author", revision))

@@ -1,0 +1,445 @@
+"""From a FHIR file to a batch: all of its records sealed and committed to, or nothing at all (F-35).
+
+Everything that can be wrong with the file is found before anything is kept: preparing changes nothing,
+`Vault.put_batch` keeps, and the RecordBatch is submitted after that, so that the chain never commits to records
+that nobody holds. After a crash in between, `batch_operation` of the kept manifest gives the same RecordBatch again.
+"""
+
+import secrets
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
+from functools import cache, partial
+
+from p2pledger.client.encryption import new_key
+from p2pledger.client.plurals import counted
+from p2pledger.custodian.ingest.labelling import Judged, Judges
+from p2pledger.custodian.ingest.split_by_patient import Part
+from p2pledger.fhir.clinical_dates import clinical_date, months_of
+from p2pledger.fhir.compartments import class_of
+from p2pledger.fhir.identity import BY_BYTES, is_own, name_of, source_of
+from p2pledger.fhir.inheritance import Known
+from p2pledger.fhir.origins import Origins
+from p2pledger.fhir.resources import organisation_references
+from p2pledger.fhir.spans import Extracted, extract_bundle, extract_ndjson
+from p2pledger.fhir.subjects import SEVERAL, UNKNOWN, People, Subjects, subjects_inside
+from p2pledger.health.key_release.deposits import DepositTable
+from p2pledger.health.key_release.policy import label_of
+from p2pledger.health.records.batches import CompartmentCount, RecordBatch
+from p2pledger.health.records.commitments import AUTHORS_MAX, FHIR_JSON, SALT_BYTES, RecordRef, commit
+from p2pledger.health.vocabulary import Months
+from p2pledger.primitives import limits
+from p2pledger.primitives.crypto import sha256
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected
+from p2pledger.primitives.ids import ChainId
+from p2pledger.records.manifest import (
+    JUDGE,
+    LASTING,
+    HandleKind,
+    HandleName,
+    Manifest,
+    ManifestEntry,
+    copies_name,
+    encounter_name,
+    label_handle,
+    revision_name,
+    seal_manifest,
+    seal_record,
+    source_names,
+)
+from p2pledger.records.multi_month import excluded_from, marks
+from p2pledger.records.vault import Progress, silent
+from p2pledger.threshold.key_release import KeyRelease
+from p2pledger.threshold.long_term import JointKey, LongTerm
+from p2pledger.threshold.one_time import ONE_TIME_EPOCH
+from p2pledger.wallet.keyring import Custodian, Patient
+
+_BUNDLE_SCHEMA, _NDJSON_SCHEMA, _OTHER_SCHEMA = 1, 2, 255
+_SCHEMAS = {"application/dicom": 3, "application/pdf": 4}
+
+
+@dataclass(frozen=True, slots=True)
+class Prepared:
+    """A batch that is ready to be kept and submitted."""
+
+    operation: RecordBatch
+    manifest: Manifest
+    sealed_manifest: bytes
+    objects: Mapping[bytes, bytes]
+    """Name to sealed object or capsule; each record has an object, and unless its origin makes none a capsule."""
+    unjudged: int = 0
+    """How many records have clinical codes of which no table knows any."""
+
+
+class Capsules:
+    """Seals content keys to the validators together, so that whom the chain allows can be given them."""
+
+    def __init__(self, release: KeyRelease, key_epoch: int, chain: ChainId) -> None:
+        self.key_epoch, self.chain = key_epoch, chain
+        self._release = release
+
+    @staticmethod
+    def to_key(key: JointKey, chain: ChainId) -> "Capsules":
+        """To a joint key. Raises InvalidInput where it has a commitment that is no point."""
+        return Capsules(LongTerm(key), key.key_epoch, chain)
+
+    @staticmethod
+    def one_time(table: DepositTable, chain: ChainId) -> "Capsules":
+        """To the deposit keys of a table, each record by itself. Raises InvalidInput where too few stand in it."""
+        return Capsules(table.release, ONE_TIME_EPOCH, chain)
+
+    @property
+    def is_one_time(self) -> bool:
+        """Whether nobody can be given anything before the validators have acknowledged their shares."""
+        return self.key_epoch == ONE_TIME_EPOCH
+
+    def seal(self, content_key: bytes, ref: RecordRef, pid: bytes, custodian: bytes) -> bytes:
+        """The capsule of the key of this record, and of no other."""
+        label = label_of(ref, pid, custodian, self.chain, self.key_epoch)
+        return self._release.wrap(content_key, label, secrets.token_bytes)
+
+
+def _nothing(pid: bytes) -> tuple[Known, ...]:
+    return ()
+
+
+def _no_stays(pid: bytes) -> Mapping[str, str]:
+    return {}
+
+
+@dataclass(frozen=True, slots=True)
+class Origin:
+    """Where the records of a batch come from."""
+
+    custodian: Custodian
+    author_org: bytes | None = None
+    """None: the custodian itself."""
+    received: datetime | None = None
+    """Undated records count for this month; None: now."""
+    capsules: Capsules | None = None
+    """None: nobody but custodian and patient can ever be given these records' keys."""
+    judges: Judges = field(default_factory=Judges)
+    """Who says which codes are sensitive."""
+    earlier: Callable[[bytes], Iterable[Known]] = _nothing
+    """The sensitive records that a patient's chart has already."""
+    identified: Callable[[bytes], Iterable[Known]] = _nothing
+    """The same by their identifiers, which is costlier to find out."""
+    stays: Callable[[bytes], Mapping[str, str]] = _no_stays
+    """By id what the encounters are part of that a patient's chart has already."""
+    tells_reasons: bool = False
+    """Whether the chain's rules know labels that a record has only because of its others (`sensitivity.by_reason`)."""
+    source: str = ""
+    """The address of the server from which files come that do not say it."""
+    excluded: Mapping[bytes, Collection[bytes]] = field(default_factory=dict)
+    """By pid the handles of records that consents leave out, whatever their copies (`exclusions.excluded`)."""
+    excluded_months: Mapping[bytes, Collection[Months]] = field(default_factory=dict)
+    """By pid the times that consents leave out (`exclusions.excluded_months`)."""
+
+    @property
+    def month(self) -> int:
+        received = self.received or datetime.now(UTC)
+        return received.year * 100 + received.month
+
+    def known_by(self, item: Extracted, pid: bytes) -> str:
+        """By what a record is known when it comes again: a name, or for want of one a keyed hash of its bytes."""
+        return name_of(item) or BY_BYTES + self.custodian.derived(b"record" + pid + sha256(item.data)).hex()
+
+    def capsule_of(self, key: bytes, ref: RecordRef, pid: bytes) -> bytes | None:
+        """The capsule of a record's content key, where its origin makes any."""
+        if self.capsules is None:
+            return None
+        return self.capsules.seal(key, ref, pid, self.custodian.organisation)
+
+
+def prepare_bundle(data: bytes, origin: Origin, patient: Patient, progress: Progress = silent) -> Prepared:
+    """A Bundle about one patient as one batch; every entry becomes a record, shared ones like Organization too.
+
+    The same bytes for the same patient give the same batch id, so that taking a file in twice ends in E_DUP.
+    Raises Rejected(E_FHIR_INVALID) naming the entry and the rule.
+    """
+    items = extract_bundle(data)
+    _check_one_patient(items)
+    return prepare_part(Part(items, Origins.of(items), sha256(data), True), origin, patient, progress)
+
+
+def prepare_ndjson(
+    files: Sequence[bytes], origin: Origin, find: Callable[[str], Patient | None], progress: Progress = silent
+) -> dict[str, Prepared]:
+    """Bulk export files as one batch per patient, by the patients' FHIR ids.
+
+    `find` names the pid and box key of a FHIR patient id, None for one who is not to be taken in. Resources about
+    nobody (organisations, practitioners, locations) or about a group belong to no patient's batch and are left out.
+    Raises Rejected(E_FHIR_INVALID) naming the file, the line and the rule.
+    """
+    people, found = People(), list[tuple[Extracted, Subjects]]()
+    for number, data in enumerate(files):
+        try:
+            found += [(item, people.add(item.resource)) for item in extract_ndjson(data)]
+        except Rejected as error:
+            raise Rejected(error.code, f"file {number}, {error.detail}") from error
+    by_patient: dict[str, list[Extracted]] = {}
+    for item, subjects in found:
+        for about in sorted(people.who(subjects) - {SEVERAL}):
+            by_patient.setdefault(about, []).append(item)
+    origins = Origins.of([item for item, _ in found])
+    batches = {}
+    total = sum(len(items) for items in by_patient.values())
+    done = 0
+    for about, items in by_patient.items():
+        patient = find(about)
+        if patient is not None:
+            digest = sha256(b"\n".join(item.data for item in items))
+            batches[about] = prepare_part(Part(items, origins, digest, False), origin, patient)
+        done += len(items)
+        progress(done, total)
+    return batches
+
+
+def _check_one_patient(items: Sequence[Extracted]) -> None:
+    """Raises Rejected(E_FHIR_INVALID) naming the element by which an entry, or what it contains, is about another."""
+    people = People()
+    subjects = [people.add(item.resource, item.full_url) for item in items]
+    patients = [item for item in items if item.resource_type == "Patient"]
+    if len(patients) > 1:
+        raise Rejected(Code.E_FHIR_INVALID, f"bundle: {len(patients)} Patient resources, one batch is about one")
+    named = [people.who(found) for found in subjects]
+    owner = next((who for item, who in zip(items, named, strict=True) if item in patients), None)
+    owner = owner or next((who for who in named if who and UNKNOWN not in who), None)
+    if owner is None:
+        raise Rejected(Code.E_FHIR_INVALID, "bundle: 0 Patient resources, and no record that names a patient")
+    for item, found in zip(items, subjects, strict=True):
+        for one in (found, *subjects_inside(item.resource, item.full_url)):
+            who = people.who(one)
+            if who and not owner <= who:
+                raise Rejected(
+                    Code.E_FHIR_INVALID,
+                    f"entry {item.index}: it is about another patient than the bundle, by {one.element}",
+                )
+
+
+def batch_id_of(part: Part, origin: Origin, patient: Patient) -> bytes:
+    """The same for the same files, so that what was taken in once is known again."""
+    return origin.custodian.derived(b"batch" + patient.pid + part.digest)
+
+
+def judge(part: Part, origin: Origin, patient: Patient) -> Judged:
+    """How sensitive its records are, beside those that the patient's chart has already."""
+    earlier, identified = partial(origin.earlier, patient.pid), partial(origin.identified, patient.pid)
+    judged = origin.judges.label(part.items, earlier, identified)
+    return replace(judged, labels=judged.by_reason) if origin.tells_reasons else judged
+
+
+def prepare_part(part: Part, origin: Origin, patient: Patient, progress: Progress = silent) -> Prepared:
+    """A batch of records of one patient; raises Rejected(E_FHIR_INVALID) naming the entry and the rule."""
+    custodian, items = origin.custodian, part.items
+    if len(items) > limits.FHIR_ENTRIES_MAX:
+        raise Rejected(Code.E_FHIR_INVALID, f"{len(items)} records, the limit is {limits.FHIR_ENTRIES_MAX}")
+    batch_id, handles = batch_id_of(part, origin, patient), Handles(custodian, patient.pid)
+    judged = part.judged or judge(part, origin, patient)
+    stays = cache(partial(origin.stays, patient.pid))
+    entries, sources = list[ManifestEntry](), list[str]()
+    objects: dict[bytes, bytes] = {}
+    taken = [(place, None) for place in range(len(items))] if part.taken is None else part.taken
+    for index, (place, earlier) in enumerate(taken):
+        item = items[place]
+        name = origin.known_by(item, patient.pid)
+        encounter = part.origins.encounter({**item.resource, "id": name} if is_own(name) else item.resource, stays)
+        authors = part.origins.authors(item.resource, AUTHORS_MAX)
+        about = _read(item, name, judged.labels[place], authors, encounter, origin.month)
+        for kind, named in about.named():
+            handles.add(kind, named)
+        _mark(handles, index, about, origin)
+        if earlier is not None:
+            handles.put(HandleName(earlier.batch_id, "author", revision_name(index, earlier, part.change)))
+        sealed = Sealed.of(item.data, RecordRef(batch_id, index), origin, patient)
+        objects |= sealed.objects
+        entries.append(_entry(index, item, about, sealed, handles))
+        sources.append(part.sources.get(place) or source_of(item, origin.source))
+        progress(index + 1, len(taken))
+    for name in (*(JUDGE + judge for judge in origin.judges.names), *source_names(sources)):
+        handles.add("author", name)
+    manifest = Manifest(
+        batch_id=batch_id,
+        pid=patient.pid,
+        custodian=custodian.organisation,
+        author_org=origin.author_org or custodian.organisation,
+        entries=tuple(entries),
+        handles=tuple(handles.names.values()),
+        schema=_schema_of({entry.media_type for entry in entries}, part),
+        key_epoch=0 if origin.capsules is None else origin.capsules.key_epoch,
+    )
+    unjudged = sum(place in judged.unjudged for place, _ in taken)
+    return Prepared(batch_operation(manifest), manifest, seal_manifest(manifest, custodian, patient), objects, unjudged)
+
+
+class Handles:
+    """What the handles of a batch stand for."""
+
+    def __init__(self, custodian: Custodian, pid: bytes) -> None:
+        self._custodian, self.pid = custodian, pid
+        self.names: dict[tuple[str, str], HandleName] = {}
+
+    def add(self, kind: HandleKind, name: str, made_from: str | None = None) -> bytes:
+        """The handle of this name, which stands in the manifest from now on."""
+        if (kind, name) not in self.names:
+            self.names[kind, name] = HandleName(self.of(kind, made_from or name), kind, name)
+        return self.names[kind, name].handle
+
+    def put(self, named: HandleName) -> None:
+        """One that is no hash of its name."""
+        self.names[named.kind, named.name] = named
+
+    def of(self, kind: HandleKind, name: str) -> bytes:
+        """The handle alone."""
+        if kind == "label":
+            return label_handle(self._custodian, self.pid, name)
+        return self._custodian.handle(self.pid, kind, name)
+
+
+def _mark(handles: Handles, index: int, about: "_Facts", origin: Origin) -> None:
+    """Let consents find what they exclude and could not know: another copy, or what lasts into an excluded time."""
+    copies = copies_name(f"{about.resource_type}/{about.resource_id or ''}")
+    if handles.of("author", copies) in origin.excluded.get(handles.pid, ()):
+        handles.add("author", copies)
+    mark_lasting(handles, index, (about.month, about.last_month), origin)
+
+
+def mark_lasting(handles: Handles, index: int, lasted: Months, origin: Origin, before: Collection[int] = ()) -> None:
+    """Mark a record for the excluded times into which it lasted; `before` are those for which it had been marked."""
+    times, named = origin.excluded_months.get(handles.pid, ()), origin.excluded.get(handles.pid, ())
+    into = excluded_from(handles.of("author", LASTING), lasted, times, named)
+    for mark in marks(origin.custodian, handles.pid, index, into.union(before)):
+        handles.put(mark)
+
+
+@dataclass(frozen=True, slots=True)
+class Sealed:
+    """One record as the vault gets it."""
+
+    name: bytes
+    objects: Mapping[bytes, bytes]
+    capsule: bytes | None
+    """Its name, where there is one."""
+
+    @staticmethod
+    def of(data: bytes, ref: RecordRef, origin: Origin, patient: Patient) -> "Sealed":
+        """With a key of its own."""
+        key = new_key()
+        name, sealed = seal_record(data, ref, origin.custodian, patient, key)
+        capsule = origin.capsule_of(key, ref, patient.pid)
+        if capsule is None:
+            return Sealed(name, {name: sealed}, None)
+        return Sealed(name, {name: sealed, sha256(capsule): capsule}, sha256(capsule))
+
+
+def _entry(index: int, item: Extracted, about: "_Facts", sealed: Sealed, handles: Handles) -> ManifestEntry:
+    salt = secrets.token_bytes(SALT_BYTES)
+    return ManifestEntry(
+        index=index,
+        object=sealed.name,
+        salt=salt,
+        commitment=commit(salt, item.media_type, item.data),
+        media_type=item.media_type,
+        size=len(item.data),
+        resource_type=item.resource_type,
+        resource_id=about.resource_id,
+        clinical_date=about.date,
+        month=about.month,
+        resource_class=about.resource_class,
+        labels=about.labels,
+        compartment=handles.add("compartment", compartment_name(about.resource_class, about.labels)),
+        encounter=about.encounter,
+        organisations=organisation_references(item.resource),
+        capsule=sealed.capsule,
+        authors=about.authors,
+    )
+
+
+def _schema_of(media_types: Collection[str], part: Part) -> int:
+    kind, *others = media_types
+    if kind == FHIR_JSON or others:
+        return _BUNDLE_SCHEMA if part.is_bundle else _NDJSON_SCHEMA
+    return _SCHEMAS.get(kind, _OTHER_SCHEMA)
+
+
+def compartment_name(resource_class: str, labels: Sequence[str]) -> str:
+    """`class` for what is not sensitive, `class/label+label` for what is."""
+    sensitive = [label for label in labels if label != "N"]
+    return f"{resource_class}/{'+'.join(sensitive)}" if sensitive else resource_class
+
+
+@dataclass(frozen=True, slots=True)
+class _Facts:
+    resource_type: str
+    resource_id: str | None
+    date: str | None
+    month: int
+    last_month: int
+    """Until when it lasted."""
+    resource_class: str
+    labels: tuple[str, ...]
+    authors: tuple[str, ...]
+    encounter: str
+
+    def named(self) -> Iterator[tuple[HandleKind, str]]:
+        """Kind and name of all that consents can call the record by, but for its compartment."""
+        yield from (("label", label) for label in self.labels)
+        yield "class", self.resource_class
+        yield from (("author", author) for author in self.authors)
+        yield "encounter", encounter_name(self.encounter)
+
+
+def _read(
+    item: Extracted, name: str, labels: Sequence[str], authors: tuple[str, ...], encounter: str, received: int
+) -> _Facts:
+    try:
+        date = clinical_date(item.resource)
+        month, last_month = months_of(item.resource) or (received, received)
+    except Rejected as error:
+        raise Rejected(error.code, f"entry {item.index}: {error.detail}") from error
+    return _Facts(
+        resource_type=item.resource_type,
+        resource_id=name,
+        date=date,
+        month=month,
+        last_month=last_month,
+        resource_class=class_of(item.resource),
+        labels=tuple(labels),
+        authors=authors,
+        encounter=encounter,
+    )
+
+
+def batch_operation(manifest: Manifest) -> RecordBatch:
+    """What the chain is told about a batch: handles, counts, months and the root.
+
+    Raises Rejected(E_ERASED) for a batch of which something was erased: the chain has it, and it is not taken in again.
+    """
+    if manifest.erased:
+        raise Rejected(
+            Code.E_ERASED,
+            f"batch {manifest.batch_id.hex()}: "
+            f"{counted(len(manifest.erased), 'record of it was', 'records of it were')} erased",
+        )
+    counts = Counter(entry.compartment for entry in manifest.entries)
+    months = [entry.month for entry in manifest.entries]
+
+    def handles(kind: str) -> tuple[bytes, ...]:
+        return tuple(sorted(name.handle for name in manifest.handles if name.kind == kind))
+
+    if len(counts) > 256:
+        raise InvalidInput(f"{len(counts)} compartments in one batch, the limit is 256: split the file")
+    return RecordBatch(
+        batch_id=manifest.batch_id,
+        pid=manifest.pid,
+        custodian=manifest.custodian,
+        author_org=manifest.author_org,
+        n=len(manifest.entries),
+        root=manifest.root(),
+        compartments=tuple(CompartmentCount(handle, counts[handle]) for handle in sorted(counts)),
+        classes=handles("class"),
+        labels=handles("label"),
+        months=(min(months), max(months)),
+        schema=manifest.schema,
+    )

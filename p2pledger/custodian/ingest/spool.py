@@ -1,0 +1,54 @@
+"""Room on disk for what does not fit into memory, readable by nobody else and by nobody after a crash."""
+
+import tempfile
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Any, TypeVar
+
+from p2pledger.client.encryption import decrypt, encrypt, new_key
+from p2pledger.primitives.errors import ConfigError
+
+_SIZE_BYTES = 8
+T = TypeVar("T")
+
+
+class Spool:
+    """Things in a file without a name, encrypted with a key that only this process has."""
+
+    def __init__(self, folder: Path | None = None) -> None:
+        """In the folder's file system; by default where temporary files go. Raises ConfigError if there is no room."""
+        try:
+            self._file = tempfile.TemporaryFile(dir=folder)  # noqa: SIM115  # it lives as long as this
+        except OSError as error:
+            raise ConfigError(f"no temporary file can be made in {folder or tempfile.gettempdir()}: {error}") from error
+        self._key, self._end = new_key(), 0
+
+    def put(self, data: bytes) -> int:
+        """Keep it; where it lies."""
+        place = self._end
+        nonce, box = encrypt(self._key, data, place.to_bytes(_SIZE_BYTES))
+        self._file.seek(place)
+        self._file.write((len(nonce) + len(box)).to_bytes(_SIZE_BYTES) + nonce + box)
+        self._end += _SIZE_BYTES + len(nonce) + len(box)
+        self._nonce_bytes = len(nonce)
+        return place
+
+    def get(self, place: int) -> bytes:
+        """What `put` was given."""
+        self._file.seek(place)
+        sealed = self._file.read(int.from_bytes(self._file.read(_SIZE_BYTES)))
+        return decrypt(self._key, sealed[: self._nonce_bytes], sealed[self._nonce_bytes :], place.to_bytes(_SIZE_BYTES))
+
+
+class OneByOne(Sequence[T]):
+    """Things of which only the one that is looked at takes memory. Each look gets it anew."""
+
+    def __init__(self, get: Callable[[int], T], size: int) -> None:
+        """`get` gives the thing at a place."""
+        self._get, self._size = get, size
+
+    def __len__(self) -> int:
+        return self._size
+
+    def __getitem__(self, index: Any) -> Any:
+        return self._get(range(self._size)[index])

@@ -1,0 +1,86 @@
+"""A home's own node, as the vault service beside it asks it: as the organisation, over sessions that stay open."""
+
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
+from time import time
+from typing import TypeVar
+
+import trio
+
+from p2pledger.client.epochs import Epochs
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.client.links import Links
+from p2pledger.client.links import Node as NodeAddress
+from p2pledger.client.timeouts import Patience
+from p2pledger.health.key_release.policy import ReleaseRequest
+from p2pledger.network.api import Judge, JudgeReply, Question
+from p2pledger.node.home.home import Home, load_seed
+from p2pledger.primitives.crypto import SigningKey
+from p2pledger.primitives.errors import Code, P2PLedgerError, PeerFault, Rejected, Unavailable
+from p2pledger.primitives.ids import AccountKey
+
+R = TypeVar("R")
+JUDGE_S_MAX = 10.0
+
+
+class OwnNode:
+    """Trusted for what it says about its own state; receipts are proven all the same."""
+
+    def __init__(
+        self, home: Home, where: Callable[[], NodeAddress], account: SigningKey, now_s: Callable[[], float] = time
+    ) -> None:
+        """`where`: it may come back at another port than it left."""
+        self.home, self.where, self.account, self._now_s = home, where, account, now_s
+        self._epochs = Epochs(home.founding, home.layout.passages)
+        self._nursery: trio.Nursery | None = None
+        self._ledger: LedgerClient | None = None
+
+    @asynccontextmanager
+    async def reached(self) -> AsyncIterator[None]:
+        """While this lasts, it can be asked."""
+        async with trio.open_nursery() as nursery:
+            self._nursery = nursery
+            yield
+            nursery.cancel_scope.cancel()
+
+    @property
+    def ledger(self) -> LedgerClient:
+        """The ledger through this node alone, wherever it is now."""
+        assert self._nursery is not None, "reached() comes first"
+        address = self.where()
+        if self._ledger is None or self._ledger.nodes != (address,):
+            founding = self.home.founding
+            links = Links(self._nursery, founding.chain, [address], self.account)
+            patience = Patience(silence_s=JUDGE_S_MAX)
+            self._ledger = LedgerClient(founding, links, self.account, patience, self._now_s, self._epochs)
+        return self._ledger
+
+    def now_ms(self) -> int:
+        """By this machine's clock, also while the node is down."""
+        return int(self._now_s() * 1000)
+
+    def follow_account(self) -> None:
+        """Sign with the organisation's present key, which 'keys rotate' may have replaced. Raises ConfigError."""
+        account = SigningKey(load_seed(self.home.layout.account_present))
+        if account.public != self.account.public:
+            self.account, self._ledger = account, None
+
+    async def ask(self, question: Question, kind: type[R]) -> R:
+        """What it answers; raises Unavailable for whatever is in the way, PeerFault."""
+        address, what = self.where(), type(question).__name__
+        try:
+            return await self.ledger.ask_one(address, question, kind)
+        except trio.TooSlowError as error:
+            raise Unavailable(f"our own {address} has not answered within {JUDGE_S_MAX:g} s") from error
+        except Rejected as error:
+            raise Unavailable(f"our own {address} refuses {what}: {error.detail}") from error
+
+    async def judge(self, request: ReleaseRequest, reader: AccountKey) -> Code:
+        """What it says of a request by this reader; raises as `ask` does."""
+        reply = await self.ask(Judge(0, request, reader), JudgeReply)
+        return Code(reply.code) if reply.code in Code.__members__.values() else Code.E_INTERNAL
+
+    async def tell_members(self) -> None:
+        """Have the home learn who has a seat now. Without an answer it knows what it knew."""
+        with trio.move_on_after(JUDGE_S_MAX), suppress(P2PLedgerError, PeerFault):
+            await self.ledger.learn_charters()

@@ -1,0 +1,161 @@
+"""What of a chart a reader is told: the records that the chain would allow now, and that could then be given."""
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+
+import trio
+
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.ingest.exclusions import names_records
+from p2pledger.custodian.service.access_preview import Question, Reach, Way, allowed
+from p2pledger.custodian.service.consent_cards import Cards
+from p2pledger.health import state_keys
+from p2pledger.health.consent.contracts import AccessRequest
+from p2pledger.health.records.erasure import NOTHING, ErasedOf
+from p2pledger.health.records.versions import KEEPING
+from p2pledger.network.dry_run_api import Foresee, ForeseeReply
+from p2pledger.primitives import limits
+from p2pledger.primitives.codec import decode
+from p2pledger.primitives.errors import P2PLedgerError
+from p2pledger.primitives.ids import AccountKey, Bytes16
+from p2pledger.records.chart_index import ChartIndex
+from p2pledger.records.manifest import Manifest, ManifestEntry
+from p2pledger.records.vault import Vault
+from p2pledger.records.version_history import Lineage
+from p2pledger.vault.custodian_wire import (
+    AllowedPart,
+    AllowedRecord,
+    AllowedReply,
+    ListAllowed,
+    ListVersions,
+    VersionsReply,
+)
+
+LISTS_MAX = 4
+"""Charts that are looked through at the same time; others wait."""
+COMMITTED_MAX = 100_000
+"""Batches that are remembered."""
+_QUESTIONS_AT_ONCE = 64
+
+
+class ChartLists:
+    """Of one house."""
+
+    def __init__(self, ledger: Callable[[], LedgerClient], vault: Vault, cards: Cards) -> None:
+        self._ledger, self._vault, self._cards = ledger, vault, cards
+        self._listing = trio.Semaphore(LISTS_MAX)
+        self._committed: set[bytes] = set()
+        """Batches that the chain is known to have."""
+
+    async def allowed(self, reader: AccountKey, question: ListAllowed) -> AllowedReply:
+        """Raises Unavailable, StoreError."""
+        async with self._listing:
+            chart, manifests = await self._chart(question.pid)
+            if not chart.entries:
+                return AllowedReply(())
+            parts = await self._parts(reader, question, chart)
+        entries = {(one.batch_id, entry.index): entry for one in manifests for entry in one.entries}
+        return AllowedReply(tuple(_told(part, chart, entries) for part in parts))
+
+    async def versions(self, reader: AccountKey, question: ListVersions) -> VersionsReply:
+        """Of one record; for purposes that read earlier versions. Raises Unavailable, StoreError."""
+        async with self._listing:
+            chart, manifests = await self._chart(question.pid, with_earlier=question.purpose in KEEPING)
+            refs = Lineage(manifests).all_of(question.record)[::-1]
+            chart = replace(chart, entries=tuple(entry for entry in chart.entries if entry.ref in refs))
+            parts = await self._parts(reader, question, chart) if chart.entries else []
+        entries = {(one.batch_id, entry.index): entry for one in manifests for entry in one.entries}
+        allowed = {chart.entries[place].ref for part in parts for place in part.places}
+        told = tuple(_told(part, chart, entries) for part in parts)
+        return VersionsReply(told, tuple(ref for ref in refs if ref in allowed))
+
+    async def _parts(self, reader: AccountKey, question: ListAllowed | ListVersions, chart: ChartIndex) -> list[Reach]:
+        ledger = self._ledger()
+
+        async def foresee(requests: Sequence[AccessRequest]) -> Sequence[int]:
+            reply = await ledger.told(Foresee(0, reader, tuple(requests)), ForeseeReply)
+            return [one.code for one in reply.decisions]
+
+        asked = Question(ledger.founding.chain, question.organisation, question.purpose, chart)
+        return await allowed(asked, await self._ways(question.pid), foresee)
+
+    async def _chart(self, pid: Bytes16, *, with_earlier: bool = False) -> tuple[ChartIndex, list[Manifest]]:
+        """The records that somebody could be given, and the batches that they are in."""
+        kept = await trio.to_thread.run_sync(lambda: list(self._vault.chart(pid)))
+        manifests, gone = await self._standing(kept)
+        if not manifests:
+            return ChartIndex(pid, pid, ()), []
+        withheld = await trio.to_thread.run_sync(self._vault.withheld)
+        chart = ChartIndex.of(manifests, with_earlier=with_earlier)
+        there = (
+            entry
+            for entry in chart.entries
+            if str(entry.ref) not in withheld and not gone[entry.ref.batch_id].has(entry.ref.index)
+        )
+        return replace(chart, entries=tuple(there)), manifests
+
+    async def _standing(self, kept: Sequence[Manifest]) -> tuple[list[Manifest], dict[bytes, ErasedOf]]:
+        """The batches that the chain has, and what of each is being erased: of others nobody can be given anything."""
+        gone: dict[bytes, ErasedOf] = {}
+        failures: list[P2PLedgerError] = []
+
+        async def look(batch_id: bytes) -> None:
+            async with at_once:
+                try:
+                    if not failures and await self._is_committed(batch_id):
+                        gone[batch_id] = await self._erased_of(batch_id)
+                except P2PLedgerError as error:
+                    failures.append(error)
+
+        at_once = trio.Semaphore(_QUESTIONS_AT_ONCE)
+        async with trio.open_nursery() as nursery:
+            for manifest in kept:
+                nursery.start_soon(look, manifest.batch_id)
+        if failures:
+            raise failures[0]
+        return [manifest for manifest in kept if manifest.batch_id in gone], gone
+
+    async def _erased_of(self, batch_id: bytes) -> ErasedOf:
+        data = await self._ledger().current(state_keys.erased(batch_id))
+        return NOTHING if data is None else decode(ErasedOf, data, limits.STATE_VALUE_BYTES_MAX)
+
+    async def _is_committed(self, batch_id: bytes) -> bool:
+        if batch_id not in self._committed:
+            if await self._ledger().current(state_keys.batch(batch_id)) is None:
+                return False
+            if len(self._committed) >= COMMITTED_MAX:
+                self._committed.clear()
+            self._committed.add(batch_id)
+        return True
+
+    async def _ways(self, pid: bytes) -> list[Way]:
+        """All on which a request could be allowed, those first that say least of the records."""
+        cards = [None, *await self._cards.of(pid)]
+        ways = [Way(card, declared) for declared in (False, True) for card in cards]
+        if any(names_records(consent.terms) for consent in await self._ledger().consents(pid)):
+            ways += [Way(card, declared=True, by_name=True) for card in cards]
+        return ways
+
+
+def _told(part: Reach, chart: ChartIndex, entries: dict[tuple[bytes, int], ManifestEntry]) -> AllowedPart:
+    card = part.way.card
+    records = []
+    for place in part.places:
+        one = chart.entries[place]
+        entry = entries[one.ref.batch_id, one.ref.index]
+        records.append(
+            AllowedRecord(
+                one.ref,
+                entry.resource_type,
+                entry.fhir_id,
+                entry.clinical_date,
+                one.month,
+                one.resource_class,
+                one.class_handle,
+                one.compartments,
+                one.labels,
+                one.authors,
+                one.encounter,
+            )
+        )
+    return AllowedPart(None if card is None else card.dump(), part.way.declared, part.way.by_name, tuple(records))

@@ -1,0 +1,51 @@
+"""The consent cards that patients have given to the house: without a card nobody can show that a consent means him."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+import trio
+
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
+from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.vault.custodian_wire import CARDS_MAX
+from p2pledger.wallet.consents import ConsentCard
+
+TABLE = "cards"
+
+
+@dataclass(frozen=True, slots=True)
+class Cards:
+    """Those of all patients."""
+
+    tables: Tables
+    ledger: Callable[[], LedgerClient]
+    """Through the house's own node."""
+
+    async def keep(self, text: str) -> None:
+        """Durable when this returns. Raises InvalidInput, and Rejected where the chain has no such consent.
+
+        Cards of consents that have ended make room.
+        """
+        card = ConsentCard.load(text)
+        consents = {one.terms.consent_id: one for one in await self.ledger().consents(card.pid)}
+        if card.consent_id not in consents:
+            raise Rejected(Code.E_NOT_FOUND, f"no consent {card.consent_id.hex()} of this patient")
+        card.check(consents[card.consent_id].terms)
+        kept = {(one.consent_id, one.actor): one for one in await self.of(card.pid)}  # one for each reader
+        now_ms = self.ledger().time.now_ms()
+        lasting = [
+            one.dump()
+            for (consent_id, _), one in {**kept, (card.consent_id, card.actor): card}.items()
+            if consent_id in consents and not consents[consent_id].revoked and now_ms < one.valid_to_ms
+        ]
+        if len(lasting) > CARDS_MAX:
+            raise Rejected(Code.E_TOO_LARGE, f"{len(lasting)} consent cards of one patient, the limit is {CARDS_MAX}")
+        rows = {card.pid: encode(tuple(lasting))}
+        await trio.to_thread.run_sync(self.tables.put, TABLE, rows)
+
+    async def of(self, pid: bytes) -> tuple[ConsentCard, ...]:
+        """The cards of a patient. Raises StoreError."""
+        data = await trio.to_thread.run_sync(self.tables.get, TABLE, pid)
+        return () if data is None else tuple(map(ConsentCard.load, decode(tuple[str, ...], data, ROW_BYTES_MAX)))

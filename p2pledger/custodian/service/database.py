@@ -1,0 +1,110 @@
+"""The office's tables in one file of the home: who is who, and which consent cards the house was given.
+
+Names are keyed hashes and values are encrypted, with a key that follows from the house's box key. So a copy of the disk
+tells how much is in them, and nothing else. Every process of the home may use them at the same time.
+"""
+
+import os
+import sqlite3
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import closing, contextmanager, suppress
+from hashlib import blake2b
+from pathlib import Path
+from threading import Lock
+
+from p2pledger.client.encryption import decrypt, encrypt
+from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.errors import InvalidInput, StoreError
+from p2pledger.wallet.keyring import Custodian
+
+_WAIT_S = 30.0
+"""For another process that writes."""
+_NONCE_BYTES = 24
+ROW_BYTES_MAX = 128 * 1024 * 1024
+_creating = Lock()
+
+
+class Tables:
+    """All of them. Its calls block; call them in a thread."""
+
+    def __init__(self, path: Path, custodian: Custodian) -> None:
+        self._path = path
+        self._custodian = custodian
+        self._key = blake2b(b"office", key=custodian.handle_key, digest_size=32, person=b"p2pl/office/1").digest()
+
+    def __repr__(self) -> str:
+        return f"Tables({self._path})"
+
+    def get(self, table: str, name: bytes) -> bytes | None:
+        """The value of this name. Raises StoreError."""
+        place = self._place(table, name)
+        with self._opened() as store:
+            row = store.execute("SELECT value FROM entries WHERE name = ?", (place,)).fetchone()
+        return None if row is None else self._read(place, row[0])[1]
+
+    def several(self, table: str, names: Iterable[bytes]) -> dict[bytes, bytes]:
+        """The values of those names that are there. Raises StoreError."""
+        found = {}
+        with self._opened() as store:
+            for name in names:
+                place = self._place(table, name)
+                row = store.execute("SELECT value FROM entries WHERE name = ?", (place,)).fetchone()
+                if row is not None:
+                    found[name] = self._read(place, row[0])[1]
+        return found
+
+    def put(self, table: str, rows: Mapping[bytes, bytes]) -> None:
+        """Values by their names, in place of those that are there; durable when this returns. Raises StoreError."""
+        sealed = []
+        for name, value in rows.items():
+            place = self._place(table, name)
+            sealed.append((place, table, b"".join(encrypt(self._key, encode((name, value)), place))))
+        with self._opened() as store:
+            store.executemany("INSERT OR REPLACE INTO entries (name, kind, value) VALUES (?, ?, ?)", sealed)
+
+    def all(self, table: str) -> Iterator[tuple[bytes, bytes]]:
+        """Every (name, value). Raises StoreError."""
+        with self._opened() as store:
+            for place, value in store.execute("SELECT name, value FROM entries WHERE kind = ?", (table,)):
+                yield self._read(place, value)
+
+    def count(self, table: str) -> int:
+        """How many names it has."""
+        with self._opened() as store:
+            return int(store.execute("SELECT COUNT(*) FROM entries WHERE kind = ?", (table,)).fetchone()[0])
+
+    def _place(self, table: str, name: bytes) -> bytes:
+        return self._custodian.derived(encode(("office", table, name)))
+
+    def _read(self, place: bytes, sealed: bytes) -> tuple[bytes, bytes]:
+        try:
+            data = decrypt(self._key, sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], place)
+        except InvalidInput as error:
+            raise StoreError(f"{self._path} was changed, or belongs to another house's key") from error
+        return decode(tuple[bytes, bytes], data, ROW_BYTES_MAX)
+
+    @contextmanager
+    def _opened(self) -> Iterator[sqlite3.Connection]:
+        """One transaction, kept unless it raises."""
+        try:
+            _create(self._path)
+            with closing(sqlite3.connect(self._path, timeout=_WAIT_S)) as store, store:
+                store.execute(
+                    "CREATE TABLE IF NOT EXISTS entries (name BLOB PRIMARY KEY, kind TEXT, value BLOB) WITHOUT ROWID"
+                )
+                # The staff is gone through each minute, beside perhaps a million patients.
+                store.execute("CREATE INDEX IF NOT EXISTS kinds ON entries (kind)")
+                yield store
+        except (sqlite3.Error, OSError) as error:
+            raise StoreError(f"{self._path}: {error}") from error
+
+
+def _create(path: Path) -> None:
+    """Make the file, for its owner alone, unless it is there. Raises OSError, StoreError.
+
+    Only SQLite may open it after that: closing any descriptor of a file ends all locks that the process has on it.
+    """
+    with _creating, suppress(FileExistsError):
+        os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600))
+    if path.is_symlink():
+        raise StoreError(f"{path} is a symbolic link: put the file itself there")

@@ -1,0 +1,234 @@
+"""Where gateways' questions arrive: who may ask which, and who answers it."""
+
+from collections.abc import Callable, Collection
+from pathlib import Path
+from typing import TypeAlias, assert_never
+
+import trio
+
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.ingest.seal import Handles
+from p2pledger.custodian.service.chart_lists import ChartLists
+from p2pledger.custodian.service.consent_cards import Cards
+from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.emergency_reasons import Slips
+from p2pledger.custodian.service.emergency_summaries import Summaries
+from p2pledger.custodian.service.external_readers import ReaderDirectory
+from p2pledger.custodian.service.intake import RecordIntake
+from p2pledger.custodian.service.patient_index import PeopleTable
+from p2pledger.custodian.service.pending_consents import Proposals
+from p2pledger.custodian.service.staff import Staff
+from p2pledger.health import state_keys
+from p2pledger.health.identity.directory import Identity
+from p2pledger.network.api import ConsentsReply, GetAlerts, GetConsents, GetErasures, GetGuardians, GetLine, GetLog
+from p2pledger.primitives import limits
+from p2pledger.primitives.codec import Record, Shape, decode, encode
+from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.ids import AccountKey, Bytes16
+from p2pledger.records.vault import Vault
+from p2pledger.vault.custodian_wire import (
+    AskNode,
+    CardsReply,
+    ChartReply,
+    CosignEmergency,
+    DescribeChart,
+    DescribeChartOf,
+    DescribeReader,
+    EndReply,
+    Enrol,
+    FindIdentifier,
+    FindPerson,
+    HandlesReply,
+    IdentifierReply,
+    IdentifiersReply,
+    KeepCard,
+    KeepSlip,
+    ListAllowed,
+    ListCards,
+    ListIdentifiers,
+    ListProposed,
+    ListSlips,
+    ListVersions,
+    NameHandles,
+    NodeReply,
+    OfficeQuestion,
+    OpenSummary,
+    PersonReply,
+    PrepareOpening,
+    ProposalsReply,
+    ProposeConsent,
+    ProposedReply,
+    ProposeEnd,
+    ReviseRecord,
+    ShowAccess,
+    ShowSummary,
+    SlipsReply,
+    TakeIn,
+)
+from p2pledger.vault.replicas import Replicas
+from p2pledger.vault.service import Caller
+from p2pledger.vault.wire import Answer, Done
+from p2pledger.wallet.consents import ConsentCard
+from p2pledger.wallet.keyring import OrganisationWallet
+
+_AboutPatients: TypeAlias = GetLog | GetLine | GetConsents | GetAlerts | GetErasures | GetGuardians
+_ABOUT_PATIENTS: Shape[_AboutPatients] = Shape(_AboutPatients)
+
+_NOBODY = Bytes16(bytes(16))
+"""No patient has this pid."""
+
+
+class Desk:
+    """Of one house."""
+
+    def __init__(
+        self,
+        ledger: Callable[[], LedgerClient],
+        wallet: Callable[[], OrganisationWallet],
+        vault: Vault,
+        replicas: Replicas,
+        tables_file: Path,
+        labels: Path,
+        staff_list: Path,
+        own: Collection[AccountKey],
+        emergency: Path,
+    ) -> None:
+        """`wallet`: as it is now; `own`: the house's own gateways.
+
+        `labels`: the folder of its tables of codes; `emergency`: that of the summaries that patients have left here.
+        """
+        self._ledger, self._wallet, self._own = ledger, wallet(), own
+        tables, custodian = Tables(tables_file, self._wallet.custodian), self._wallet.custodian
+        self._people, self._cards, self._slips = PeopleTable(tables), Cards(tables, ledger), Slips(tables)
+        self.staff = Staff(ledger, wallet, tables, staff_list)
+        self._intake = RecordIntake(ledger, vault, replicas, custodian, self._people, labels)
+        self._proposals = Proposals(tables, self._cards, ledger, vault, custodian)
+        self._lists = ChartLists(ledger, vault, self._cards)
+        self._readers = ReaderDirectory(ledger)
+        self.summaries = Summaries(emergency, ledger, self._wallet, self.staff, self._readers)
+
+    async def answer(self, caller: Caller, question: OfficeQuestion) -> Answer:
+        """Raises Rejected, Unavailable, StoreError."""
+        is_for_readers = isinstance(question, ListAllowed | ListVersions | KeepSlip)
+        if caller.gateway not in self._own and not (caller.gateway is not None and is_for_readers):
+            await self._require_own(caller.key, question)
+        match question:
+            case ListAllowed():
+                await self._proposals.settle(question.pid)
+                return await self._lists.allowed(caller.key, question)
+            case ListVersions():
+                await self._proposals.settle(question.pid)
+                return await self._lists.versions(caller.key, question)
+            case KeepCard():
+                await self._cards.keep(question.card)
+                return Done()
+            case ListCards():
+                return CardsReply(await self._cards_of(question.pid))
+            case DescribeChart():
+                return await self._chart(question.pid)
+            case DescribeChartOf():
+                person = await trio.to_thread.run_sync(self._people.find, question.system, question.value)
+                return await self._chart(_NOBODY if person is None else person.pid)
+            case FindPerson():
+                found = await trio.to_thread.run_sync(self._people.find, question.system, question.value)
+                return PersonReply(None, None) if found is None else PersonReply(found.custodian, found.pid)
+            case FindIdentifier():
+                return IdentifierReply(await trio.to_thread.run_sync(self._people.name, question.system, question.pid))
+            case DescribeReader():
+                return await self._readers.describe(question.account)
+            case ShowAccess():
+                return await self._readers.access(question)
+            case ListIdentifiers():
+                named = await trio.to_thread.run_sync(self._people.called, question.system, question.value)
+                return IdentifiersReply(tuple(named))
+            case TakeIn():
+                return await self._intake.take(question)
+            case ReviseRecord():
+                return await self._intake.revise(question)
+            case Enrol():
+                return await self.staff.enrol(question)
+            case CosignEmergency():
+                return await self.staff.cosign(question)
+            case KeepSlip():
+                await self._slips.keep(question.slip, await self._readers.request(question.access_id))
+                return Done()
+            case ListSlips():
+                return SlipsReply(await self._slips.of(question.pid))
+            case PrepareOpening() | OpenSummary() | ShowSummary():
+                return await self.summaries.answer(question)
+            case AskNode():
+                return await self._node_says(question)
+            case NameHandles():
+                handles = Handles(self._wallet.custodian, question.pid)
+                return HandlesReply(tuple(Bytes16(handles.of(kind, name)) for kind, name in question.names))
+            case ProposeConsent() | ProposeEnd() | ListProposed():
+                return await self._proposed(question)
+        assert_never(question)
+
+    async def _chart(self, pid: Bytes16) -> ChartReply:
+        """Nobody's takes as long."""
+        is_ours = await self._is_ours(pid)
+        consents = await self._ledger().told(GetConsents(0, pid), ConsentsReply)
+        cards = await self._cards_of(pid)
+        return ChartReply(pid, consents.consents, cards) if is_ours else ChartReply(None, (), ())
+
+    async def _cards_of(self, pid: bytes) -> tuple[str, ...]:
+        await self._proposals.settle(pid)
+        return tuple(card.dump() for card in await self._cards.of(pid))
+
+    async def _require_own(self, account: AccountKey, question: OfficeQuestion) -> None:
+        """Patients may ask about themselves what gateways ask about them. Raises Rejected(E_ROLE) for all else."""
+        pid = _patient_in(question)
+        patient = None if pid is None else await self._patient(pid)
+        if patient is None or patient.key != account or patient.is_suspended:
+            what = type(question).__name__
+            raise Rejected(
+                Code.E_ROLE,
+                f"{what} is for gateways of this house (vault.gateways), and for its patients about themselves",
+            )
+
+    async def _proposed(self, question: ProposeConsent | ProposeEnd | ListProposed) -> Answer:
+        if not await self._is_ours(question.pid):
+            raise Rejected(Code.E_ROLE, "a house proposes consents to its own patients")
+        match question:
+            case ProposeConsent():
+                return ProposedReply(await self._proposals.propose(question))
+            case ProposeEnd():
+                return EndReply(await self._proposals.propose_end(question.pid, question.consent_id))
+            case ListProposed():
+                return ProposalsReply(await self._proposals.drafts(question.pid))
+        assert_never(question)
+
+    async def _node_says(self, question: AskNode) -> NodeReply:
+        asked = _asked_of_node(question)
+        if asked.pid is None or not await self._is_ours(asked.pid):
+            raise Rejected(Code.E_ROLE, "a house asks about its own patients")
+        return NodeReply(encode(await self._ledger().told(asked, Record)))
+
+    async def _is_ours(self, pid: bytes) -> bool:
+        return await self._patient(pid) is not None
+
+    async def _patient(self, pid: bytes) -> Identity | None:
+        """One of this house."""
+        data = await self._ledger().current(state_keys.identity(pid))
+        identity = None if data is None else decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
+        is_ours = identity is not None and identity.organisation == self._wallet.organisation
+        return identity if is_ours and identity is not None and identity.kind == "patient" else None
+
+
+def _asked_of_node(question: AskNode) -> _AboutPatients:
+    return decode(_ABOUT_PATIENTS, question.question, limits.CLIENT_FRAME_BYTES_MAX)
+
+
+def _patient_in(question: OfficeQuestion) -> Bytes16 | None:
+    """Whom a question is about that patients may ask themselves; None for others."""
+    match question:
+        case ListAllowed() | ListVersions() | DescribeChart() | ListCards() | ListSlips():
+            return question.pid
+        case ListProposed() | ProposeConsent() | ProposeEnd():
+            return question.pid
+        case KeepCard():
+            return Bytes16(ConsentCard.load(question.card).pid)
+        case AskNode():
+            return _asked_of_node(question).pid
+    return None

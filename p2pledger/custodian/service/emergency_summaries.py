@@ -1,0 +1,92 @@
+"""Emergency summaries that patients have sealed to the house (`records/emergency.py`), for its own staff.
+
+With a quorum the chain decides, as about any broken glass. Without one nobody does: the person signs an entry, which is
+durable before anything is opened, and the house brings it onto the chain as soon as that moves.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+from typing import assert_never
+
+import structlog
+import trio
+
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.service.external_readers import ReaderDirectory
+from p2pledger.custodian.service.staff import Staff
+from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Rejected
+from p2pledger.primitives.ids import Bytes32
+from p2pledger.records.emergency import EmergencyShelf, PreparedOpening
+from p2pledger.vault.custodian_wire import (
+    OpenSummary,
+    PreparedReply,
+    PrepareOpening,
+    ShowAccess,
+    ShowSummary,
+    SummaryReply,
+)
+from p2pledger.wallet.keyring import OrganisationWallet
+
+ANCHOR_EVERY_S = 30.0
+_log = structlog.get_logger()
+
+
+@dataclass(frozen=True)
+class Summaries:
+    """Of one house."""
+
+    folder: Path
+    ledger: Callable[[], LedgerClient]
+    """In the house's name, through its own node."""
+    wallet: OrganisationWallet
+    staff: Staff
+    readers: ReaderDirectory
+
+    @cached_property
+    def shelf(self) -> EmergencyShelf:
+        """Raises ConfigError where its folder is not ours alone."""
+        chain = self.ledger().founding.chain
+        return EmergencyShelf(self.folder, chain, self.wallet.organisation, self.wallet.custodian.box)
+
+    async def answer(self, question: PrepareOpening | OpenSummary | ShowSummary) -> PreparedReply | SummaryReply:
+        """Raises Rejected, with E_STATE for an entry that does not follow the last one, and StoreError."""
+        match question:
+            case PrepareOpening():
+                account, now_ms = await self.staff.require_rescuer(question.subject), self.ledger().time.now_ms()
+                found = await trio.to_thread.run_sync(
+                    lambda: self.shelf.prepare(question.pid, account, question.reason, now_ms)
+                )
+                return PreparedReply(found.opening, Bytes32(found.salt))
+            case OpenSummary():
+                await self.staff.require_rescuer(question.subject, question.opening.reader)
+                prepared = PreparedOpening(question.opening, question.salt, question.reason)
+                try:
+                    shown = await trio.to_thread.run_sync(self.shelf.open_signed, prepared, question.signature)
+                except InvalidInput as error:  # another one was opened meanwhile
+                    raise Rejected(Code.E_STATE, str(error)) from error
+                _log.warning("emergency_summary_opened", number=shown.entry.number)
+                return SummaryReply(shown.content)
+            case ShowSummary():
+                found_access = await self.readers.access(ShowAccess(question.access_id, question.reader))
+                request = found_access.request
+                if found_access.code != Code.OK or request is None or request.purpose != "BTG":
+                    raise Rejected(Code.E_ROLE, "the chain has not let this reader break the glass")
+                return SummaryReply(await trio.to_thread.run_sync(self.shelf.content, request.pid))
+        assert_never(question)
+
+    async def anchor_always(self) -> None:
+        """Bring openings onto the chain, soon after it moves again."""
+        while True:
+            await trio.sleep(ANCHOR_EVERY_S)
+            try:
+                await self.anchor()
+            except P2PLedgerError as error:
+                _log.warning("emergency_openings_not_anchored", reason=str(error))
+
+    async def anchor(self) -> int:
+        """How many are on the chain now that were not."""
+        if not (self.folder / "openings").is_dir():
+            return 0
+        return await self.shelf.anchor(self.ledger())

@@ -1,0 +1,76 @@
+"""Serving the readers of another custodian from its copies, so that its whole house may be down (F-09).
+
+The code that lists and hands out our own records does it, and our own node judges. What leaves is sealed: validators
+release its keys to the reader, never to us. The custodian's side is `briefing`.
+"""
+
+from collections.abc import Callable
+from typing import assert_never
+
+import trio
+
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.service.chart_lists import ChartLists
+from p2pledger.custodian.service.consent_cards import TABLE as CARDS
+from p2pledger.custodian.service.consent_cards import Cards
+from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.replica_vault import CopiedVault
+from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.records.vault_service import Judge, hand_out
+from p2pledger.vault.custodian_wire import ListAllowed
+from p2pledger.vault.objects import ObjectStore
+from p2pledger.vault.service import Caller
+from p2pledger.vault.wire import (
+    Answer,
+    BriefCards,
+    Briefing,
+    BriefKeys,
+    Done,
+    FetchRecords,
+    NamesReply,
+    ReaderQuestion,
+    StandInTerms,
+    TermsReply,
+)
+
+
+class StandIn:
+    """For one custodian. Its calls raise StoreError."""
+
+    def __init__(self, copies: ObjectStore, tables: Tables, ledger: Callable[[], LedgerClient], judge: Judge) -> None:
+        """`tables`: for this custodian alone. `ledger` and `judge` ask our own node."""
+        self.vault = CopiedVault(copies, tables)
+        self._tables, self._ledger, self._judge = tables, ledger, judge
+        self._lists = ChartLists(ledger, self.vault, Cards(tables, ledger))
+        self._learning = trio.Lock()
+
+    async def learn(self, told: Briefing) -> Answer:
+        """Keep what the custodian itself says."""
+        async with self._learning:
+            return await trio.to_thread.run_sync(self._learn, told)
+
+    def _learn(self, told: Briefing) -> Answer:
+        match told:
+            case StandInTerms():
+                return TermsReply(self.vault.renew(told).until_ms)
+            case BriefCards():
+                self._tables.put(CARDS, dict(told.rows))
+                return Done()
+            case BriefKeys():
+                self.vault.unlock(told.keys)
+                return NamesReply(self.vault.locked(told.after))
+        assert_never(told)
+
+    async def answer(self, caller: Caller, question: ReaderQuestion) -> Answer:
+        """As the custodian would, to gateways that both houses list. Raises Rejected, Unavailable."""
+        terms = await trio.to_thread.run_sync(self.vault.terms)
+        if terms.until_ms <= self._ledger().time.now_ms():
+            raise Rejected(Code.E_UNAVAILABLE, "that custodian has not lately named this vault in vault.stand_ins")
+        if caller.gateway not in terms.gateways:
+            raise Rejected(Code.E_UNAVAILABLE, "a stand-in serves gateways that both it and the custodian list")
+        if isinstance(question, FetchRecords):
+            sealed = self.vault.sealed_records
+            return await hand_out(caller.key, question, lambda refs: trio.to_thread.run_sync(sealed, refs), self._judge)
+        if isinstance(question, ListAllowed):
+            return await self._lists.allowed(caller.key, question)
+        return await self._lists.versions(caller.key, question)

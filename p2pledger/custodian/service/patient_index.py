@@ -1,0 +1,105 @@
+"""Who a patient is on the ledger, by the identifiers that houses use: (system, value) → (custodian, pid), and back."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+
+from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
+from p2pledger.primitives.codec import Record, Shape, decode, encode
+from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.ids import Bytes16
+from p2pledger.primitives.table import read_headed
+
+TABLE, NAMES = "people", "people by pid"
+_COLUMNS = ("system", "value", "pid")
+_NAMES: Shape[tuple[tuple[str, str], ...]] = Shape(tuple[tuple[str, str], ...])
+
+
+class Person(Record, frozen=True):
+    """A patient at one custodian."""
+
+    custodian: Bytes16
+    pid: Bytes16
+
+
+@dataclass(frozen=True, slots=True)
+class PeopleTable:
+    """The table. Its calls block; call them in a thread."""
+
+    tables: Tables
+
+    def find(self, system: str, value: str) -> Person | None:
+        """Who has this identifier. Raises StoreError."""
+        found = self.tables.get(TABLE, encode((system, value)))
+        return None if found is None else decode(Person, found, 64)
+
+    def called(self, system: str, value: str) -> list[tuple[str, str]]:
+        """All identifiers of who has this one, the last one last. Raises StoreError."""
+        person = self.find(system, value)
+        names = [] if person is None else self._names(person.pid)
+        return [name for name in names if self.find(*name) == person]  # some may be somebody else's by now
+
+    def enter(self, people: Mapping[tuple[str, str], Person]) -> None:
+        """More of them, or others in the place of those with the same identifiers. Raises StoreError."""
+        if not people:
+            return
+        names = defaultdict[bytes, list[tuple[str, str]]](list)
+        for name, person in people.items():
+            names[person.pid].append(name)
+        for pid, before in self.tables.several(NAMES, names).items():
+            names[pid] = [one for one in decode(_NAMES, before, ROW_BYTES_MAX) if one not in people] + names[pid]
+        self.tables.put(TABLE, {encode(name): encode(person) for name, person in people.items()})
+        self.tables.put(NAMES, {pid: encode(tuple(own)) for pid, own in names.items()})
+
+    def name(self, system: str, pid: bytes) -> str | None:
+        """What a system calls this patient; the last name that was entered. Raises StoreError."""
+        return next((value for known, value in reversed(self._names(pid)) if known == system), None)
+
+    def _names(self, pid: bytes) -> list[tuple[str, str]]:
+        """All that were entered, the last one last."""
+        found = self.tables.get(NAMES, pid)
+        return [] if found is None else [*decode(_NAMES, found, ROW_BYTES_MAX)]
+
+
+def read_people(text: str, own: bytes, others: Mapping[str, bytes]) -> dict[tuple[str, str], Person]:
+    """The rows of a CSV table with the columns system, value, pid and perhaps custodian, a member's name.
+
+    `own` is the custodian of rows that name none. Raises InvalidInput with the line and the rule.
+    """
+    found: dict[tuple[str, str], Person] = {}
+    for line, row in read_headed(text, "table of people", _COLUMNS, "custodian"):
+        name, where = (row["system"], row["value"]), f"line {line}"
+        if not name[1] or name in found:
+            raise InvalidInput(f"{where}: each line needs a value of its own in its system")
+        found[name] = Person(_custodian(row.get("custodian", ""), own, others, where), _pid(row["pid"], where))
+    return found
+
+
+def identifiers_in(resources: Iterable[Mapping[str, object]]) -> list[tuple[str, str]]:
+    """Those of Patient resources."""
+    found = []
+    for resource in resources:
+        names = resource.get("identifier")
+        for one in names if isinstance(names, list) else ():
+            if isinstance(one, dict) and isinstance(one.get("value"), str) and one["value"]:
+                found.append((str(one.get("system") or ""), one["value"]))
+    return found
+
+
+def _custodian(name: str | None, own: bytes, others: Mapping[str, bytes], where: str) -> Bytes16:
+    wanted = (name or "").strip()
+    if not wanted:
+        return Bytes16(own)
+    if wanted not in others:
+        raise InvalidInput(f"{where}: no member is called {wanted!r}; there are {', '.join(sorted(others))}")
+    return Bytes16(others[wanted])
+
+
+def _pid(text: str, where: str) -> Bytes16:
+    try:
+        pid = bytes.fromhex(text.strip())
+    except ValueError:
+        pid = b""
+    if len(pid) != 16:
+        raise InvalidInput(f"{where}: {text.strip()!r} is no pid of 32 hexadecimal digits")
+    return Bytes16(pid)

@@ -1,0 +1,211 @@
+"""Consents that somebody has written for a patient who keeps the key: they wait for the signature, and open nothing.
+
+The wallet signs a draft (`p2pledger tx sign`), which is made when somebody asks for it, since it lasts a few hours.
+Once the chain has the consent, the house has its cards.
+"""
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from random import SystemRandom
+
+import structlog
+import trio
+
+from p2pledger.client.drafts import Draft
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.service.consent_cards import Cards
+from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
+from p2pledger.execution import keys as accounts
+from p2pledger.execution.windows import EMPTY, UsedNumbers
+from p2pledger.fhir.pcf import NamedReference, PcfConsent, read_consent
+from p2pledger.health import state_keys
+from p2pledger.health.consent.contracts import Consent
+from p2pledger.health.identity.directory import Identity
+from p2pledger.health.records.versions import RecordSupersede
+from p2pledger.health.registry import decode_operations
+from p2pledger.primitives import limits
+from p2pledger.primitives.codec import Record, decode, encode
+from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.ids import Bytes16, Millis, Nonce
+from p2pledger.records.consent_documents import ConsentingPatient, grant_of_document
+from p2pledger.records.consent_names import Names, names_of
+from p2pledger.records.multi_month import lasting
+from p2pledger.records.vault import Vault
+from p2pledger.vault.custodian_wire import PROPOSALS_MAX, ProposeConsent, ProposedConsent
+from p2pledger.wallet.consents import ConsentCard, revoke_consent
+from p2pledger.wallet.keyring import Custodian
+
+TABLE = "proposals"
+_WAITS_MS = 30 * 24 * 3600 * 1000
+_DRAFT_MS = 12 * 3600 * 1000
+_ID = re.compile(r"[0-9a-f]{32}")
+_log = structlog.get_logger(__name__)
+
+
+class ConsentProposal(Record, frozen=True):
+    """What a patient is asked to sign."""
+
+    consent_id: Bytes16
+    operations: bytes
+    cards: tuple[str, ...]
+    """Empty where the consent is to end."""
+    until_ms: Millis
+
+    def is_signed(self, consents: Sequence[Consent]) -> bool:
+        """Whether the chain has it."""
+        found = next((one for one in consents if one.terms.consent_id == self.consent_id), None)
+        return found is not None and (bool(self.cards) or found.revoked is not None)
+
+
+@dataclass(frozen=True, slots=True)
+class Proposals:
+    """Those of all patients of one house. All calls raise Unavailable and StoreError."""
+
+    tables: Tables
+    cards: Cards
+    ledger: Callable[[], LedgerClient]
+    """Through the house's own node."""
+    vault: Vault
+    custodian: Custodian
+    _changing: trio.Lock = field(default_factory=trio.Lock)
+
+    async def propose(self, question: ProposeConsent) -> Bytes16:
+        """Its id, the same for the same document while it waits.
+
+        Raises Rejected: E_CONSENT_INCOMPLETE and E_UNENFORCEABLE with the element, E_NOT_FOUND for nothing to replace.
+        """
+        read = read_consent(question.document.encode())
+        if not read.is_own:
+            raise Rejected(Code.E_UNENFORCEABLE, "Consent.performer[0]: others sign with a wallet of their own")
+        await self.settle(question.pid)
+        names = await self._names(question.pid, read)
+        patient = ConsentingPatient(question.patient, question.pid, self.custodian.organisation)
+        policy = self.ledger().epochs.charters.newest.parameters.default_policy
+        async with self._changing:
+            waiting = await self._waiting(question.pid)
+            for one in waiting:
+                if any(ConsentCard.load(card).document == question.document for card in one.cards):
+                    return one.consent_id
+            made = grant_of_document(question.document.encode(), patient, names, policy)
+            ended = []
+            is_unsigned = any(one.consent_id == question.replaces and one.cards for one in waiting)
+            if question.replaces is not None and not is_unsigned:
+                await self._require_standing(question.pid, question.replaces)
+                ended.append(revoke_consent(question.replaces, "superseded"))
+            waiting = [one for one in waiting if one.consent_id != question.replaces]
+            new = self._new(made.operation.consent_id, (*ended, made.operation), made.cards)
+            await self._keep(question.pid, [*waiting, new])
+        return new.consent_id
+
+    async def propose_end(self, pid: bytes, consent_id: bytes) -> bool:
+        """Whether the patient has to sign for it; a proposal that nobody has signed just goes.
+
+        Raises Rejected(E_NOT_FOUND).
+        """
+        await self.settle(pid)
+        async with self._changing:
+            waiting = await self._waiting(pid)
+            others = [one for one in waiting if one.consent_id != consent_id]
+            if any(one.consent_id == consent_id and one.cards for one in waiting):
+                await self._keep(pid, others)
+                return False
+            await self._require_standing(pid, consent_id)
+            ending = self._new(Bytes16(consent_id), (revoke_consent(consent_id),), ())
+            await self._keep(pid, [*others, ending])
+        return True
+
+    async def settle(self, pid: bytes) -> None:
+        """Take the cards of those that were signed, and forget what has waited too long."""
+        if not await self._waiting(pid):
+            return
+        consents, now_ms = await self.ledger().consents(pid), self.ledger().time.now_ms()
+        async with self._changing:
+            kept = await self._waiting(pid)
+            signed = [one for one in kept if one.is_signed(consents)]
+            for card in (card for one in signed for card in one.cards):
+                try:
+                    await self.cards.keep(card)
+                except Rejected as error:
+                    _log.warning("consent_card_not_kept", code=error.code.name)
+            left = [one for one in kept if one not in signed and now_ms < one.until_ms]
+            if left != kept:
+                await self._keep(pid, left)
+
+    async def drafts(self, pid: bytes) -> tuple[ProposedConsent, ...]:
+        """What waits, each with a draft that can be signed for some hours."""
+        await self.settle(pid)
+        waiting = await self._waiting(pid)
+        if not waiting:
+            return ()
+        ledger = self.ledger()
+        data = await ledger.current(state_keys.identity(pid))
+        if data is None:
+            raise Rejected(Code.E_NOT_FOUND, "nobody to sign it")
+        signer, found = decode(Identity, data, limits.STATE_VALUE_BYTES_MAX).key, list[ProposedConsent]()
+        number = await ledger.current(accounts.account(signer))
+        window = None if number is None else await ledger.current(accounts.nonces(decode(int, number, 5)))
+        used = EMPTY if window is None else UsedNumbers.decode(window)
+        # Far from those that the person's own programs take next, and each draft with one of its own.
+        ahead = SystemRandom().sample(range(limits.NONCE_WINDOW // 2, limits.NONCE_WINDOW), len(waiting))
+        expires_ms = Millis(ledger.time.now_ms() + _DRAFT_MS)
+        for one, place in zip(waiting, ahead, strict=True):
+            nonce, operations = Nonce(used.highest + place), decode_operations(one.operations)
+            draft = Draft.new(ledger.founding.chain, signer, nonce, expires_ms, operations)
+            document = ConsentCard.load(one.cards[0]).document if one.cards else None
+            found.append(ProposedConsent(one.consent_id, document, draft.dump()))
+        return tuple(found)
+
+    async def _names(self, pid: bytes, read: PcfConsent) -> Names:
+        """What the document's references and words are on the chain: of the chart in the vault, and of readers.
+
+        Readers go by their ids on the ledger: `Organization/` and `Practitioner/` with 32 hexadecimal digits.
+        """
+        tells_reasons = self.ledger().epochs.can(RecordSupersede)
+        has_times = read.base == "permit" and any(one.months is not None for one in read.exceptions)
+
+        def look() -> Names:
+            manifests = list(self.vault.chart(pid))
+            found = list(lasting(self.vault, manifests)) if has_times else []
+            return names_of(self.custodian, pid, manifests, found, tells_reasons=tells_reasons)
+
+        names = await trio.to_thread.run_sync(look)
+        readers = {one.reference: one.kind for one in _actors(read)}
+        actors = {name: did for name, kind in readers.items() if (did := await self._reader(name, kind)) is not None}
+        return replace(names, actors=actors)
+
+    async def _reader(self, reference: str, kind: str) -> bytes | None:
+        """Who this is on the ledger."""
+        name = reference.partition("/")[2]
+        if not _ID.fullmatch(name):
+            return None
+        found = bytes.fromhex(name)
+        if kind == "organisation":
+            return found if found in await self.ledger().organisations() else None
+        data = await self.ledger().current(state_keys.identity(found)) if kind == "person" else None
+        is_reader = data is not None and decode(Identity, data, limits.STATE_VALUE_BYTES_MAX).kind != "patient"
+        return found if is_reader else None
+
+    async def _require_standing(self, pid: bytes, consent_id: bytes) -> None:
+        consents = await self.ledger().consents(pid)
+        if not any(one.terms.consent_id == consent_id and one.revoked is None for one in consents):
+            raise Rejected(Code.E_NOT_FOUND, "this patient has no such consent in force")
+
+    def _new(self, consent_id: Bytes16, operations: Sequence[Record], cards: Sequence[ConsentCard]) -> ConsentProposal:
+        until_ms = Millis(self.ledger().time.now_ms() + _WAITS_MS)
+        return ConsentProposal(consent_id, encode(tuple(operations)), tuple(card.dump() for card in cards), until_ms)
+
+    async def _waiting(self, pid: bytes) -> list[ConsentProposal]:
+        data = await trio.to_thread.run_sync(self.tables.get, TABLE, pid)
+        return [] if data is None else list(decode(tuple[ConsentProposal, ...], data, ROW_BYTES_MAX))
+
+    async def _keep(self, pid: bytes, waiting: Sequence[ConsentProposal]) -> None:
+        if len(waiting) > PROPOSALS_MAX:
+            raise Rejected(Code.E_QUOTA, f"{PROPOSALS_MAX} consents wait for this patient's signature already")
+        await trio.to_thread.run_sync(self.tables.put, TABLE, {pid: encode(tuple(waiting))})
+
+
+def _actors(read: PcfConsent) -> Iterator[NamedReference]:
+    yield from (*read.whole.actors, *read.btg_actors)
+    for one in read.exceptions:
+        yield from one.actors

@@ -1,0 +1,95 @@
+"""Another custodian's copies as a vault, as far as that custodian has handed over the keys of their manifests.
+
+Such a key opens one manifest and no record. After an erasure the manifest is sealed anew, so the old key opens nothing.
+"""
+
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
+from itertools import islice
+
+from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
+from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.crypto import BoxKey
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected
+from p2pledger.records.manifest import Manifest, open_manifest_with_key
+from p2pledger.records.vault import Vault
+from p2pledger.vault.objects import ObjectStore
+from p2pledger.vault.wire import NAMES_MAX, StandInTerms
+
+_KEYS, _CHARTS, _TERMS = "manifest keys", "charts", "terms"
+_NO_READER = BoxKey(bytes(32))
+"""Nothing is sealed to it."""
+_NO_TERMS = StandInTerms(0, (), ())
+
+
+class CopiedVault(Vault):
+    """The copies of one custodian. Its calls block, and raise StoreError."""
+
+    def __init__(self, store: ObjectStore, tables: Tables) -> None:
+        super().__init__(store, _NO_READER)
+        self._tables = tables
+        self._unlocked: set[bytes] = set()
+        """Batches whose keys were found to fit."""
+
+    def terms(self) -> StandInTerms:
+        """The last ones; before the first, terms that have ended."""
+        data = self._tables.get(_TERMS, b"")
+        return _NO_TERMS if data is None else decode(StandInTerms, data, ROW_BYTES_MAX)
+
+    def renew(self, terms: StandInTerms) -> StandInTerms:
+        """Keep new terms, and return the earlier ones."""
+        earlier = self.terms()
+        if earlier == _NO_TERMS:  # the tables are new, or were lost
+            self._unlocked.clear()
+        self._tables.put(_TERMS, {b"": encode(terms)})
+        return earlier
+
+    def unlock(self, keys: Sequence[tuple[bytes, bytes]]) -> None:
+        """Keep those (batch, key) that fit; one call at a time."""
+        fitting, charts = dict[bytes, bytes](), dict[bytes, set[bytes]]()
+        for batch_id, key in keys:
+            with suppress(Rejected, InvalidInput):  # our copy is of another age than the custodian's
+                pid = open_manifest_with_key(self.sealed_manifest(batch_id), batch_id, key).pid
+                charts.setdefault(pid, set()).add(batch_id)
+                fitting[batch_id] = key
+        rows = {pid: encode(tuple(sorted({*self._batches_of(pid), *new}))) for pid, new in charts.items()}
+        self._tables.put(_CHARTS, rows)
+        self._tables.put(_KEYS, fitting)  # last: after a crash the keys are asked for again
+
+    def locked(self, after: bytes) -> tuple[bytes, ...]:
+        """The next batches whose manifests we cannot open, ascending."""
+        unsure = (one for one in self.batches() if one > after and one not in self._unlocked)
+        return tuple(islice((one for one in unsure if self._opened(one) is None), NAMES_MAX))
+
+    def forget(self, batch_id: bytes) -> None:
+        """Its manifest was replaced, so its key must be tried again."""
+        self._unlocked.discard(batch_id)
+
+    def manifest(self, batch_id: bytes) -> Manifest:
+        """Raises Rejected(E_UNAVAILABLE) without the copy or its key."""
+        found = self._opened(batch_id)
+        if found is None:
+            raise Rejected(Code.E_UNAVAILABLE, f"the stand-in lacks batch {batch_id.hex()}, or its manifest's key")
+        return found
+
+    def chart(self, pid: bytes, known: Collection[bytes] = ()) -> Iterator[Manifest]:
+        """The batches of one patient that we can open, but the known ones."""
+        return filter(None, (self._opened(one) for one in self._batches_of(pid) if one not in known))
+
+    def withheld(self) -> frozenset[str]:
+        """As the custodian has said last."""
+        return frozenset(self.terms().withheld)
+
+    def _batches_of(self, pid: bytes) -> tuple[bytes, ...]:
+        data = self._tables.get(_CHARTS, pid)
+        return () if data is None else decode(tuple[bytes, ...], data, ROW_BYTES_MAX)
+
+    def _opened(self, batch_id: bytes) -> Manifest | None:
+        key = self._tables.get(_KEYS, batch_id)
+        if key is not None:
+            with suppress(Rejected, InvalidInput):
+                found = open_manifest_with_key(self.sealed_manifest(batch_id), batch_id, key)
+                self._unlocked.add(batch_id)
+                return found
+        self.forget(batch_id)
+        return None

@@ -1,0 +1,70 @@
+"""What a house's staff may act as on the chain: what its list says, no longer than its list says so."""
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.service.staff_list import ListedPerson
+from p2pledger.health import state_keys
+from p2pledger.health.identity.credentials import Credential, CredentialRevoke, Group
+from p2pledger.health.vocabulary import Role
+from p2pledger.primitives import limits
+from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.errors import Code, Refused
+from p2pledger.primitives.ids import Bytes16
+from p2pledger.wallet.consents import issue_credential
+from p2pledger.wallet.keyring import Custodian
+
+DAY_MS = 24 * 3600 * 1000
+CREDENTIAL_MS = 30 * DAY_MS
+RENEWED_MS = 5 * DAY_MS
+"""Before its end."""
+_BEFORE_MS = 60_000
+"""Clocks differ: a credential holds a minute before it was made."""
+_SOON_MS = 60_000
+"""The chain has a credential that our node does not show yet, or that ends this very moment."""
+
+
+@dataclass(frozen=True, slots=True)
+class StaffCredentials:
+    """Those that one house issues."""
+
+    ledger: Callable[[], LedgerClient]
+    custodian: Custodian
+
+    async def see_to(self, did: bytes, employee: ListedPerson, now_ms: int) -> int:
+        """Issue or renew it; when to look again. Raises what `submit` raises."""
+        ends_ms = min(now_ms + CREDENTIAL_MS, employee.until_ms or 2**62)
+        new = issue_credential(did, employee.role, now_ms - _BEFORE_MS, ends_ms, groups=self._groups(employee))
+        held = await self._held(did, employee.role)
+        if held is None or not held.is_valid(now_ms):
+            try:
+                await self.ledger().submit(new)
+            except Refused as error:
+                if error.code is not Code.E_DUP:
+                    raise
+                return now_ms + _SOON_MS
+        elif (
+            held.valid_to_ms - now_ms < RENEWED_MS < ends_ms - now_ms
+            or held.groups != new.groups
+            or held.valid_to_ms > ends_ms
+        ):
+            await self.ledger().submit(CredentialRevoke(new.subject, new.role), new)
+        else:
+            ends_ms = held.valid_to_ms
+        return min(ends_ms, now_ms + DAY_MS)
+
+    async def take_back(self, did: bytes, role: Role) -> None:
+        """Somebody does other work now. Raises what `submit` raises."""
+        with suppress(Refused):  # it has none, or none any more
+            await self.ledger().submit(CredentialRevoke(Bytes16(did), role))
+
+    async def _held(self, did: bytes, role: Role) -> Credential | None:
+        data = await self.ledger().current(state_keys.credential(did, role))
+        return None if data is None else decode(Credential, data, limits.STATE_VALUE_BYTES_MAX)
+
+    def _groups(self, employee: ListedPerson) -> Sequence[Group]:
+        if employee.emergency is None:
+            return ()
+        return (Group(self.custodian.derived(encode(("group", employee.emergency))), True),)

@@ -1,0 +1,136 @@
+"""`p2pledger demo --pages`: a patient with a story, and the pages that show it, until Ctrl-C."""
+
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator, Mapping
+from contextlib import AsyncExitStack, contextmanager
+from pathlib import Path
+
+import trio
+from rich.console import Console
+
+from p2pledger.audit.disclosures import Slip
+from p2pledger.custodian.erasure import EraseLetter
+from p2pledger.custodian.service.emergency_reasons import Slips
+from p2pledger.demo.cluster import Cluster, ProcessFailed
+from p2pledger.demo.keys import make_joint_key
+from p2pledger.demo.narrator import Narrator
+from p2pledger.demo.participants import DAY_MS, MEMBERS, A, B, DemoStage, all_clients, client_of, enter, now_ms
+from p2pledger.demo.records import ingest
+from p2pledger.demo.service import vault_service
+from p2pledger.demo.staff import PATIENT_NUMBER, allow_allergies, key_setting, open_consoles, tables_of
+from p2pledger.health.identity.credentials import Group
+from p2pledger.portal.names import sign_names
+from p2pledger.portal.reasons import reason_file
+from p2pledger.portal.record_copies import sealed_copy
+from p2pledger.primitives.errors import Code
+from p2pledger.records.chart_index import ChartIndex
+from p2pledger.records.manifest import Manifest, compartments_of
+from p2pledger.records.reader import OwnVault, ask_for, read_records
+from p2pledger.records.tickets import Tickets
+from p2pledger.wallet.consents import decision_of, grant_consent, issue_credential
+from p2pledger.wallet.keyring import Wallet
+
+DOCTOR = "Dr Anna Keller"
+REASON = "unconscious after a fall"
+PARAMETERS = {"heartbeat_ms": 2_000, "recovery_delay_min_ms": 1_000}
+
+
+async def show_pages(console: Console, folder: Path | None) -> None:
+    """Needs the built pages (`built.require_pages`); raises DemoFailed."""
+    with tempfile.TemporaryDirectory(prefix="p2pledger-demo-") as temporary:
+        root = folder or Path(temporary)
+        with Cluster.create(root / "consortium", MEMBERS, params=PARAMETERS) as cluster:
+            stage = DemoStage(Narrator(console), cluster, root, {name: cluster.wallet(name) for name, _ in MEMBERS})
+            stage.narrator.step(1, "Four organisations found a consortium")
+            await cluster.start()
+            wallet = await live_story(stage)
+            await allow_allergies(stage, A)
+            with vault_service(cluster, A, key_setting(stage, A)) as service:
+                vault = await service.address()
+                at_vault = f"--vault={vault.host}:{vault.port}={A}"
+                with served_pages(stage, at_vault) as addresses:
+                    async with open_consoles(stage, at_vault) as consoles:
+                        stage.narrator.step(6, "Open the pages; Ctrl-C ends everything")
+                        text = _directions(wallet, {"patients": addresses["patients"], **consoles})
+                        console.print(text, markup=False, highlight=False, soft_wrap=True)
+                        await trio.sleep_forever()
+
+
+def _directions(wallet: Wallet, addresses: Mapping[str, str]) -> str:
+    lines = [
+        f"The patient of {A} has the number {PATIENT_NUMBER}, and these 24 words:\n  {wallet.phrase}\n",
+        "Staff sign in at a demonstration provider without passwords: each address below signs its person in,",
+        "and the last one out. Practitioner and officer first ask for approval of the browser; the operator",
+        'gives it under "Devices". Then open their addresses again.\n',
+        *(f"{whom}: {address}" for whom, address in addresses.items()),
+    ]
+    return "\n".join(lines)
+
+
+async def live_story(stage: DemoStage) -> Wallet:
+    """The wallet of a patient whose records were read, refused, opened in an emergency, and asked to be erased."""
+    await stage.cluster.wait_ready()
+    async with all_clients(stage):
+        await make_joint_key(stage)
+        stage.narrator.step(3, "A patient and a doctor are registered")
+        wallet, doctors = (Wallet.create(stage.folder / "wallets" / name, None) for name in ("patient", "doctor"))
+        employer = stage.organisations[B]
+        stage.patient[A] = wallet.at(stage.organisations[A].organisation)
+        stage.doctor = doctor = doctors.at(employer.organisation)
+        await enter(stage, stage.patient[A], "patient", A)
+        await enter(stage, doctor, "practitioner", B)
+        valid, ward = (now_ms() - DAY_MS, now_ms() + 365 * DAY_MS), Group(b"emergency ward 1", is_break_glass=True)
+        await stage.submit(stage.clients[B], issue_credential(doctor.did, "physician", *valid, groups=[ward]))
+        chain = stage.cluster.founding.chain
+        names = sign_names(employer.account, employer.organisation, chain, [(doctor.did, DOCTOR)])
+        (stage.folder / "names").write_bytes(names)
+        await _visits(stage, await ingest(stage))
+    (stage.folder / "records.copy").write_bytes(sealed_copy(stage.vault(A), stage.patient[A].did))
+    return wallet
+
+
+async def _visits(stage: DemoStage, manifest: Manifest) -> None:
+    narrator, patient, doctor, chain = stage.narrator, stage.patient[A], stage.doctor, stage.cluster.founding.chain
+    assert doctor is not None
+    narrator.step(5, "The doctor reads, asks for too much, and breaks the glass")
+    allergies, medicines = (ChartIndex.of([manifest]).of_classes(name) for name in ("allergy", "medication"))
+    vault, until_ms = OwnVault(stage.vault(A)), now_ms() + 30 * DAY_MS
+    async with AsyncExitStack() as stack:
+        own = await client_of(stack, stage, patient.signing, A)
+        ledger = await client_of(stack, stage, doctor.signing, B)
+        parts = compartments_of(manifest, "allergy")
+        grant, card = grant_consent(patient, doctor.did, parts, ("TREAT",), now_ms(), until_ms)
+        await stage.submit(own, grant)
+        request, ticket = ask_for(doctor, chain, allergies, "TREAT", until_ms, card=card)
+        await stage.submit(ledger, request)
+        narrator.check("7 allergies open", len((await read_records(ledger, vault, ticket)).records) == 7)
+        request, _ = ask_for(doctor, chain, medicines, "TREAT", until_ms, card=card)
+        decided = decision_of((await stage.submit(ledger, request)).executed)
+        narrator.check("the medicines are refused", decided.decision == Code.E_SCOPE)
+        request, ticket = ask_for(doctor, chain, medicines, "BTG", until_ms, reason=REASON.encode())
+        Tickets(stage.folder / "tickets").keep(ticket)
+        (stage.folder / "reason.json").write_bytes(reason_file(ticket, REASON))
+        slip = Slip(ticket.access_id, ticket.salt, ticket.scope, REASON)
+        await Slips(tables_of(stage, A)).keep(slip.dump(), request)
+        await stage.submit(ledger, request, cosigners=(stage.organisations[B].account,))
+        narrator.check("in an emergency they open", bool((await read_records(ledger, vault, ticket)).records))
+        await stage.submit(own, EraseLetter.of(patient.did, allergies.refs[:1]).request("patient"))
+
+
+@contextmanager
+def served_pages(stage: DemoStage, *more: str) -> Iterator[dict[str, str]]:
+    """The addresses by whom they are for, from the command that an operator types; raises ProcessFailed."""
+    nodes = [f"--node={one.host}:{one.port}={one.key.hex()}" for one in stage.cluster.addresses()]
+    options = ["--listen=127.0.0.1:0", "--operator", f"--names={stage.folder / 'names'}", *nodes, *more]
+    command = [sys.executable, "-m", "p2pledger", "pages", "serve", f"--home={stage.cluster.homes[A]}", *options]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:  # noqa: S603 -- this interpreter
+        assert process.stderr is not None
+        try:
+            lines = [process.stderr.readline().strip() for _ in range(3)]
+            if not all(": http" in line for line in lines):
+                raise ProcessFailed(f"the pages are not served: {' '.join(lines)}")
+            yield dict(line.split(": ", 1) for line in lines)
+        finally:
+            process.kill()

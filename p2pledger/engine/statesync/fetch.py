@@ -1,0 +1,319 @@
+"""Takes the state at a checkpoint from several peers, where nobody can give the blocks to execute any more (P21).
+
+First the past: committed blocks and what they came to, up to a header that lists the state's root. Then the state,
+each peer asked for other parts. Everything is proven as it comes and put on the shelf, where the next life of this node
+finds it; whoever sends something false is named, and not asked again. Block sync goes on meanwhile.
+
+A node that is only far behind does not do this: its ledger needs every block in any case.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from msgspec.structs import replace
+
+from p2pledger.chain.block import Header
+from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.genesis import Founding
+from p2pledger.engine.dissemination import transmit
+from p2pledger.engine.epochs import charters_of
+from p2pledger.engine.events import EngineEffect, Note, Reopen, Shelve
+from p2pledger.engine.executor import Executor
+from p2pledger.engine.ports import LedgerStore, Shelf
+from p2pledger.engine.rate_limit import ANSWER_BYTES_PER_MS
+from p2pledger.engine.statesync.install import BARE, BLOCK, ROOT, TARGET, at, shelved
+from p2pledger.engine.statesync.missing import WantedState
+from p2pledger.engine.statesync.pruned_blocks import check_past
+from p2pledger.engine.statesync.received import HeldState
+from p2pledger.engine.statesync.serve import IDLE_MS
+from p2pledger.engine.timers import Timers
+from p2pledger.gossip import Router
+from p2pledger.messages import (
+    STATE_WANTED,
+    HeaderRequest,
+    PairsReply,
+    PairsRequest,
+    PastBlock,
+    PastReply,
+    PastRequest,
+    RowsReply,
+    RowsRequest,
+    StateShown,
+    Transfer,
+)
+from p2pledger.primitives import limits
+from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.errors import InvalidInput, ProofError
+from p2pledger.primitives.ids import Height, NodeId
+from p2pledger.state.tree import PARTS, part_hashes, root_of_parts
+
+DEADLINE = "transfer"
+ASK_MS = 25
+"""Between two questions to one peer, and longer after a long answer: it gives no more (`engine/rate_limit.py`)."""
+ANSWER_MS = 3_000
+PAUSE_MS = 1_000
+PAUSE_MS_MAX = 60_000
+"""A peer that does not answer is left alone for so long, and each time for twice as long."""
+TELL_MS = 10_000
+EMPTY_ANSWERS_MAX = 200
+"""Answers in a row without a row that was missing, before others are asked for these parts."""
+_SHOW = HeaderRequest(Height(2**63 - 1), STATE_WANTED)
+"""Nodes of 0.1.0 look for a block of that height, and say nothing."""
+
+_Request = HeaderRequest | PastRequest | PairsRequest | RowsRequest
+
+
+@dataclass(slots=True)
+class _Peer:
+    """What is under way with one peer."""
+
+    shown: StateShown | None = None
+    gone: int = 0
+    """Of the blocks up to here it may have nothing but headers."""
+    request: _Request | None = None
+    more: RowsRequest | None = None
+    """What to ask next, to go on with what it gives."""
+    until_ms: int = 0
+    """When it must have answered, or may be asked again."""
+    pause_ms: int = PAUSE_MS
+    was_silent: bool = False
+    """When it was asked what it shows."""
+    empty_answers: int = 0
+    patience: int = EMPTY_ANSWERS_MAX
+    is_false: bool = False
+
+
+class StateTaker:
+    """One node's way to a state that it cannot compute."""
+
+    def __init__(
+        self, founding: Founding, executor: Executor, ledger: LedgerStore, router: Router, timers: Timers, shelf: Shelf
+    ) -> None:
+        self._founding = founding
+        self._executor = executor
+        self._ledger = ledger
+        self._router = router
+        self._timers = timers
+        self._shelf = shelf
+        self._peers: dict[NodeId, _Peer] = {}
+        self._charters: Charters | None = None
+        """Also those that were learned with the past; None before the first need."""
+        self._tip: Header = founding.header
+        """The last block whose past is on the shelf."""
+        self._bare = Height(0)
+        """Up to here there may be nothing but headers."""
+        self._roots: dict[int, bytes] = {}
+        self._held = HeldState(shelf)
+        self._recalling: Iterator[None] | None = None
+        """Goes through what an earlier life has taken."""
+        self._wanted: WantedState | None = None
+        self._is_done = False
+        self._tells_ms = 0
+
+    # Asking
+
+    def ask(self) -> Iterator[EngineEffect]:
+        """Nobody has the blocks that this node needs: ask whoever can be asked now."""
+        if self._is_done:
+            return
+        if self._charters is None:
+            self._charters, self._recalling = self._resume(), self._held.recall()
+        now = self._timers.monotonic_ms
+        if self._recalling is not None:
+            if next(self._recalling, self) is None:
+                self._timers.at(DEADLINE, now + 1)
+                return
+            self._recalling = None
+        links = [node for node in sorted(self._router.links) if not self._peer(node).is_false]
+        for node, peer in self._peers.items():
+            if peer.request is not None and (node not in links or now >= peer.until_ms):
+                self._give_up(peer, now)
+        yield from self._aim(links)
+        yield from self._tell(now)
+        for node in links:
+            peer = self._peer(node)
+            if peer.request is not None or now < peer.until_ms:
+                continue
+            peer.request = self._next_request(peer)
+            if peer.request is not None:
+                peer.until_ms = now + ANSWER_MS
+                message = peer.request if isinstance(peer.request, HeaderRequest) else Transfer(peer.request)
+                yield from transmit(self._router.send(node, message))
+        wakes = [peer.until_ms for peer in map(self._peer, links) if peer.until_ms > now]
+        self._timers.at(DEADLINE, min(wakes, default=now + PAUSE_MS))
+
+    def _tell(self, now: int) -> Iterator[EngineEffect]:
+        """Of a large state an operator sees that it is coming."""
+        if now >= self._tells_ms:
+            self._tells_ms = now + TELL_MS
+            parts = PARTS if self._wanted is None else len(self._wanted.unknown) + len(self._wanted.missing)
+            yield Note("state_awaited", (("height", self._tip.height), ("parts_missing", parts)))
+
+    def _peer(self, node: NodeId) -> _Peer:
+        return self._peers.setdefault(node, _Peer())
+
+    def _resume(self) -> Charters:
+        """Go on from what is on the shelf, unless this node has come further by itself."""
+        charters = charters_of(self._founding, self._ledger)
+        done = self._executor.durable
+        if done > self._founding.header.height:
+            record = self._ledger.block(done)
+            assert record is not None, f"the state is that of block {done}"
+            self._tip = record.header
+        self._tip = self._last_shelved() or self._tip
+        self._bare = Height(int.from_bytes(self._shelf.get(BARE) or b"", "big"))
+        self._roots = {int.from_bytes(key, "big"): root for key, root in self._shelf.scan(ROOT)}
+        return charters
+
+    def _last_shelved(self) -> Header | None:
+        """Of the blocks that go on from this node's own: they came one after the other."""
+        last, step = int(self._tip.height), 1
+        while self._shelf.get(at(BLOCK, last + step)) is not None:
+            last, step = last + step, 2 * step
+        while step:
+            last += step if self._shelf.get(at(BLOCK, last + step)) is not None else 0
+            step //= 2
+        data = self._shelf.get(at(BLOCK, last))
+        return None if data is None else decode(PastBlock, data, limits.FRAME_BYTES_MAX).header
+
+    def _give_up(self, peer: _Peer, now: int) -> None:
+        peer.was_silent |= isinstance(peer.request, HeaderRequest)
+        self._release(peer)
+        peer.until_ms, peer.pause_ms = now + peer.pause_ms, min(2 * peer.pause_ms, PAUSE_MS_MAX)
+
+    def _release(self, peer: _Peer) -> None:
+        asked = peer.more or peer.request
+        if self._wanted is not None and isinstance(asked, PairsRequest | RowsRequest):
+            self._wanted.release(asked)
+        peer.request = peer.more = None
+
+    def _next_request(self, peer: _Peer) -> _Request | None:
+        if peer.shown is None:
+            return _SHOW
+        if peer.more is not None:
+            more, peer.more = peer.more, None
+            return more
+        is_late = peer.shown.checkpoint <= self._executor.executed
+        if self._wanted is None and not is_late:
+            is_asked = any(isinstance(other.request, PastRequest) for other in self._peers.values())
+            return None if is_asked or not self._has_most(peer) else PastRequest(Height(self._tip.height + 1))
+        if self._wanted is None or peer.shown != self._wanted.target:
+            peer.shown = None  # by and by it shows another one
+            peer.until_ms = self._timers.monotonic_ms + PAUSE_MS
+            return None
+        return self._wanted.question(sum(other.shown == peer.shown for other in self._peers.values()))
+
+    def _has_most(self, peer: _Peer) -> bool:
+        """Whether it has the next block whole, or nobody who can be asked has."""
+        start = self._tip.height + 1
+        others = [one for node, one in self._peers.items() if node in self._router.links and one.shown is not None]
+        return peer.gone < start or all(one.gone >= start for one in others)
+
+    # Which state
+
+    def _aim(self, links: list[NodeId]) -> Iterator[EngineEffect]:
+        """Keep to one checkpoint for as long as somebody shows it."""
+        peers = [self._peer(node) for node in links]
+        if self._wanted is not None and any(peer.shown == self._wanted.target for peer in peers):
+            return
+        if self._wanted is not None:
+            for peer in self._peers.values():  # also of those whose link is down just now
+                self._release(peer)
+            self._wanted = None
+        self._forget_useless(peers)
+        if any(peer.shown is None and not peer.was_silent for peer in peers):
+            return
+        goal = self._goal(peers)
+        root = self._roots.get(goal)
+        if self._tip.height < goal or (root is None and self._tip.height <= goal + 2 * limits.WINDOW_MAX):
+            return
+        for node, peer in zip(links, peers, strict=True):
+            if peer.shown is None or peer.shown.checkpoint != goal:
+                continue
+            if root is None or root_of_parts(peer.shown.parts) != root:
+                yield from self._refuse(node, f"it shows a state of height {goal} that no header lists")
+            elif self._wanted is None:
+                own = part_hashes(next(self._executor.checkpoints()).tree)
+                self._wanted = WantedState.beyond(peer.shown, own, self._held)
+
+    def _forget_useless(self, peers: list[_Peer]) -> None:
+        """An executor goes on from what the last blocks came to, so a checkpoint must lie well above bare headers.
+
+        A peer shows a newer one only after it was left alone for a while.
+        """
+        for peer in peers:
+            if self._bare and peer.shown is not None and peer.shown.checkpoint <= self._bare + 2 * limits.WINDOW_MAX:
+                self._release(peer)
+                peer.shown, peer.was_silent = None, True
+                peer.until_ms = self._timers.monotonic_ms + IDLE_MS + PAUSE_MS
+
+    def _goal(self, peers: list[_Peer]) -> Height:
+        """The checkpoint in the middle of those that are shown, which f liars cannot move beyond honest ones."""
+        heights = sorted(peer.shown.checkpoint for peer in peers if peer.shown is not None)
+        later = [height for height in heights if height > self._executor.executed]
+        return later[(len(later) - 1) // 2] if later else Height(0)
+
+    def _refuse(self, node: NodeId, reason: str) -> Iterator[EngineEffect]:
+        peer = self._peer(node)
+        self._release(peer)
+        peer.is_false, peer.shown = True, None
+        yield Note("state_refused", (("node", node.hex()), ("reason", reason)))
+
+    # Answers
+
+    def hear(self, node: NodeId, part: StateShown | PastReply | PairsReply | RowsReply) -> Iterator[EngineEffect]:
+        """What a peer answers; what nobody asked for is dropped."""
+        peer = self._peers.get(node)
+        if peer is None or peer.request is None or peer.is_false:
+            return
+        if not isinstance(part, StateShown) and part.request != peer.request:
+            return  # late, after the next question
+        waits_ms = ASK_MS + len(encode(part)) // ANSWER_BYTES_PER_MS
+        peer.until_ms, peer.pause_ms = self._timers.monotonic_ms + waits_ms, PAUSE_MS
+        try:
+            match part:
+                case StateShown():
+                    self._release(peer)
+                    peer.shown, peer.gone = replace(part, gone=Height(0)), part.gone
+                case PastReply():
+                    peer.request = None
+                    yield from self._take_past(peer, part)
+                case PairsReply() if self._wanted is not None:
+                    peer.request = None
+                    yield from self._take_pairs(self._wanted, part)
+                case RowsReply() if self._wanted is not None:
+                    peer.request = None
+                    yield from self._take_rows(self._wanted, peer, part)
+        except (InvalidInput, ProofError) as error:
+            yield from self._refuse(node, str(error))
+        if self._wanted is not None and self._wanted.is_whole and self._tip.height >= self._wanted.target.checkpoint:
+            self._is_done = True
+            yield Shelve({TARGET: encode(self._wanted.target)})
+            yield Note("state_taken", (("height", self._wanted.target.checkpoint),))
+            yield Reopen()
+
+    def _take_past(self, peer: _Peer, reply: PastReply) -> Iterator[EngineEffect]:
+        assert self._charters is not None, "somebody was asked"
+        is_whole, last = reply.blocks[0].is_whole, reply.blocks[-1].header.height
+        if not is_whole and peer.gone < last:
+            peer.gone = last  # it has let go more since it was asked: others may have it
+            return
+        headers = check_past(reply, self._tip, self._charters)
+        self._tip = reply.blocks[-1].header
+        self._roots |= {listed.height: listed.root for header in headers for listed in header.state_roots}
+        self._bare = self._bare if is_whole else last
+        yield Shelve(shelved(reply))
+
+    def _take_pairs(self, wanted: WantedState, reply: PairsReply) -> Iterator[EngineEffect]:
+        rows = wanted.take_pairs(reply)
+        if rows:
+            yield Shelve(rows)
+
+    def _take_rows(self, wanted: WantedState, peer: _Peer, reply: RowsReply) -> Iterator[EngineEffect]:
+        rows, peer.more = wanted.take_rows(reply)
+        if rows:
+            yield Shelve(rows)
+        peer.empty_answers = 0 if rows else peer.empty_answers + 1
+        if peer.empty_answers > peer.patience:
+            peer.patience *= 2  # a few rows among millions may take an honest peer as long
+            self._give_up(peer, self._timers.monotonic_ms)

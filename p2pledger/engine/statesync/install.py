@@ -1,0 +1,252 @@
+"""What was taken of others' state: how it lies on the shelf, and how it gets into the stores of a node that starts.
+
+| key                   | value                                                        |
+|-----------------------|--------------------------------------------------------------|
+| `b` height (8)        | PastBlock                                                    |
+| `c` height (8)        | the commit certificate of that block                         |
+| `e` height (8)        | the charter that the last block of an epoch names            |
+| `r` height (8)        | the state root that a header lists for that checkpoint       |
+| `g`                   | height up to which there may be nothing but headers          |
+| `s`, `k`, `p`         | the state (`received.py`)                                  |
+| `t`                   | StateShown: everything of this checkpoint is here            |
+
+However large a state is, a small part of it is in memory at a time.
+"""
+
+from collections.abc import Iterable, Iterator
+from itertools import chain
+
+from p2pledger.chain.epoch_config import NextCharter
+from p2pledger.chain.pruned import AnyBatch
+from p2pledger.consensus.journal import CommittedRecord
+from p2pledger.consensus.messages import Certificate
+from p2pledger.engine.epochs import entering
+from p2pledger.engine.ports import (
+    AppendBlock,
+    LedgerStore,
+    LedgerWrite,
+    LetGo,
+    PutBody,
+    PutPruned,
+    Shelf,
+    StateFlush,
+    StateSnapshot,
+    StateStore,
+)
+from p2pledger.engine.statesync.pruned_blocks import receipt_keys
+from p2pledger.engine.statesync.received import ROW, bucket_key, buckets_on, place_in
+from p2pledger.messages import PastBlock, PastReply, StateShown
+from p2pledger.primitives import limits
+from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.errors import UnusableStore
+from p2pledger.primitives.ids import BatchId, Height
+from p2pledger.state import tree
+
+BLOCK, CERTIFICATE, CHARTER, ROOT, BARE, TARGET = b"b", b"c", b"e", b"r", b"g", b"t"
+ROWS_EACH = 50_000
+"""Of the state in one write."""
+BLOCKS_EACH = 1_000
+BYTES_EACH = 8 * 1024 * 1024
+"""Of rows or blocks in one write, but for the last."""
+
+
+def at(kind: bytes, height: int) -> bytes:
+    """The key of what there is one of for a height."""
+    return kind + height.to_bytes(8, "big")
+
+
+def shelved(reply: PastReply) -> dict[bytes, bytes | None]:
+    """The rows for a reply that was checked."""
+    rows: dict[bytes, bytes | None] = {at(BLOCK, block.header.height): encode(block) for block in reply.blocks}
+    for header in (*(block.header for block in reply.blocks), *reply.tail):
+        rows |= {at(ROOT, listed.height): listed.root for listed in header.state_roots}
+    for passage in reply.passages:
+        rows[at(CERTIFICATE, passage.last.height)] = encode(passage.certificate)
+        rows[at(CHARTER, passage.last.height)] = encode(passage.charter)
+    if not reply.blocks[-1].is_whole:
+        rows[BARE] = reply.blocks[-1].header.height.to_bytes(8, "big")
+    return {**rows, at(CERTIFICATE, reply.certificate.height): encode(reply.certificate)}
+
+
+def take_in(shelf: Shelf, ledger: LedgerStore, state: StateStore) -> Height | None:
+    """Put a state that lies on the shelf whole into the stores; the checkpoint, or None where there is none.
+
+    Votes, lock and sign floor stay. A crash on the way leaves the shelf, and the next start does the rest.
+    """
+    data = shelf.get(TARGET)
+    if data is None:
+        if shelf.get(at(BLOCK, ledger.tip() + 1)) is None:
+            shelf.clear()  # the node has come as far by itself
+        return None
+    target = decode(StateShown, data, limits.FRAME_BYTES_MAX)
+    is_taken = False
+    if target.checkpoint > state.height():
+        snapshot = state.snapshot()
+        try:
+            taken = _Taken(shelf, snapshot, target)
+            if taken.is_whole():
+                bare = Height(int.from_bytes(shelf.get(BARE) or b"", "big"))
+                _append(shelf, ledger, target.checkpoint, bare)
+                state.install(taken.pieces(), bare)
+                is_taken = True
+        finally:
+            snapshot.close()
+    shelf.clear()
+    return target.checkpoint if is_taken else None
+
+
+def _blocks(shelf: Shelf, first: int, last: int) -> Iterator[PastBlock]:
+    for height in range(first, last + 1):
+        data = shelf.get(at(BLOCK, height))
+        if data is None:
+            raise UnusableStore(f"block {height} of the state that was taken from other members is damaged")
+        yield decode(PastBlock, data, limits.FRAME_BYTES_MAX)
+
+
+def batch_writes(ledger: LedgerStore, key: BatchId, batch: AnyBatch) -> Iterator[LedgerWrite]:
+    """Keep a batch of a block that is appended next. One that was kept whole for a vote is pruned later."""
+    if isinstance(batch, bytes):
+        yield PutBody(key, batch)
+    elif ledger.body(key) is None:
+        yield PutPruned(key, batch)
+
+
+def _append(shelf: Shelf, ledger: LedgerStore, last: Height, bare: Height) -> None:
+    """Many blocks in one write: each costs a sync to disk."""
+    tip = ledger.tip()
+    if bare > ledger.gone():
+        ledger.apply([LetGo(bare, range(tip + 1))])  # what is here already stays
+    writes: list[LedgerWrite] = []
+    size = 0
+    for block in _blocks(shelf, tip + 1, last):
+        height = block.header.height
+        for key, batch in zip(block.header.batches, block.batches, strict=False):
+            writes += batch_writes(ledger, key, batch)
+            size += len(batch) if isinstance(batch, bytes) else limits.BATCH_BYTES_MAX
+        certificate, charter = shelf.get(at(CERTIFICATE, height)), shelf.get(at(CHARTER, height))
+        proof = None if certificate is None else decode(Certificate, certificate, limits.FRAME_BYTES_MAX)
+        writes.append(AppendBlock(CommittedRecord(block.header, proof)))
+        if charter is not None:
+            writes += entering(decode(NextCharter, charter, limits.FRAME_BYTES_MAX), block.header)
+        if charter is not None or height == last or height % BLOCKS_EACH == 0 or size > BYTES_EACH:
+            ledger.apply(writes)
+            writes, size = [], 0
+
+
+def _together(rows: Iterable[tuple[bytes, bytes | None]]) -> Iterator[dict[bytes, bytes | None]]:
+    """As many as go into one write."""
+    writes: dict[bytes, bytes | None] = {}
+    size = 0
+    for key, value in rows:
+        writes[key] = value
+        size += len(value or b"")
+        if len(writes) == ROWS_EACH or size > BYTES_EACH:
+            yield writes
+            writes, size = {}, 0
+    yield writes
+
+
+class _Taken:
+    """The state of a checkpoint: parts of it are on the shelf, the others are as this node has them."""
+
+    def __init__(self, shelf: Shelf, own: StateSnapshot, target: StateShown) -> None:
+        self._shelf = shelf
+        self._own = own
+        self._target = target
+        mine = tree.part_hashes(own.tree)
+        self._parts = [part for part in range(tree.PARTS) if mine[32 * part : 32 * part + 32] != self._hash_of(part)]
+        """On the shelf."""
+        self._is_shelved = [part in set(self._parts) for part in range(tree.PARTS)]
+
+    def _hash_of(self, part: int) -> bytes:
+        return self._target.parts[32 * part : 32 * part + 32]
+
+    def is_whole(self) -> bool:
+        """Whether everything is still here: a disk may have damaged some of it."""
+        rows = 0
+        for part in self._parts:
+            buckets = buckets_on(self._shelf, part)
+            if tree.part_hash(buckets) != self._hash_of(part):
+                return False
+            rows += sum(map(len, buckets.values())) // tree.PAIR_BYTES
+        return rows == sum(1 for _ in self._rows())
+
+    def _rows(self) -> Iterator[tuple[bytes, bytes]]:
+        """(key, value) of those on the shelf that are in the state of this checkpoint, ascending."""
+        return ((key, value) for key, value in self._shelf.scan(ROW) if self._has(key, value))
+
+    def _has(self, key: bytes, value: bytes) -> bool:
+        hashed = tree.key_hash(key)
+        if not self._is_shelved[tree.part_of(hashed)]:
+            return False
+        bucket = self._shelf.get(bucket_key(tree.bucket_of(hashed))) or b""
+        return place_in(bucket, hashed + tree.value_hash(value)) is not None
+
+    def get(self, key: bytes) -> bytes | None:
+        """A value of this state."""
+        if not self._is_shelved[tree.part_of(tree.key_hash(key))]:
+            return self._own.get(key)
+        value = self._shelf.get(ROW + key)
+        return value if value is not None and self._has(key, value) else None
+
+    # Into the store
+
+    def pieces(self) -> Iterator[StateFlush]:
+        """The rows first, the tree last: a part that the tree has as it must be is not written again after a crash."""
+        yield from (self._piece(writes=writes) for writes in _together(self._changes()))
+        yield from self._outcomes()
+        yield from (self._piece(records=records) for records in _together(self._tree()))
+        listed = ((at(ROOT, int.from_bytes(key, "big")), root) for key, root in self._shelf.scan(ROOT))
+        yield self._piece(records={key: root for key, root in listed if key <= at(ROOT, self._target.checkpoint)})
+
+    def _tree(self) -> Iterator[tuple[bytes, bytes | None]]:
+        """Records of the tree that change, part by part."""
+        nodes, root = tree.PythonNodes(self._own.tree), b""
+        for part in self._parts:
+            root, records = nodes.replace(buckets_on(self._shelf, part))
+            for key, record in records.items():
+                if record is not None or self._own.tree(key) is not None:
+                    yield key, record
+        if self._parts and root != tree.root_of_parts(self._target.parts):
+            raise UnusableStore("the parts of the state that this node has kept are damaged")
+
+    def _piece(
+        self,
+        writes: dict[bytes, bytes | None] | None = None,
+        records: dict[bytes, bytes | None] | None = None,
+        blocks: list[PastBlock] | None = None,
+    ) -> StateFlush:
+        whole = [block for block in blocks or () if block.is_whole]
+        return StateFlush(
+            height=self._target.checkpoint,
+            writes=writes or {},
+            receipts=[executed for block in whole for executed in block.receipts],
+            receipt_keys=[key for block in whole for key in receipt_keys(block, self)],
+            tree=records or {},
+            effects=[(block.header.height, block.leaves) for block in whole],
+        )
+
+    def _changes(self) -> Iterator[tuple[bytes, bytes | None]]:
+        """What differs from this node's own rows, ascending."""
+        own = self._own.scan(b"")
+        mine = next(own, None)
+        for key, value in chain(self._rows(), ((None, b""),)):
+            while mine is not None and (key is None or mine[0] < key):
+                if self._is_shelved[tree.part_of(tree.key_hash(mine[0]))]:
+                    yield mine[0], None
+                mine = next(own, None)
+            if key is not None and (mine is None or mine != (key, value)):
+                yield key, value
+            if mine is not None and mine[0] == key:
+                mine = next(own, None)
+
+    def _outcomes(self) -> Iterator[StateFlush]:
+        blocks: list[PastBlock] = []
+        size = 0
+        for block in _blocks(self._shelf, self._own.height + 1, self._target.checkpoint):
+            blocks.append(block)
+            size += len(encode(block))
+            if len(blocks) == BLOCKS_EACH or size > BYTES_EACH:
+                yield self._piece(blocks=blocks)
+                blocks, size = [], 0
+        yield self._piece(blocks=blocks)

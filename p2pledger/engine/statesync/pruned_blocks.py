@@ -1,0 +1,235 @@
+"""Committed blocks with what they came to, for a node that cannot execute them because operations were pruned (P21).
+
+Each reply proves itself to whoever holds the block before it: headers link up to a certified one, whole batches have
+their ids, what is left of others is signed and under the transaction root, and receipts are the leaves of the effects
+roots that the headers list.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import Protocol
+
+from p2pledger.chain.batch import batch_id
+from p2pledger.chain.block import Header
+from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.pruned import PrunedBatch, check_batches, prunable
+from p2pledger.chain.receipt import Executed, effects_leaves, effects_root
+from p2pledger.chain.transaction import Body
+from p2pledger.consensus.certificates import check_certificate
+from p2pledger.consensus.epoch_change import Passage, follow
+from p2pledger.consensus.journal import CommittedRecord
+from p2pledger.engine.ports import LedgerStore
+from p2pledger.execution import keys
+from p2pledger.messages import PastBlock, PastReply, PastRequest
+from p2pledger.primitives import limits
+from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.errors import InvalidInput, UnusableStore
+from p2pledger.primitives.ids import Height, TransactionId
+from p2pledger.state.view import StateView, Values
+
+PAST_BYTES_MAX = 256 * 1024
+"""Of one reply, if it has several blocks: some ten milliseconds of work for either side."""
+_WRAPPING = 64
+_REACH = limits.SYNC_RANGE_BLOCKS_MAX + limits.WINDOW_MAX
+_TAIL_MAX = 2 * limits.SYNC_RANGE_BLOCKS_MAX
+
+# Telling
+
+
+class BlockOutcomes(Protocol):
+    """What blocks came to: an executor, or the state store alone."""
+
+    @property
+    def genesis(self) -> Height:
+        """Where this chain begins."""
+
+    @property
+    def gone(self) -> Height:
+        """Up to this height there may be no receipts any more."""
+
+    @property
+    def state(self) -> StateView:
+        """After these blocks."""
+
+    def receipt(self, account: int, nonce: int) -> Executed | None:
+        """That of a decided transaction."""
+
+    def receipts_at(self, height: Height) -> Sequence[Executed]:
+        """All of a height, in order."""
+
+    def effects_leaves(self, height: Height) -> Sequence[bytes]:
+        """Of its effects tree."""
+
+
+def past_reply(ledger: LedgerStore, outcomes: BlockOutcomes, request: PastRequest) -> PastReply | None:
+    """What the blocks that are asked for came to, as far as it fits a message; None where nothing here proves that."""
+    reply = told_from(ledger, outcomes, request.start)
+    return None if reply is None or len(encode(reply)) >= limits.FRAME_BYTES_MAX - _WRAPPING else reply
+
+
+def told_from(
+    ledger: LedgerStore, outcomes: BlockOutcomes, start: Height, last: Height | None = None
+) -> PastReply | None:
+    """The same of at least one block, and up to `last` at most, whatever its size."""
+    proof = _proof(ledger, outcomes, start)
+    if proof is None:
+        return None
+    end = min(proof.header.executed_height, start + limits.SYNC_RANGE_BLOCKS_MAX - 1, last or proof.header.height)
+    blocks = _together(_told(ledger, outcomes, Height(height)) for height in range(start, end + 1))
+    if not blocks[0].is_whole:
+        limit = min(ledger.tip(), start + limits.PAST_BLOCKS_MAX - 1)
+        blocks = _together(_told(ledger, outcomes, Height(height)) for height in range(start, limit + 1))
+        proof = ledger.certified_from(blocks[-1].header.height)
+    if proof is None or proof.certificate is None or proof.header.height > blocks[-1].header.height + _TAIL_MAX:
+        return None
+    tail = tuple(_record(ledger, height).header for height in range(start + len(blocks), proof.header.height + 1))
+    try:
+        passages = tuple(_passages(ledger, start, proof.header.height))
+    except InvalidInput:
+        return None
+    return PastReply(PastRequest(start), tuple(blocks), tail, proof.certificate, passages)
+
+
+def _together(blocks: Iterator[PastBlock]) -> list[PastBlock]:
+    """Those that go into one reply: there is one at least, and all are whole or none is."""
+    found = [next(blocks)]
+    size = len(encode(found[0]))
+    for block in blocks:
+        size += len(encode(block))
+        if size > PAST_BYTES_MAX or block.is_whole != found[0].is_whole:
+            break
+        found.append(block)
+    return found
+
+
+def _proof(ledger: LedgerStore, outcomes: BlockOutcomes, start: Height) -> CommittedRecord | None:
+    """The highest certified block nearby that lists the effects of the one at `start`."""
+    if start <= outcomes.genesis:
+        return None
+    for height in range(min(ledger.tip(), start + _REACH), start, -1):
+        record = _record(ledger, height)
+        if record.header.executed_height < start:
+            return None
+        if record.certificate is not None:
+            return record
+    return None
+
+
+def _passages(ledger: LedgerStore, first: int, last: int) -> Iterator[Passage]:
+    """Raises InvalidInput for an epoch whose end lacks its certificate here."""
+    for charter in ledger.charters():
+        if first < charter.first <= last + 1:
+            end = _record(ledger, charter.first - 1)
+            if end.certificate is None:
+                raise InvalidInput(f"block {charter.first - 1} ends an epoch without a certificate")
+            yield Passage(end.header, end.certificate, charter)
+
+
+def _record(ledger: LedgerStore, height: int) -> CommittedRecord:
+    record = ledger.block(Height(height))
+    if record is None:
+        raise UnusableStore(f"ledger has no block {height} below its tip {ledger.tip()}")
+    return record
+
+
+def _told(ledger: LedgerStore, outcomes: BlockOutcomes, height: Height) -> PastBlock:
+    header = _record(ledger, height).header
+    found = [ledger.body(key) or ledger.pruned(key) for key in header.batches]
+    batches = tuple(batch for batch in found if batch is not None)
+    if height <= max(ledger.gone(), outcomes.gone) and not (batches and outcomes.effects_leaves(height)):
+        return PastBlock(header, batches, (), (), b"", is_whole=False)
+    if len(batches) < len(found):
+        raise UnusableStore(f"ledger lacks a batch of block {height}")
+    receipts = tuple(outcomes.receipts_at(height))
+    failed = {executed.receipt.transaction: place for place, executed in enumerate(receipts) if executed.receipt.code}
+    unindexed = [
+        failed[one]
+        for one, body in (bodies_of(batches) if failed else ())
+        if one in failed and not _is_indexed(outcomes, body, one)
+    ]
+    leaves = b"".join(outcomes.effects_leaves(height))
+    return PastBlock(header, batches, receipts, tuple(sorted(unindexed)), leaves)
+
+
+def _is_indexed(outcomes: BlockOutcomes, body: Body, transaction: TransactionId) -> bool:
+    number = keys.account_number(body.sender, outcomes.state)
+    executed = None if number is None else outcomes.receipt(number, body.nonce)
+    return executed is not None and executed.receipt.transaction == transaction
+
+
+def receipt_keys(block: PastBlock, state: Values) -> Iterator[tuple[int, int]]:
+    """(account number, nonce) by which each receipt is looked up; (0, 0) for those that used none."""
+    bodies = dict(bodies_of(block.batches)) if block.receipts else {}
+    for place, executed in enumerate(block.receipts):
+        body = bodies[executed.receipt.transaction]
+        number = None if place in block.unindexed else keys.account_number(body.sender, state)
+        yield (0, 0) if number is None else (number, body.nonce)
+
+
+def bodies_of(batches: Sequence[bytes | PrunedBatch]) -> Iterator[tuple[TransactionId, Body]]:
+    """The signed part of every transaction, by its id."""
+    for batch in batches:
+        left = prunable(batch) if isinstance(batch, bytes) else batch
+        for one in left.transactions:
+            yield one.id, decode(Body, one.body, limits.TRANSACTION_BYTES_MAX)
+
+
+# Checking
+
+
+def check_past(reply: PastReply, parent: Header, charters: Charters) -> list[Header]:
+    """All headers of a reply that goes on from `parent`; raises InvalidInput naming what does not hold.
+
+    `charters` learn what the passages say.
+    """
+    follow(reply.passages, charters)
+    headers = [*(block.header for block in reply.blocks), *reply.tail]
+    roots: dict[int, bytes] = {}
+    before = parent
+    for header in headers:
+        if header.height != before.height + 1 or header.parent != before.hash:
+            raise InvalidInput(f"block {header.height} does not follow block {before.height}")
+        roots |= dict(enumerate(header.effects_roots, before.executed_height + 1))
+        before = header
+    certificate, last = reply.certificate, headers[-1]
+    if (certificate.kind, certificate.epoch, certificate.height, certificate.block_hash) != (
+        "commit",
+        last.epoch,
+        last.height,
+        last.hash,
+    ):
+        raise InvalidInput(f"the certificate of these blocks does not commit their last header {last.height}")
+    check_certificate(certificate, charters.chain, charters.of(last.epoch).validators)
+    for block in reply.blocks:
+        if block.is_whole or block.batches:
+            _check_bodies(block, charters)
+        if block.is_whole:
+            _check_outcome(block, roots.get(block.header.height))
+        elif block.receipts or block.leaves:
+            raise InvalidInput(f"a part of what height {block.header.height} came to")
+    return headers
+
+
+def _check_bodies(block: PastBlock, charters: Charters) -> None:
+    header = block.header
+    if any(isinstance(batch, PrunedBatch) for batch in block.batches):
+        check_batches(charters.chain, header, block.batches)
+    elif tuple(batch_id(batch) for batch in block.batches if isinstance(batch, bytes)) != header.batches:
+        raise InvalidInput(f"bodies of block {header.height} do not hash to its batches")
+
+
+def _check_outcome(block: PastBlock, root: bytes | None) -> None:
+    """A block with batches writes, which makes one leaf behind those of the receipts."""
+    height, receipts = block.header.height, [executed.receipt for executed in block.receipts]
+    leaves = [block.leaves[start : start + 32] for start in range(0, len(block.leaves), 32)]
+    beside = len(leaves) - len(receipts)
+    if effects_leaves(receipts, {}) != leaves[: len(receipts)] or beside not in (
+        (0, 1) if block.header.is_empty else (1,)
+    ):
+        raise InvalidInput(f"the receipts of height {height} are not the leaves of its effects")
+    if root is None or effects_root(block.header, leaves) != root:
+        raise InvalidInput(f"no header lists these effects of height {height}")
+    for place, executed in enumerate(block.receipts):
+        if (executed.receipt.height, executed.receipt.index) != (height, place) or not executed.is_whole:
+            raise InvalidInput(f"receipt {place} of height {height} has another place or other events")
+    if any(place >= len(receipts) or not receipts[place].code for place in block.unindexed):
+        raise InvalidInput(f"height {height} is said to have successful transactions without a nonce")

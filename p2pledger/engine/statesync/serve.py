@@ -1,0 +1,157 @@
+"""Shows the state at a checkpoint to nodes that lack it, beside everything else that this node does (P21, P23).
+
+One view of the state serves everybody. The store keeps all that has changed since, so the view ends after a while;
+whoever asks about a checkpoint that is not shown any more is told of the next. An answer costs a few milliseconds, and
+how often a node gets one is up to `RateLimit`.
+"""
+
+from collections.abc import Container
+
+from p2pledger.engine.executor import Executor
+from p2pledger.engine.ports import LedgerStore, StateSnapshot
+from p2pledger.engine.rate_limit import RateLimit
+from p2pledger.engine.statesync.pruned_blocks import past_reply
+from p2pledger.engine.timers import Timers
+from p2pledger.messages import (
+    PairsReply,
+    PairsRequest,
+    PastReply,
+    PastRequest,
+    RowsReply,
+    RowsRequest,
+    StateShown,
+)
+from p2pledger.primitives.ids import Height, NodeId
+from p2pledger.state.tree import PARTS, key_hash, part_hashes, part_of, part_pairs
+
+VIEW_MS = 600_000
+"""A view ends after this time, whoever needs it."""
+GROWTH_MAX = 16 * 1024 * 1024
+"""Or with so many bytes of new blocks, which change some hundred thousand rows."""
+IDLE_MS = 30_000
+"""Or when nobody has asked for so long."""
+BYTES_MAX = 256 * 1024
+"""Of one answer, but for the last row or part in it."""
+ROWS_SEEN = 1_000
+"""Rows looked at for one answer: three milliseconds."""
+PARTS_EACH = 16
+"""Parts whose pairs come in one answer."""
+SCANS_MAX = 4
+"""Nodes that get rows at the same time. Beginning a scan is costly, and it has a copy of the newest rows."""
+SCAN_IDLE_MS = 5_000
+"""After so long without a question a scan makes room for another one."""
+DEADLINE = "view"
+
+
+class _Scan:
+    """Goes through the rows for one node, from answer to answer."""
+
+    def __init__(self, view: StateSnapshot, after: bytes) -> None:
+        self.after = after
+        self.used_ms = 0
+        self._rows = view.scan(b"", after + b"\0" if after else b"")
+
+    def answer(self, request: RowsRequest) -> RowsReply:
+        """The next rows of the parts that are asked for."""
+        rows: list[tuple[bytes, bytes]] = []
+        size = 0
+        for _ in range(ROWS_SEEN):
+            row = next(self._rows, None)
+            if row is None:
+                return RowsReply(request, tuple(rows), None)
+            self.after = row[0]
+            part = part_of(key_hash(self.after))
+            if request.parts[part >> 3] >> (part & 7) & 1:
+                rows.append(row)
+                size += len(row[0]) + len(row[1])
+            if size > BYTES_MAX:
+                break
+        return RowsReply(request, tuple(rows), self.after)
+
+
+class Showing:
+    """The view, and what it answers."""
+
+    def __init__(self, executor: Executor, ledger: LedgerStore, timers: Timers, limit: RateLimit) -> None:
+        self._executor = executor
+        self._ledger = ledger
+        self._timers = timers
+        self._limit = limit
+        self._scans: dict[NodeId, _Scan] = {}
+        self._view: StateSnapshot | None = None
+        self._shown: StateShown | None = None
+        self._until_ms = self._idle_ms = self._grown_max = 0
+
+    @property
+    def is_open(self) -> bool:
+        """Whether there is a view now, for which the store keeps what has changed."""
+        return self._view is not None
+
+    @property
+    def height(self) -> Height | None:
+        """That of the view."""
+        return None if self._view is None else self._view.height
+
+    def close_due(self) -> None:
+        """End a view that nobody needs any more, or that was open for long enough."""
+        is_over = self._timers.monotonic_ms >= min(self._until_ms, self._idle_ms) or self._limit.grown > self._grown_max
+        if self._view is not None and is_over:
+            self._scans.clear()
+            self._executor.take_back()
+            self._view = self._shown = None
+
+    def rows_go_to(self, nodes: Container[NodeId]) -> int:
+        """How many of these get rows now."""
+        since_ms = self._timers.monotonic_ms - SCAN_IDLE_MS
+        return sum(node in nodes and scan.used_ms > since_ms for node, scan in self._scans.items())
+
+    def shown(self) -> StateShown | None:
+        """What can be asked for now; None where there is nothing yet."""
+        self.close_due()
+        now = self._timers.monotonic_ms
+        if self._view is None:
+            self._view = self._executor.lend()
+            if self._view is None:
+                return None
+            self._shown = StateShown(self._view.height, part_hashes(self._view.tree), self._ledger.gone())
+            self._until_ms, self._grown_max = now + VIEW_MS, self._limit.grown + GROWTH_MAX
+        self._idle_ms = now + IDLE_MS
+        self._timers.at(DEADLINE, min(self._until_ms, self._idle_ms))
+        return self._shown
+
+    def answer(
+        self, node: NodeId, request: PastRequest | PairsRequest | RowsRequest
+    ) -> StateShown | PastReply | PairsReply | RowsReply | None:
+        """The answer; what is shown instead where that is another checkpoint. None: others may help."""
+        if isinstance(request, PastRequest):
+            return past_reply(self._ledger, self._executor, request)
+        shown, view = self.shown(), self._view
+        if shown is None or view is None or shown.checkpoint != request.checkpoint:
+            return shown
+        if isinstance(request, PairsRequest):
+            return _pairs(view, request)
+        return self._rows(view, node, request)
+
+    def _rows(self, view: StateSnapshot, node: NodeId, request: RowsRequest) -> RowsReply | None:
+        now = self._timers.monotonic_ms
+        scan = self._scans.get(node)
+        if scan is None and len(self._scans) >= SCANS_MAX:
+            idle = min(self._scans, key=lambda one: self._scans[one].used_ms)
+            if now < self._scans[idle].used_ms + SCAN_IDLE_MS:
+                return None
+            del self._scans[idle]
+        if scan is None or scan.after != request.after:
+            scan = self._scans[node] = _Scan(view, request.after)
+        scan.used_ms = now
+        return scan.answer(request)
+
+
+def _pairs(view: StateSnapshot, request: PairsRequest) -> PairsReply | None:
+    pairs: list[bytes] = []
+    size = 0
+    for part in range(request.part, PARTS):
+        pairs.append(part_pairs(view.tree, part))
+        size += len(pairs[-1])
+        if size > BYTES_MAX or len(pairs) == PARTS_EACH:
+            break
+    return PairsReply(request, tuple(pairs)) if pairs else None

@@ -1,0 +1,50 @@
+"""The state that a new chain takes over from one which has lost its quorum (docs/protocol.md, L4).
+
+Accounts with their nonces go along, and all that the application has. Who votes, and what validators owed or had sent
+on the old chain, begins anew.
+"""
+
+from collections.abc import Iterable
+
+from p2pledger.chain.continuation import Continuation
+from p2pledger.chain.genesis import Founding
+from p2pledger.execution import epoch_configs, keys, validator_set
+from p2pledger.execution.contract import Application
+from p2pledger.execution.epoch_configs import Sat
+from p2pledger.primitives.codec import encode
+from p2pledger.primitives.ids import Epoch, ValidatorId
+from p2pledger.state.overlay import Overlay
+from p2pledger.state.view import NOTHING, StateView, Writes
+
+_ENDED = (keys.ORIGIN, keys.SPEAKER, keys.SEAT, keys.ADOPTED, keys.BOARD, keys.PROPOSAL, keys.OWN_CHANGE)
+
+
+def take_over(
+    application: Application, founding: Founding, continued: Continuation, rows: Iterable[tuple[bytes, bytes]]
+) -> dict[bytes, bytes]:
+    """The new chain's first state, made of all rows of the old one's last; raises InvalidInput for impossible cards."""
+    state = Overlay(NOTHING)
+    state.apply(dict(rows))
+    if continued.tip.version < founding.genesis.version:
+        state.apply(application.opening_writes(state))
+    state.apply({key: None for prefix in _ENDED for key, _ in state.scan(prefix)})
+    state.apply(application.continuing_writes(founding, state))
+    for validator in founding.validators.members:
+        state.apply(
+            {
+                **validator_set.speaker_writes(validator, state),
+                keys.seat(validator.id): encode(validator_set.Seat(Epoch(0))),
+            }
+        )
+    state.apply(_charter_writes(founding, state))
+    return {key: value for key, value in state.freeze().items() if value is not None}
+
+
+def _charter_writes(founding: Founding, state: StateView) -> Writes:
+    """The first charter; a consensus key that had a seat on the old chain, and has none now, gets no other one."""
+    writes: dict[bytes, bytes | None] = {}
+    for key, _ in state.scan(keys.SAT):
+        known = epoch_configs.sat(ValidatorId(key[len(keys.SAT) :]), state)
+        assert known is not None, "it has just been found"
+        writes[key] = encode(Sat(known.organisation, Epoch(0), Epoch(0)))
+    return {**writes, **epoch_configs.founding_writes(founding)}

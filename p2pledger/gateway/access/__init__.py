@@ -1,0 +1,1 @@
+"""Decide which records a reader may see, and make sure that the ledger logs each decision."""

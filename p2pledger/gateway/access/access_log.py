@@ -1,0 +1,30 @@
+"""A patient's access log as the house's office hands it over, checked against the members' signatures."""
+
+from functools import partial
+
+from msgspec import structs
+
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.client.verify import VerifiedLog, check_log_reply, proven_page
+from p2pledger.custodian.client import HouseOffice
+from p2pledger.health.access.log import EMPTY
+from p2pledger.network.api import GetLog, LogReply
+from p2pledger.primitives.errors import Unavailable
+from p2pledger.primitives.ids import Bytes16
+
+
+async def proven_log(office: HouseOffice, ledger: LedgerClient, pid: bytes) -> VerifiedLog:
+    """Complete up to the last checkpoint, whoever hands it over. Raises ProofError, Unavailable."""
+    lines, releases, reached = list[bytes](), list[bytes](), EMPTY
+    while True:
+        reply = await office.ask_node(GetLog(0, Bytes16(pid), reached.count + 1, reached.releases + 1))
+        if not isinstance(reply, LogReply):
+            raise Unavailable("the house's node does not hand over a log")
+        check = partial(proven_page, ledger.epochs.charters, pid, reached, reply)
+        _, page = await ledger.checked(ledger.nodes[0], check)
+        lines += reply.lines
+        releases += reply.releases
+        if page.is_last:
+            whole = structs.replace(reply, lines=tuple(lines), releases=tuple(releases))
+            return check_log_reply(whole, ledger.epochs.charters, pid)
+        reached = page.reached

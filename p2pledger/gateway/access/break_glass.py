@@ -1,0 +1,56 @@
+"""Breaking the glass (F-15): whoever may do so is told of it with a refusal, and asks again with a reason.
+
+The person has shown a second factor within minutes, and the house's office signs the request as well. Whether somebody
+is told depends on that person alone, never on the patient.
+"""
+
+from msgspec.structs import replace
+
+from p2pledger.gateway.access.directory import PeopleDesk
+from p2pledger.gateway.access.member_directory import Practitioner
+from p2pledger.gateway.access.precheck import Requester
+from p2pledger.gateway.access.query import Enquiry
+from p2pledger.gateway.http.errors import DENIED, Ended, Fault
+
+FRESH_S = 300
+"""How long ago the second factor may have been shown."""
+_REASON_MAX = 1_000
+_BREAKABLE = Fault(
+    403,
+    "suppressed",
+    "No consent allows this. In an emergency ask again with Purpose-Of-Use: BTG and Break-Glass-Reason.",
+    purpose="ETREAT",
+)
+_NO_REASON = Fault(400, "invalid", "Say why in the header Break-Glass-Reason, in at most 1,000 characters.")
+_NO_FACTOR = Fault(
+    401,
+    "login",
+    "Sign in again with a second factor, and repeat the request.",
+    challenge=f'Bearer error="insufficient_user_authentication", max_age="{FRESH_S}"',
+)
+
+
+def refusal(enquiry: Enquiry, member: Practitioner | None) -> Ended:
+    """For who may see nothing of a patient."""
+    may_break = member is not None and member.reader.may_break_glass and enquiry.named_purpose != "BTG"
+    return Ended(_BREAKABLE if may_break else DENIED)
+
+
+def requester(enquiry: Enquiry, member: Practitioner, desk: PeopleDesk, for_ms: int) -> Requester:
+    """Who asks the chain, with a colleague where the glass is to be broken. Raises Ended."""
+    if enquiry.named_purpose != "BTG" or not member.reader.may_break_glass:
+        return enquiry.requester(member, for_ms)
+    if not enquiry.reason or len(enquiry.reason) > _REASON_MAX:
+        raise Ended(_NO_REASON)
+    shown_s = enquiry.caller.second_factor_s
+    if shown_s is None or enquiry.now_ms / 1000 - shown_s > FRESH_S:
+        raise Ended(_NO_FACTOR)
+    return Requester(
+        member.persona,
+        replace(member.reader, has_second_factor=True),
+        "BTG",
+        enquiry.ends_ms(for_ms),
+        enquiry.reason.encode(),
+        desk.colleague(enquiry.caller.subject),
+        is_waiting=member.is_waiting,
+    )

@@ -1,0 +1,76 @@
+"""The house's office, whose last word counts while it is silent: staff goes on reading the charts that it reads (F-72).
+
+Nothing is permitted by that. The chain decides about each access, and the office only says how to ask.
+"""
+
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable, Hashable, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, TypeVar
+
+import structlog
+import trio
+
+from p2pledger.custodian.client import DescribedChart, HouseOffice
+from p2pledger.primitives.errors import PeerFault, Unavailable
+from p2pledger.vault.custodian_wire import HandleKind
+
+T = TypeVar("T")
+KEPT_S = 3600.0
+ANSWER_S = 2.0
+"""An office that runs answers in milliseconds."""
+AGAIN_S = 3.0
+"""After a silence others do not wait for it."""
+_KEPT = 10_000
+_log = structlog.get_logger()
+
+
+class RememberedAnswers:
+    """What somebody has said to each question."""
+
+    def __init__(self) -> None:
+        self._said: OrderedDict[Hashable, tuple[float, Any]] = OrderedDict()
+        self._silent_until = float("-inf")
+
+    async def ask(self, question: Hashable, ask: Callable[[], Awaitable[T]]) -> T:
+        """The answer, or that of the last hour while there is none. Raises what `ask` raises."""
+        now, (said_s, last) = trio.current_time(), self._said.get(question, (float("-inf"), None))
+        is_known = now - said_s < KEPT_S
+        if not is_known:
+            found = await ask()
+        elif now < self._silent_until:
+            return last  # type: ignore[no-any-return]
+        else:
+            try:
+                with trio.fail_after(ANSWER_S):
+                    found = await ask()
+            except (Unavailable, PeerFault, trio.TooSlowError) as error:
+                self._silent_until = trio.current_time() + AGAIN_S
+                _log.warning("office_silent", reason=str(error) or "no answer in time")
+                return last  # type: ignore[no-any-return]
+        self._said[question] = trio.current_time(), found
+        self._said.move_to_end(question)
+        if len(self._said) > _KEPT:
+            self._said.popitem(last=False)
+        return found
+
+
+@dataclass(frozen=True, slots=True)
+class SteadyOffice(HouseOffice):
+    """What reading a chart needs is remembered; all else is asked as ever."""
+
+    said: RememberedAnswers = field(default_factory=RememberedAnswers)
+
+    async def chart(self, pid: bytes) -> DescribedChart:
+        return await self.said.ask(("chart", pid), partial(HouseOffice.chart, self, pid))
+
+    async def chart_of(self, system: str, value: str) -> DescribedChart:
+        return await self.said.ask(("chart", system, value), partial(HouseOffice.chart_of, self, system, value))
+
+    async def person(self, system: str, value: str) -> tuple[bytes, bytes] | None:
+        return await self.said.ask(("person", system, value), partial(HouseOffice.person, self, system, value))
+
+    async def handles(self, pid: bytes, names: Sequence[tuple[HandleKind, str]]) -> tuple[bytes, ...]:
+        ask = partial(HouseOffice.handles, self, pid, names)
+        return await (ask() if len(names) > 1 else self.said.ask(("handles", pid, *names), ask))

@@ -1,0 +1,182 @@
+"""The chain's word on accesses, before the answer leaves; and what becomes of them while it cannot speak.
+
+Our own node's word suffices for records that lie in our own house; what another node says needs proof. Without a quorum
+the house's own staff gets what our node's last state allows: the signed request is in the journal first, and is sent as
+soon as the chain moves.
+"""
+
+from collections import OrderedDict
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+
+import structlog
+import trio
+
+from p2pledger.chain.transaction import Transaction, parse
+from p2pledger.client.bulk import Told
+from p2pledger.client.drafts import Draft
+from p2pledger.client.ledger import LedgerClient, Outcome
+from p2pledger.client.links import Node
+from p2pledger.client.requests import FAULTS
+from p2pledger.gateway.access.journal import Journal
+from p2pledger.gateway.access.ledgers import Ledgers
+from p2pledger.gateway.access.precheck import Request, Requester
+from p2pledger.gateway.http.errors import NO_LEDGER, Ended
+from p2pledger.health.consent.contracts import AccessRequest
+from p2pledger.network.api import AccountReply, GetAccount
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
+from p2pledger.wallet.consents import decision_of
+
+_log = structlog.get_logger()
+_DENIED_S = 60.0
+_DEFERRED_MAX = 1_024
+_AFTER_REGISTRATION = 2
+"""The first nonce that is free: the registration has number 1, and may still wait."""
+
+
+@dataclass(frozen=True, slots=True)
+class AccessOutcome:
+    """What became of a reader's requests."""
+
+    places: frozenset[int]
+    """The records that may be shown."""
+    is_journalled: bool = False
+    """The chain has not decided yet."""
+
+
+class Decisions:
+    """Of one gateway."""
+
+    def __init__(self, ledgers: Ledgers, journal: Journal, own: Node | None) -> None:
+        """`own`: whose word suffices; without one everything is proven."""
+        self._ledgers, self._journal, self._own = ledgers, journal, own
+        self._resumed: set[bytes] = set()
+        """Accounts whose numbers begin after those that the journal has from an earlier life."""
+        self._caught_up: set[bytes] = set()
+        """Accounts about which our node was asked since the chain has last decided."""
+        self._denied: OrderedDict[object, float] = OrderedDict()
+        """Denials that were written down, and until when that is enough."""
+        self._deferred: OrderedDict[bytes, tuple[Requester, Request]] = OrderedDict()
+        """The newest denials that went into the journal, by transaction: what it takes to sign them again."""
+        self.is_degraded = False
+        """The chain did not decide in time, and journalled accesses still wait for it."""
+
+    async def on(self, asker: Requester, requests: Sequence[Request], *, may_wait: bool = True) -> AccessOutcome:
+        """All of them in one block. Raises NO_LEDGER, Rejected.
+
+        `may_wait`: without a quorum the journal will do, for records that our house has in the clear.
+        """
+        ledger = self._ledgers.of(asker.persona.signing)
+        if self.is_degraded and may_wait:
+            await self._catch_up(ledger)
+        signed = await self._signed(ledger, asker, requests)
+        if not self.is_degraded and not asker.is_waiting:
+            outcomes = await ledger.send_all(signed, prove=ledger.nodes[0] != self._own)
+            if any(isinstance(outcome, Rejected) and outcome.code is Code.E_NONCE for outcome in outcomes):
+                self._collided(ledger)
+                signed = await self._signed(ledger, asker, requests)
+                outcomes = await ledger.send_all(signed, prove=ledger.nodes[0] != self._own)
+            if not any(isinstance(outcome, Unavailable) for outcome in outcomes):
+                self._caught_up.clear()
+                return AccessOutcome(_places(requests, [self._is_allowed(outcome) for outcome in outcomes]))
+            self.is_degraded = True
+            _log.warning("decisions_missing")
+        if not may_wait:
+            raise Ended(NO_LEDGER)
+        await self._keep(signed, requests)
+        return AccessOutcome(_places(requests, [request.is_foreseen for request in requests]), is_journalled=True)
+
+    async def _catch_up(self, ledger: LedgerClient) -> None:
+        """Skip the numbers that other gateways have left behind: the chain would never take them from the journal."""
+        if self._own is None or ledger.account in self._caught_up:
+            return
+        with suppress(*FAULTS):
+            free = (await ledger.ask_one(self._own, GetAccount(0), AccountReply)).next_nonce
+            while await ledger.next_nonce() < free:
+                pass
+        self._caught_up.add(ledger.account)
+
+    async def later(self, asker: Requester, requests: Sequence[Request]) -> None:
+        """Have denials written down after the answer, which looks like that about nothing: it must not wait for them.
+
+        They are in the journal when this returns; without any node, which would say how to number them, they are not.
+        Equal ones are written down once a minute: a program that follows all links of a chart would soon be shut out.
+        """
+        await self._defer(asker, [one for one in requests if self._is_new(asker, one.operation)])
+
+    async def renumber(self, transaction: Transaction) -> bool:
+        """Put a denial whose nonce another gateway has used into the journal again; whether it was one."""
+        if transaction.id not in self._deferred:
+            return False
+        asker, request = self._deferred.pop(transaction.id)
+        self._collided(self._ledgers.of(asker.persona.signing))
+        await self._defer(asker, [request])
+        return True
+
+    def _collided(self, ledger: LedgerClient) -> None:
+        """Another gateway has used a nonce of ours, or has left it far behind."""
+        ledger.collided()
+        self._resumed.discard(ledger.account)
+
+    async def _defer(self, asker: Requester, denials: Sequence[Request]) -> None:
+        try:
+            signed = await self._signed(self._ledgers.of(asker.persona.signing), asker, denials)
+            self._deferred.update((parse(data).id, (asker, one)) for data, one in zip(signed, denials, strict=True))
+            while len(self._deferred) > _DEFERRED_MAX:
+                self._deferred.popitem(last=False)
+            await self._keep(signed, denials)
+        except Ended:
+            _log.warning("denials_not_logged", requests=len(denials))
+
+    def _is_new(self, asker: Requester, operation: AccessRequest) -> bool:
+        """Whether such a denial was not written down within the last minute."""
+        now_s, about = trio.current_time(), (operation.pid, operation.compartments, operation.labels)
+        while self._denied and next(iter(self._denied.values())) <= now_s:
+            self._denied.popitem(last=False)
+        name = (asker.persona.account, asker.purpose, about)
+        is_new = name not in self._denied
+        self._denied.setdefault(name, now_s + _DENIED_S)
+        return is_new
+
+    async def _keep(self, signed: Sequence[bytes], requests: Sequence[Request]) -> None:
+        try:
+            for data, request in zip(signed, requests, strict=True):
+                await trio.to_thread.run_sync(partial(self._journal.keep, data, is_shown=request.is_foreseen))
+        except InvalidInput as error:  # a full disk: what cannot be logged is not shown
+            raise Ended(NO_LEDGER) from error
+
+    async def _signed(self, ledger: LedgerClient, asker: Requester, requests: Sequence[Request]) -> list[bytes]:
+        """Raises NO_LEDGER where nobody says which numbers are free."""
+        try:
+            if ledger.account not in self._resumed:
+                after = await trio.to_thread.run_sync(self._journal.nonce_after, ledger.account)
+                while await ledger.next_nonce() < max(after, _AFTER_REGISTRATION):
+                    pass
+                self._resumed.add(ledger.account)
+            return [await _sign(ledger, asker, request) for request in requests]
+        except Unavailable as error:
+            raise Ended(NO_LEDGER) from error
+
+    def _is_allowed(self, outcome: Outcome) -> bool:
+        if isinstance(outcome, Rejected | Unavailable):
+            raise outcome
+        if isinstance(outcome, Told) and outcome.node != self._own:
+            raise Ended(NO_LEDGER)  # our node has just failed; the next request asks for proofs
+        return outcome.code == Code.OK and decision_of(outcome.executed).is_allowed
+
+
+async def _sign(ledger: LedgerClient, asker: Requester, request: Request) -> bytes:
+    """With the colleague's signature, where one is needed."""
+    operation = request.operation
+    if asker.colleague is None:
+        return await ledger.sign(operation)
+    chain, nonce = ledger.founding.chain, await ledger.next_nonce()
+    draft = Draft.new(chain, ledger.account, nonce, ledger.expiry(), [operation], [await asker.colleague.account()])
+    return (await asker.colleague.sign(draft.signed(asker.persona.signing), request.slip)).transaction().data
+
+
+def _places(requests: Sequence[Request], allowed: Sequence[bool]) -> frozenset[int]:
+    shown = (request.places for request, is_allowed in zip(requests, allowed, strict=True) if is_allowed)
+    return frozenset[int]().union(*shown)

@@ -1,0 +1,46 @@
+"""What the interface needs to know of people, whoever answers: a house (`front_desk`), or a wallet (`own`)."""
+
+from typing import Protocol
+
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.client import HouseOffice
+from p2pledger.gateway.access.member_directory import Practitioner
+from p2pledger.gateway.access.precheck import Chart, Colleague
+from p2pledger.gateway.auth.tokens import Bearer
+
+
+class PeopleDesk(Protocol):
+    """Who asks, who patients are, and what decides about their charts."""
+
+    @property
+    def office(self) -> HouseOffice:
+        """Of the custodian."""
+
+    @property
+    def ledger(self) -> LedgerClient:
+        """In the name of whoever runs the gateway."""
+
+    @property
+    def people(self) -> str:
+        """The system of the patients' ids."""
+
+    async def member(self, caller: Bearer) -> Practitioner:
+        """Who of the staff it is. Raises Ended."""
+
+    async def reader(self, caller: Bearer) -> Practitioner:
+        """With whose keys a vault is read for a caller. Raises Ended."""
+
+    def colleague(self, subject: str) -> Colleague:
+        """Who signs as well when one of the staff breaks the glass. Raises Ended."""
+
+    async def pid(self, patient: str) -> bytes | None:
+        """Of a patient by id; None for nobody."""
+
+    async def pid_at(self, custodian: bytes, system: str, patient: str) -> bytes | None:
+        """The same at any custodian."""
+
+    async def identifiers(self, token: str) -> tuple[tuple[str, str], ...]:
+        """All (system, value) of the patient with this one."""
+
+    async def chart(self, pid: bytes) -> Chart:
+        """What decides about a patient now."""

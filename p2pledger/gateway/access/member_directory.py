@@ -1,0 +1,213 @@
+"""What only the house itself can say, as its office tells the gateway: who is on the staff, who a patient is, and what
+decides about a chart.
+
+The gateway faces the network and has none of the organisation's keys. Who is on the staff is asked again when the
+office says so, at the latest after a day: whoever leaves is suspended on the chain meanwhile.
+"""
+
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable, Hashable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Generic, TypeVar
+
+from p2pledger.audit.disclosures import Slip
+from p2pledger.client.drafts import Draft
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.client import DescribedChart, HouseOffice, StaffKind
+from p2pledger.fhir.pcf import FOREVER_MS
+from p2pledger.fhir.spans import Extracted
+from p2pledger.gateway.access.chart_labels import Sensitive
+from p2pledger.gateway.access.handles import Marking
+from p2pledger.gateway.access.precheck import Chart, Colleague
+from p2pledger.gateway.auth.staff_keys import GATEWAY, StaffKeys
+from p2pledger.gateway.auth.tokens import Bearer
+from p2pledger.gateway.http.errors import DENIED, NOT_ENROLLED, Ended
+from p2pledger.health import state_keys
+from p2pledger.health.consent.evaluator import Reader, Setting
+from p2pledger.health.identity.directory import Organisation
+from p2pledger.primitives import limits
+from p2pledger.primitives.codec import decode
+from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
+from p2pledger.primitives.ids import AccountKey, Millis
+from p2pledger.records.chart_index import ChartIndex
+from p2pledger.vault.custodian_wire import IDENTIFIER_MAX, EnrolledReply
+from p2pledger.wallet.keyring import Persona
+
+K = TypeVar("K", bound=Hashable)
+V = TypeVar("V")
+_KEPT_MS = 60_000
+_KEPT = 10_000
+_SIGNED_FOR_MS = 23 * 3_600_000
+"""A registration may wait for a day, as accesses do; clocks differ."""
+_NOBODY = bytes(16)
+"""No patient has this pid."""
+_TRUSTED = ("auditor", "clerk")
+"""They see logs and consents for which the chain is not asked, so the office is, each minute."""
+
+
+@dataclass(frozen=True, slots=True)
+class Practitioner:
+    """One of the house's staff, known to the chain."""
+
+    persona: Persona
+    reader: Reader
+    is_waiting: bool = False
+    """The chain does not know them yet, for it does not decide just now."""
+
+
+class _Kept(Generic[K, V]):
+    """Answers that are good for a while."""
+
+    def __init__(self) -> None:
+        self._found: OrderedDict[K, tuple[int, V]] = OrderedDict()
+
+    async def get(self, key: K, now_ms: int, ask: Callable[[], Awaitable[tuple[int, V]]]) -> V:
+        """What was answered before, or is now; `ask` says until when that is good."""
+        until_ms, value = self._found.get(key, (0, None))
+        if until_ms > now_ms and value is not None:
+            return value
+        until_ms, found = await ask()
+        self._found[key] = until_ms, found
+        if len(self._found) > _KEPT:
+            self._found.popitem(last=False)
+        return found
+
+
+def _kind(caller: Bearer) -> StaffKind:
+    return "service" if caller.is_service else "practitioner"
+
+
+class FrontDesk:
+    """Of one gateway."""
+
+    def __init__(
+        self,
+        office: HouseOffice,
+        house: AccountKey,
+        ledger: LedgerClient,
+        staff_keys: StaffKeys,
+        marking: Marking,
+        people: str,
+    ) -> None:
+        """`house`: an account key that it has had; `people`: the system of the ids that the server behind has."""
+        self.office, self.ledger = office, ledger
+        self._house, self._staff_keys, self._marking, self.people = house, staff_keys, marking, people
+        self._staff: _Kept[str, Practitioner] = _Kept()
+        self._patients: _Kept[tuple[bytes, str, str], tuple[bytes | None]] = _Kept()
+        self._ordinary: _Kept[tuple[bytes, str, int, int], ChartIndex] = _Kept()
+
+    # Staff
+
+    async def member(self, caller: Bearer) -> Practitioner:
+        """Who a caller is on the chain, entered there at the first request. Raises NOT_ENROLLED, Unavailable."""
+        if caller.subject == GATEWAY:  # that line of the staff list is the gateways' own
+            raise Ended(NOT_ENROLLED)
+        now_ms = self.ledger.time.now_ms()
+        return await self._staff.get(caller.subject, now_ms, lambda: self._entered(caller))
+
+    async def reader(self, caller: Bearer) -> Practitioner:
+        """Who reads from vaults. Raises DENIED for patients: their keys are theirs, and no house can read with them."""
+        if caller.is_patient:
+            raise Ended(DENIED)
+        return await self.member(caller)
+
+    async def _entered(self, caller: Bearer) -> tuple[int, Practitioner]:
+        named, kind = (caller.issuer, caller.subject), _kind(caller)
+        persona = self._staff_keys.persona(*named)
+        try:
+            found = await self.enrol(persona, caller.subject, self._staff_keys.attestation(*named), kind)
+        except Rejected as error:
+            if error.code is Code.E_ROLE:
+                raise Ended(NOT_ENROLLED) from error
+            raise
+        reader = Reader(persona.did, persona.organisation, (found.role,), (), may_break_glass=found.may_break_glass)
+        until_ms = found.until_ms
+        if found.role in _TRUSTED:
+            until_ms = Millis(min(until_ms, self.ledger.time.now_ms() + _KEPT_MS))
+        return until_ms, Practitioner(persona, reader, found.is_waiting)
+
+    async def enrol(
+        self, persona: Persona, subject: str, attestation: bytes, kind: StaffKind = "practitioner"
+    ) -> EnrolledReply:
+        """Raises Rejected(E_ROLE) for whom the staff list does not have."""
+        expires_ms = self.ledger.time.now_ms() + _SIGNED_FOR_MS
+        chain = self.ledger.founding.chain
+        return await self.office.enrol(subject, persona, attestation, await self.house(), chain, expires_ms, kind)
+
+    async def house(self) -> AccountKey:
+        """The organisation's present key, which signs as well: it may be replaced while the gateway runs."""
+        with suppress(P2PLedgerError):  # then the last one that we know has to do
+            data = await self.ledger.current(state_keys.organisation(self.office.organisation))
+            if data is not None:
+                self._house = decode(Organisation, data, limits.STATE_VALUE_BYTES_MAX).account
+        return self._house
+
+    def colleague(self, subject: str) -> Colleague:
+        """The house, which signs as well when one of its staff breaks the glass."""
+
+        async def sign(draft: Draft, slip: Slip | None) -> Draft:
+            return await self.office.cosign_emergency(subject, draft, None if slip is None else slip.dump())
+
+        return Colleague(self.house, sign)
+
+    # Patients
+
+    async def pid(self, patient: str) -> bytes | None:
+        """Of a patient of the server behind; None for whom the house does not know on the chain."""
+        return await self.pid_at(self.office.organisation, self.people, patient)
+
+    async def pid_at(self, custodian: bytes, system: str, patient: str) -> bytes | None:
+        """Of a patient whom this custodian knows by an id of this system."""
+        now_ms = self.ledger.time.now_ms()
+
+        async def ask() -> tuple[int, tuple[bytes | None]]:
+            found = await self.office.person(system, patient)
+            return now_ms + _KEPT_MS, (found[1] if found is not None and found[0] == custodian else None,)
+
+        return (await self._patients.get((custodian, system, patient), now_ms, ask))[0]
+
+    async def patient(self, pid: bytes) -> str | None:
+        """By which id the server behind knows somebody."""
+        found = await self.office.identifier(self.people, pid)
+        return found if found is not None and await self.pid(found) == pid else None
+
+    async def identifiers(self, token: str) -> tuple[tuple[str, str], ...]:
+        """(system, value) of each by which the house knows the patient with this one, `SYSTEM|VALUE`."""
+        system, _, value = token.rpartition("|")
+        if not value or len(value) > IDENTIFIER_MAX or len(system) > IDENTIFIER_MAX:
+            return ()
+        return await self.office.identifiers(system, value)
+
+    async def chart(self, pid: bytes) -> Chart:
+        """What decides about a patient now, as the house's node says."""
+        return deciding(await self.office.chart(pid), self.ledger)
+
+    async def chart_of(self, patient: str) -> tuple[bytes | None, Chart]:
+        """`pid` and `chart` in one question, always."""
+        found = await self.office.chart_of(self.people, patient)
+        return found.pid, deciding(found, self.ledger)
+
+    async def index(self, pid: bytes, items: Sequence[Extracted], chart: Chart, known: Sensitive) -> ChartIndex:
+        """What consents would call these records, of a chart with these sensitive ones."""
+        return await self._marking.index(pid, items, chart.consents, known)
+
+    async def ordinary(self, pid: bytes, resource_type: str) -> ChartIndex:
+        """One ordinary record, as every chart might have."""
+        now = datetime.now(UTC)  # it is of this month, and its handles never change
+
+        async def ask() -> tuple[int, ChartIndex]:
+            return FOREVER_MS, await self._marking.of_type(pid, resource_type)
+
+        return await self._ordinary.get((pid, resource_type, now.year, now.month), self.ledger.time.now_ms(), ask)
+
+    async def index_nothing(self, resource_type: str) -> None:
+        """Ask the office as much as `index` would about a record, where there is none."""
+        await self._marking.of_type(_NOBODY, resource_type)
+
+
+def deciding(found: DescribedChart, ledger: LedgerClient) -> Chart:
+    """What decides about a patient now, by what the house's office says."""
+    policy = ledger.epochs.charters.newest.parameters.default_policy
+    return Chart(ledger.founding.chain, found.consents, found.cards, Setting(policy, ledger.time.now_ms()))

@@ -1,0 +1,202 @@
+"""Which records a reader may see, as the chain will decide it, and the requests that have it decided.
+
+The contract's own `decide` is asked about each kind of record under each consent that the reader can open. What is
+allowed together becomes one request, so that mostly one is sent. Nothing here is an answer: the chain's is.
+"""
+
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+from dataclasses import dataclass
+
+from p2pledger.audit.disclosures import Slip
+from p2pledger.client.drafts import Draft
+from p2pledger.gateway.auth.role_limits import EVERYTHING, Remit
+from p2pledger.health.consent import evaluator
+from p2pledger.health.consent.contracts import AccessRequest, Consent
+from p2pledger.health.consent.evaluator import Reader, Setting
+from p2pledger.health.consent.purposes import Purpose
+from p2pledger.primitives.errors import Code
+from p2pledger.primitives.ids import AccountKey, ChainId
+from p2pledger.primitives.limits import BREAK_GLASS_RECORDS_MAX
+from p2pledger.records.chart_index import ChartIndex, IndexEntry
+from p2pledger.records.reader import ask_for
+from p2pledger.records.tickets import Ticket
+from p2pledger.wallet.consents import ConsentCard
+from p2pledger.wallet.keyring import Persona
+
+KINDS_MAX = 1_024
+"""Kinds of records in one answer that are told apart; those beyond are left out."""
+_PARTLY = frozenset({Code.OK, Code.E_SCOPE, Code.E_LABEL})
+"""What a consent says that means this reader and this purpose, whatever it says of the record."""
+
+
+@dataclass(frozen=True, slots=True)
+class Colleague:
+    """Who signs a request as well."""
+
+    account: Callable[[], Awaitable[AccountKey]]
+    sign: Callable[[Draft, Slip | None], Awaitable[Draft]]
+    """And keeps what opens the reason."""
+
+
+@dataclass(frozen=True, slots=True)
+class Requester:
+    """Somebody who wants to read, and what for."""
+
+    persona: Persona
+    reader: Reader
+    """What the chain knows of them."""
+    purpose: Purpose
+    not_after_ms: int
+    reason: bytes | None = None
+    """For breaking the glass."""
+    colleague: Colleague | None = None
+    remit: Remit = EVERYTHING
+    """What they may ask for at all."""
+    is_waiting: bool = False
+    """The chain would not know who asks, and must be told first."""
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """One access to ask the chain for."""
+
+    operation: AccessRequest
+    places: frozenset[int]
+    """Which records it is about, by their places in the index."""
+    is_foreseen: bool
+    """Whether the chain should allow it."""
+    slip: Slip | None = None
+    """What opens the reason for it."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Basis:
+    """What a request rests on, and how much it says."""
+
+    card: ConsentCard | None
+    declared: bool
+    """With months, authors and encounters: consents that are limited to such need it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Chart:
+    """What decides about one patient's records."""
+
+    chain: ChainId
+    consents: Sequence[Consent]
+    cards: Sequence[ConsentCard]
+    """Those that the house has been given: without its card, nobody can show that a consent means them."""
+    setting: Setting
+
+    def is_open_to(self, asker: Requester, ordinary: ChartIndex) -> bool:
+        """Whether there may be anything to see. Depends on reader, patient and purpose, and on no record.
+
+        `ordinary` has one ordinary record, as every chart might.
+        """
+        return any(self._says_something(asker, ordinary, card) for card in (None, *self.cards))
+
+    def _says_something(self, asker: Requester, ordinary: ChartIndex, card: ConsentCard | None) -> bool:
+        request, _ = self._operation(asker, ordinary, _Basis(card, declared=False))
+        if asker.purpose == "BTG":  # for which no consent is needed
+            return self._allows(asker, request)
+        actor, time_ms = evaluator.presented_actor(request.actor_opening, asker.reader), self.setting.time_ms
+        if card is None:
+            meant = [consent for consent in self.consents if not consent.terms.actor_commits]
+        else:
+            meant = [consent for consent in self.consents if consent.terms.consent_id == card.consent_id]
+        if not meant:
+            return self._allows(asker, request)
+        return any(evaluator.judge(consent, request, actor, time_ms) in _PARTLY for consent in meant)
+
+    def plan(self, asker: Requester, index: ChartIndex) -> list[Request]:
+        """Requests for all that is allowed; where nothing is, one that will be denied, for the patient's log."""
+        left, found = frozenset(range(len(index.entries))), list[Request]()
+        for declared in (False, True):
+            for card in (None, *self.cards):
+                basis = _Basis(card, declared)
+                for request in self._allowed(asker, index, left, basis):
+                    found.append(request)
+                    left -= request.places
+        return found or [self._denied(asker, index)]
+
+    def _allowed(self, asker: Requester, index: ChartIndex, places: frozenset[int], basis: _Basis) -> Iterator[Request]:
+        """As few requests as possible for those of the records that this basis allows."""
+        most = BREAK_GLASS_RECORDS_MAX if asker.purpose == "BTG" else len(index.entries)
+        kinds = [part for kind in _kinds(index, places, basis) for part in _parts(kind, most)]
+        allowed = [one for kind in kinds if (one := self._request(asker, index, kind, basis)).is_foreseen]
+        if len(allowed) <= 1:
+            yield from allowed
+            return
+        kinds = [one.places for one in allowed]
+        whole = self._request(asker, index, frozenset[int]().union(*kinds), basis)
+        if whole.is_foreseen:
+            yield whole
+            return
+        yield from self._folded(asker, index, kinds, basis)
+
+    def _folded(
+        self, asker: Requester, index: ChartIndex, kinds: Sequence[frozenset[int]], basis: _Basis
+    ) -> Iterator[Request]:
+        """Kinds that are allowed each, and not all together: an exception may touch only what two of them say."""
+        so_far = self._request(asker, index, kinds[0], basis)
+        for kind in kinds[1:]:
+            wider = self._request(asker, index, so_far.places | kind, basis)
+            if wider.is_foreseen:
+                so_far = wider
+            else:
+                yield so_far
+                so_far = self._request(asker, index, kind, basis)
+        yield so_far
+
+    def _denied(self, asker: Requester, index: ChartIndex) -> Request:
+        everything = frozenset(range(len(index.entries)))
+        return self._request(asker, index, everything, _Basis(None, declared=False))
+
+    def _request(self, asker: Requester, index: ChartIndex, places: frozenset[int], basis: _Basis) -> Request:
+        part = ChartIndex(index.pid, index.custodian, tuple(index.entries[place] for place in sorted(places)))
+        operation, ticket = self._operation(asker, part, basis)
+        slip = slip_of(ticket, asker.reason, with_records=False)  # which have names for this answer only
+        return Request(operation, places, self._allows(asker, operation), slip)
+
+    def _operation(self, asker: Requester, part: ChartIndex, basis: _Basis) -> tuple[AccessRequest, Ticket]:
+        return ask_for(
+            asker.persona,
+            self.chain,
+            part,
+            asker.purpose,
+            asker.not_after_ms,
+            card=basis.card,
+            reason=asker.reason,
+            declared=basis.declared,
+        )
+
+    def _allows(self, asker: Requester, operation: AccessRequest) -> bool:
+        return evaluator.decide(operation, asker.reader, self.consents, self.setting).code is Code.OK
+
+
+def _kinds(index: ChartIndex, places: frozenset[int], basis: _Basis) -> list[frozenset[int]]:
+    """Records that a request on this basis cannot tell apart, together."""
+    found: dict[object, set[int]] = {}
+    for place in sorted(places):
+        key = _declaration(index.entries[place], basis)
+        if key in found or len(found) < KINDS_MAX:
+            found.setdefault(key, set()).add(place)
+    return [frozenset(kind) for kind in found.values()]
+
+
+def _parts(places: frozenset[int], most: int) -> Iterator[frozenset[int]]:
+    """Records that one request could be about, if it were not too many for it."""
+    ordered = sorted(places)
+    for start in range(0, len(ordered), most):
+        yield frozenset(ordered[start : start + most])
+
+
+def slip_of(ticket: Ticket, reason: bytes | None, *, with_records: bool = True) -> Slip | None:
+    """What opens the reason that somebody gives for an access, and the list of its records."""
+    records = ticket.scope if with_records else ()
+    return None if reason is None else Slip(ticket.access_id, ticket.salt, records, reason.decode())
+
+
+def _declaration(entry: IndexEntry, basis: _Basis) -> object:
+    plain = (entry.compartments, entry.labels)
+    return (*plain, entry.month, entry.authors, entry.encounter, entry.class_handle) if basis.declared else plain

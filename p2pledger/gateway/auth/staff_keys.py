@@ -1,0 +1,56 @@
+"""Keys of a house's staff: derived from one secret and from whom the identity provider names, as wallets derive theirs.
+
+So there is no store of keys, and all gateways of a house agree. Whoever has the secret can ask as any of its people.
+"""
+
+import secrets
+from hashlib import blake2b
+from pathlib import Path
+
+from p2pledger.node.home.home import load_seed, write_new
+from p2pledger.primitives.codec import encode
+from p2pledger.wallet.keyring import Persona, Wallet
+
+SECRET_BYTES = 32
+GATEWAY = "gateway"
+"""What the staff list calls the gateways themselves, which sign in with no provider."""
+
+
+class StaffKeys:
+    """Who somebody is on the chain."""
+
+    def __init__(self, secret: bytes, organisation: bytes) -> None:
+        assert len(secret) == SECRET_BYTES, "staff.secret has 32 bytes"
+        self._secret, self._organisation = secret, organisation
+
+    def __repr__(self) -> str:
+        return "StaffKeys(…)"
+
+    @staticmethod
+    def load(path: Path, organisation: bytes) -> "StaffKeys":
+        """Raises ConfigError as `load_seed` does."""
+        return StaffKeys(load_seed(path), organisation)
+
+    def persona(self, issuer: str, subject: str) -> Persona:
+        """The same at every gateway that has the secret."""
+        return Wallet(self._derived("wallet", issuer, subject)).at(self._organisation)
+
+    def attestation(self, issuer: str, subject: str) -> bytes:
+        """What the chain keeps of whom the house has enrolled; this secret and the two names open it."""
+        return self._derived("attestation", issuer, subject)
+
+    def cursor_key(self) -> bytes:
+        """Seals places in long answers."""
+        return self._derived("cursor")
+
+    def offer_key(self) -> bytes:
+        """Seals what the house offers to readers of others."""
+        return self._derived("offer")
+
+    def _derived(self, *names: str) -> bytes:
+        return blake2b(encode(names), key=self._secret, digest_size=32, person=b"p2pl/staff/1").digest()
+
+
+def create_secret(path: Path) -> None:
+    """A new secret; raises InvalidInput where the file exists."""
+    write_new(path, secrets.token_hex(SECRET_BYTES).encode() + b"\n", 0o600)

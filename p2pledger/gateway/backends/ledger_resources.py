@@ -1,0 +1,133 @@
+"""What the ledger itself knows of a patient, as FHIR: who asked for records (AuditEvent), and consents (Consent).
+
+The patient sees it, and the house's auditors. It comes from the chain: the log as proven at the last checkpoint, the
+consents as our node says.
+"""
+
+import json
+from dataclasses import dataclass, replace
+from typing import Any
+
+from p2pledger.audit.accounting import Proven, account
+from p2pledger.audit.balp import audit_events
+from p2pledger.audit.disclosures import Named, Openings, Slip, named
+from p2pledger.audit.readers import roles_of
+from p2pledger.audit.report import to_html
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.client.times import instant
+from p2pledger.client.verify import VerifiedLog
+from p2pledger.custodian.client import HouseOffice
+from p2pledger.fhir.pcf import FOREVER_MS
+from p2pledger.fhir.spans import Extracted
+from p2pledger.gateway.access.access_log import proven_log
+from p2pledger.gateway.access.directory import PeopleDesk
+from p2pledger.gateway.access.precheck import Chart
+from p2pledger.gateway.access.query import Enquiry
+from p2pledger.gateway.http.errors import DENIED, Ended
+from p2pledger.health.consent.contracts import Consent
+from p2pledger.vault.custodian_wire import ProposedConsent
+from p2pledger.wallet.consents import ConsentCard
+
+_ACT_CODE = "http://terminology.hl7.org/CodeSystem/v3-ActCode"
+_ACT_REASON = "http://terminology.hl7.org/CodeSystem/v3-ActReason"
+_CONFIDENTIALITY = "http://terminology.hl7.org/CodeSystem/v3-Confidentiality"
+_SCOPE = "http://terminology.hl7.org/CodeSystem/consentscope"
+_ROLES = "http://terminology.hl7.org/CodeSystem/v3-ParticipationType"
+_CLASS = "urn:p2pledger:compartment"
+
+
+@dataclass(frozen=True, slots=True)
+class LedgerRecords:
+    """Resources that no server behind has."""
+
+    office: HouseOffice
+    ledger: LedgerClient
+
+    async def of_type(self, resource_type: str, patient: str, pid: bytes, chart: Chart) -> list[Extracted]:
+        """All of one patient, the newest first."""
+        if resource_type == "Consent":
+            by_id = {card.consent_id: card for card in chart.cards}
+            found = [
+                _consent(one, by_id.get(one.terms.consent_id), patient, self.office.organisation, chart.setting.time_ms)
+                for one in sorted(chart.consents, key=lambda one: -one.granted)
+            ]
+            waiting = [one for one in await self.office.proposed(pid) if one.document is not None]
+            found = [proposed(one) for one in waiting] + found
+        else:
+            found = await self._events(pid, chart)
+        return [Extracted(0, json.dumps(one, ensure_ascii=False).encode(), one) for one in found]
+
+    async def _events(self, pid: bytes, chart: Chart) -> list[dict[str, Any]]:
+        rows = await self._rows(await proven_log(self.office, self.ledger, pid), chart)
+        return [event for row in reversed(rows) for event in audit_events(row, self.ledger.founding.chain)]
+
+    async def accounting(self, pid: bytes, chart: Chart) -> bytes:
+        """To whom records were disclosed in the last six years, as a document in HTML (F-14)."""
+        log = await proven_log(self.office, self.ledger, pid)
+        custodian, _ = (await self.ledger.organisations())[self.office.organisation]
+        rows, chain = await self._rows(log, chart), self.ledger.founding.chain
+        return to_html(account(Proven(pid, custodian, chain, log.height, log.proven_ms, rows), chart.setting.time_ms))
+
+    async def _rows(self, log: VerifiedLog, chart: Chart) -> list[Named]:
+        openings = Openings.of(chart.cards, slips=map(Slip.load, await self.office.slips(log.pid)))
+        openings = replace(openings, people={**await roles_of(self.ledger, log.lines), **openings.people})
+        names = {identifier: name for identifier, (name, _) in (await self.ledger.organisations()).items()}
+        return named(log.lines, names, self.office.organisation, openings, chart.consents, log.released)
+
+
+async def whose(desk: PeopleDesk, enquiry: Enquiry, patient: str) -> bytes:
+    """The pid. Raises DENIED for everybody but the patient and the house's auditors."""
+    pid = await desk.pid(patient)
+    is_theirs = enquiry.caller.is_patient or "auditor" in (await desk.member(enquiry.caller)).reader.roles
+    if pid is None or not is_theirs or not enquiry.is_about(patient):
+        raise Ended(DENIED)
+    return pid
+
+
+def proposed(one: ProposedConsent) -> dict[str, Any]:
+    """A document that waits for the patient's signature."""
+    return {**json.loads(one.document or "{}"), "id": one.consent_id.hex(), "status": "proposed"}
+
+
+def _consent(consent: Consent, card: ConsentCard | None, patient: str, custodian: bytes, now_ms: int) -> dict[str, Any]:
+    """The document that was granted, or what the chain says; a consent that has ended is `inactive` (F-06)."""
+    terms = consent.terms
+    is_over = consent.revoked is not None or now_ms >= terms.valid_to_ms
+    state = {"id": terms.consent_id.hex(), "status": "inactive" if is_over else "active"}
+    if card is not None and card.document is not None:
+        return {**json.loads(card.document), **state}
+    end = {"end": instant(terms.valid_to_ms)} if terms.valid_to_ms < FOREVER_MS else {}
+    provision: dict[str, Any] = {
+        "type": terms.base,
+        "period": {"start": instant(terms.valid_from_ms), **end},
+        "purpose": [{"system": _ACT_REASON, "code": purpose} for purpose in terms.purposes],
+    }
+    if terms.compartments is not None:
+        known = {} if card is None else {one.handle: str(one) for one in card.compartments}
+        codes = [known.get(handle, handle.hex()) for handle in terms.compartments]
+        provision["class"] = [{"system": _CLASS, "code": code} for code in codes]
+    if card is not None and card.actor is not None:
+        who = _named(card.actor.kind, card.actor.handle)
+        provision["actor"] = [{"role": {"coding": [{"system": _ROLES, "code": "IRCP"}]}, "reference": who}]
+    her = {"reference": f"Patient/{patient}"}
+    if terms.labels == ():
+        sensitive = {"system": _CONFIDENTIALITY, "code": "R"}
+        provision["provision"] = [{"type": "deny", "securityLabel": [sensitive]}]
+    return {
+        "resourceType": "Consent",
+        **state,
+        "scope": {"coding": [{"system": _SCOPE, "code": "patient-privacy"}]},
+        "category": [{"coding": [{"system": "http://loinc.org", "code": "59284-0"}]}],
+        "patient": her,
+        "dateTime": instant(terms.valid_from_ms),
+        "performer": [her if terms.capacity == "patient" else {"display": f"the patient's {terms.capacity}"}],
+        "organization": [_named("organisation", custodian)],
+        "sourceReference": _named("document", terms.doc_commit),
+        "policyRule": {"coding": [{"system": _ACT_CODE, "code": "OPTIN" if terms.base == "permit" else "OPTOUT"}]},
+        "provision": provision,
+    }
+
+
+def _named(kind: str, identifier: bytes) -> dict[str, Any]:
+    """A reference to what the ledger knows by this name."""
+    return {"identifier": {"system": f"urn:p2pledger:{kind}", "value": identifier.hex()}}

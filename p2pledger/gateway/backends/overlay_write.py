@@ -1,0 +1,279 @@
+"""Writing to the server behind: a record about one patient of the house is passed on, and the chain is not asked.
+
+No write tells of a hidden record: whoever changes one, or refers to one, must be allowed to read it, and answers have
+no body.
+"""
+
+import json
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Any
+
+import httpx2
+import msgspec
+import trio
+
+from p2pledger.fhir.inheritance import identifiers_of, sources
+from p2pledger.fhir.spans import Extracted, read
+from p2pledger.gateway.access.member_directory import FrontDesk
+from p2pledger.gateway.access.query import WHOLE, Enquiry, RecordReading
+from p2pledger.gateway.auth.scopes import Deed
+from p2pledger.gateway.http.client import post
+from p2pledger.gateway.http.errors import DENIED, FHIR_JSON, NO_METHOD, NO_SCOPE, NO_UPSTREAM, NOT_FOUND, Ended, Fault
+from p2pledger.gateway.r4 import OVERLAY, Interface
+from p2pledger.gateway.requests import name_in, require
+from p2pledger.gateway.sent_bundles import MALFORMED_BUNDLE, EntryRequest, SentBundle, SentEntry, answered
+from p2pledger.gateway.upstream import Upstream
+from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.text import text_of
+
+RESOURCE_BYTES_MAX = 16 * 1024 * 1024
+_REFERENCES_MAX = 16
+_REFERENCES_OF_BUNDLE_MAX = 64
+_IDENTIFIERS_MAX = 4
+"""Each is a search."""
+_VERSION = re.compile(r'(?:W/)?"([A-Za-z0-9.-]{1,64})"')
+_MADE = re.compile(r"/([A-Za-z0-9.-]{1,64})(?:/_history/[A-Za-z0-9.-]{1,64})?$")
+_REFERENCE = re.compile(r"(?:^|/)([A-Z][A-Za-z]+)/([A-Za-z0-9.-]{1,64})(?:/_history/[A-Za-z0-9.-]{1,64})?$")
+MALFORMED = Fault(400, "invalid", "This is no resource of the type and id in the address.")
+_ONE_PATIENT = Fault(422, "invalid", "A record is about one patient, who stays the same.")
+REFERS = Fault(422, "not-found", "It refers to something that is not there, or that you may not see.")
+_REFUSED = Fault(422, "invalid", "The server behind does not take this resource.")
+CHANGED = Fault(412, "conflict", "Name the version that you have read, with If-Match: it may have changed since.")
+_TOLD = {400: _REFUSED, 422: _REFUSED, 409: CHANGED, 412: CHANGED, 405: NO_METHOD, 501: NO_METHOD}
+"""What the caller is told of the answers of the server behind, whose words may be about other records."""
+
+
+@dataclass(frozen=True, slots=True)
+class Stored:
+    """What the server behind made of it."""
+
+    identifier: str | None
+    tag: str | None
+    """Its ETag."""
+
+
+@dataclass(frozen=True, slots=True)
+class OverlayWriting:
+    """All calls raise Ended."""
+
+    upstream: Upstream
+    desk: FrontDesk
+    records: RecordReading
+    base: str
+    """By which clients know the gateway."""
+
+    async def offered(self, interface: Interface) -> Interface:
+        """What of it the server behind has, too; all, while it does not answer."""
+        with suppress(Ended):
+            return interface.in_front_of(await self.upstream.stated())
+        return interface
+
+    async def can_transact(self) -> bool:
+        """Whether the server behind carries out a Bundle as a whole or not at all. Raises NO_UPSTREAM."""
+        return "transaction" in OVERLAY.in_front_of(await self.upstream.stated()).bundles
+
+    async def create(self, enquiry: Enquiry, resource_type: str, data: bytes) -> Stored:
+        item = self._parsed(data, resource_type)
+        await self._require_visible(enquiry, await self._referred(enquiry, "c", item), _REFERENCES_MAX)
+        return await self._send("POST", (resource_type,), item.data, {})
+
+    async def update(
+        self, enquiry: Enquiry, resource_type: str, identifier: str, data: bytes, match: str | None
+    ) -> Stored:
+        """Only over the version that the caller has read."""
+        item = self._parsed(data, resource_type)
+        if item.resource.get("id") != identifier:
+            raise Ended(MALFORMED)
+        earlier = (await self.records.read(enquiry, resource_type, identifier)).items[0]
+        await self._require_visible(enquiry, await self._referred(enquiry, "u", item, earlier), _REFERENCES_MAX)
+        tag = self._replaced(earlier, item, match)
+        return await self._send("PUT", (resource_type, identifier), item.data, {"If-Match": tag})
+
+    async def transact(self, enquiry: Enquiry, data: bytes) -> bytes:
+        """All of a Bundle or nothing, as the server behind promises. The transaction-response, without records."""
+        if not await self.can_transact():
+            raise Ended(NO_METHOD)
+        entries, named = list[dict[str, object]](), set[tuple[str, str]]()
+        for entry in SentBundle.parse(self._translated(data)).entry:
+            request, referred = await self._request(enquiry, entry)
+            named |= referred
+            url = {"fullUrl": entry.full_url} if entry.full_url else {}
+            entries.append({**url, "resource": entry.resource, "request": request})
+        await self._require_visible(enquiry, named, _REFERENCES_OF_BUNDLE_MAX)
+        bundle = msgspec.json.encode({"resourceType": "Bundle", "type": "transaction", "entry": entries})
+        status, body = await post(self.upstream.http, self.upstream.base, self._headers(), bundle, NO_UPSTREAM)
+        if status != 200:
+            raise Ended(_TOLD.get(status, NO_UPSTREAM))
+        return answered("transaction-response", _responses(body, len(entries)))
+
+    async def _request(self, enquiry: Enquiry, entry: SentEntry) -> tuple[EntryRequest, set[tuple[str, str]]]:
+        """What the server behind is asked to do for an entry, and the records that this one refers to."""
+        asked = entry.request
+        kind, _, identifier = asked.url.removeprefix(f"{self.upstream.base}/").strip("/").partition("/")
+        if asked.method not in ("POST", "PUT") or kind not in OVERLAY.chart_types:
+            raise Ended(MALFORMED_BUNDLE)
+        require(OVERLAY, kind, "create" if asked.method == "POST" else "update")
+        item = parsed(bytes(entry.resource), kind)
+        if asked.method == "POST":
+            if identifier:
+                raise Ended(MALFORMED_BUNDLE)
+            return EntryRequest("POST", kind), await self._referred(enquiry, "c", item)
+        if item.resource.get("id") != name_in(identifier):
+            raise Ended(MALFORMED)
+        earlier = (await self.records.read(enquiry, kind, identifier)).items[0]
+        referred = await self._referred(enquiry, "u", item, earlier)
+        return EntryRequest("PUT", f"{kind}/{identifier}", self._replaced(earlier, item, asked.if_match)), referred
+
+    def _replaced(self, earlier: Extracted, item: Extracted, match: str | None) -> str:
+        """The tag of the version that is replaced: the last one, of the same patient, which the caller has read."""
+        if self.upstream.owners(earlier) != self.upstream.owners(item):
+            raise Ended(_ONE_PATIENT)
+        version = version_read(match, item)
+        if version is None or version != _meta_version(earlier):
+            raise Ended(CHANGED)
+        return f'W/"{version}"'
+
+    def _parsed(self, data: bytes, resource_type: str) -> Extracted:
+        """With addresses of the gateway leading to the server behind."""
+        return parsed(self._translated(data), resource_type)
+
+    def _translated(self, data: bytes) -> bytes:
+        return data.replace(f'"{self.base}/'.encode(), f'"{self.upstream.base}/'.encode())
+
+    async def _referred(
+        self, enquiry: Enquiry, deed: Deed, item: Extracted, earlier: Extracted | None = None
+    ) -> set[tuple[str, str]]:
+        """The records that it refers to. It needs a scope, and is about one patient of this house."""
+        if not enquiry.caller.scopes.let(deed, item.resource):
+            raise Ended(NO_SCOPE)
+        is_staff = not enquiry.caller.is_patient
+        if is_staff:
+            await self.desk.member(enquiry.caller)
+        owners = self.upstream.owners(item)
+        if len(owners) != 1:
+            raise Ended(_ONE_PATIENT)
+        (patient,) = owners
+        if not enquiry.is_about(patient) or (is_staff and await self.desk.pid(patient) is None):
+            raise Ended(DENIED)
+        new = sources(item) - (frozenset() if earlier is None else sources(earlier))
+        await self._require_identified(enquiry, patient, [one for one in new if "|" in one[1]])
+        return {one for one in _references(item.resource) if one != ("Patient", patient)}
+
+    async def _require_identified(
+        self, enquiry: Enquiry, patient: str, named: Sequence[tuple[str | None, str]]
+    ) -> None:
+        """Raises REFERS for an identifier of no record that the caller may see.
+
+        A record is as sensitive as what it refers to: its writer would learn of a hidden one by not seeing it again.
+        """
+        if len(named) > _IDENTIFIERS_MAX:
+            raise Ended(REFERS)
+        for kind, name in named:
+            types = OVERLAY.chart_types if kind is None else tuple({kind} & {*OVERLAY.chart_types})
+            parameters, found = (("identifier", name),), list[Extracted]()
+            with suppress(Ended):
+                found += (await self.records.search(enquiry, types, patient, parameters, WHOLE)).items if types else ()
+            if not any(name in identifiers_of(one.resource) for one in found):
+                raise Ended(REFERS)
+
+    async def _require_visible(self, enquiry: Enquiry, named: set[tuple[str, str]], most: int) -> None:
+        """Raises REFERS where the caller may not see one of them, or it is not there."""
+        if len(named) > most:
+            raise Ended(REFERS)
+        hidden = list[Ended]()
+
+        async def look(resource_type: str, identifier: str) -> None:
+            try:
+                await self.records.read(enquiry, resource_type, identifier)
+            except Ended as ended:
+                hidden.append(ended)
+
+        async with trio.open_nursery() as nursery:
+            for one in sorted(named):
+                nursery.start_soon(look, *one)
+        if hidden:
+            raise Ended(REFERS if all(one.fault in (NOT_FOUND, DENIED) for one in hidden) else hidden[0].fault)
+
+    async def _send(self, method: str, path: tuple[str, ...], data: bytes, headers: dict[str, str]) -> Stored:
+        url = "/".join((self.upstream.base, *path))
+        try:
+            async with self.upstream.http.stream(
+                method, url, content=data, headers=self._headers() | headers
+            ) as answer:
+                status, told = int(answer.status_code), answer.headers  # its words may be about other records
+        except (httpx2.HTTPError, OSError) as error:
+            raise Ended(NO_UPSTREAM) from error
+        if status not in (200, 201):
+            raise Ended(_TOLD.get(status, NO_UPSTREAM))
+        made, tag = _MADE.search(told.get("location", "")), told.get("etag", "")
+        return Stored(None if made is None else made[1], tag if _VERSION.fullmatch(tag) else None)
+
+    def _headers(self) -> dict[str, str]:
+        own = {"Authorization": self.upstream.authorization} if self.upstream.authorization else {}
+        return {"Content-Type": FHIR_JSON, "Accept": FHIR_JSON, "Prefer": "return=minimal", **own}
+
+
+def _responses(data: bytes, most: int) -> Sequence[dict[str, str]]:
+    """Of a transaction-response what says nothing of other records: where each record is now, in which version."""
+    try:
+        found = [one["response"] for one in json.loads(data)["entry"]]
+        told = [(str(one["status"]), str(one.get("location", "")), str(one.get("etag", ""))) for one in found]
+    except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
+        raise Ended(NO_UPSTREAM) from error
+    if len(told) != most:
+        raise Ended(NO_UPSTREAM)
+    responses = []
+    for status, location, tag in told:
+        made = _REFERENCE.search(location)
+        where = {} if made is None else {"location": f"{made[1]}/{made[2]}"}
+        which = {"etag": tag} if _VERSION.fullmatch(tag) else {}
+        responses.append({"status": "201 Created" if status.startswith("201") else "200 OK", **where, **which})
+    return responses
+
+
+def parsed(data: bytes, resource_type: str) -> Extracted:
+    """One resource of this type. Raises MALFORMED."""
+    try:
+        found = list(read([text_of(data, "resource", 2 * RESOURCE_BYTES_MAX)]))
+    except InvalidInput as error:
+        raise Ended(MALFORMED) from error
+    if len(found) != 1 or not isinstance(found[0], Extracted) or found[0].resource_type != resource_type:
+        raise Ended(MALFORMED)
+    return found[0]
+
+
+def _references(value: Any) -> Iterator[tuple[str, str]]:
+    """Records of charts to which something refers. Raises Ended for types that are not served, and so cannot be judged.
+
+    The server behind may take any address for its own, so only the end of it counts.
+    """
+    if isinstance(value, list):
+        for one in value:
+            yield from _references(one)
+    elif isinstance(value, dict):
+        name = value.get("reference")
+        if isinstance(name, str) and not name.startswith(("#", "urn:")):
+            found = _REFERENCE.search(name)
+            if found is None or found[1] not in OVERLAY.types:
+                raise Ended(REFERS)
+            if found[1] in OVERLAY.chart_types:
+                yield found[1], found[2]
+        for one in value.values():
+            yield from _references(one)
+
+
+def version_read(match: str | None, item: Extracted) -> str | None:
+    """Which the caller has read: by the header, else by the resource, as some clients have it."""
+    if match is None:
+        return _meta_version(item)
+    found = _VERSION.fullmatch(match.strip())
+    return None if found is None else found[1]
+
+
+def _meta_version(item: Extracted) -> str | None:
+    meta = item.resource.get("meta")
+    version = meta.get("versionId") if isinstance(meta, dict) else None
+    return version if isinstance(version, str) else None

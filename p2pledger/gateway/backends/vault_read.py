@@ -1,0 +1,291 @@
+"""Reading from vaults: a patient's sealed records at one or several custodians, as one chart (F-37)."""
+
+import json
+import math
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
+from dataclasses import dataclass, field
+from typing import TypeVar
+
+import trio
+
+from p2pledger.client.times import instant
+from p2pledger.custodian.client import HouseOffice
+from p2pledger.fhir.code_tables import codings
+from p2pledger.fhir.meta import with_meta
+from p2pledger.fhir.spans import Extracted, read
+from p2pledger.gateway.access.break_glass import refusal, requester
+from p2pledger.gateway.access.directory import PeopleDesk
+from p2pledger.gateway.access.precheck import Requester
+from p2pledger.gateway.access.query import Enquiry, Slice, Visible
+from p2pledger.gateway.access.timing import DecisionPace
+from p2pledger.gateway.backends.failover import Failover
+from p2pledger.gateway.backends.vault_sessions import SESSION_MS, Readable, VaultSessions, VaultSilent
+from p2pledger.gateway.http.errors import NO_LEDGER, NO_METHOD, NOT_FOUND, TOO_MANY, Ended
+from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, record_handle
+from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
+from p2pledger.records.reader import OpenedRecord
+
+T = TypeVar("T")
+_OPENED_MAX = 1_000
+"""Records that a search may open to look inside."""
+_PART = 50
+"""Records of an export that are opened together."""
+_PARTICIPANT = "http://terminology.hl7.org/CodeSystem/provenance-participant-type"
+
+
+@dataclass(frozen=True, slots=True)
+class VaultHouse:
+    """A custodian whose records are read."""
+
+    office: HouseOffice
+    name: str
+    people: str
+    """The system of its patients' ids in our house's table of identifiers."""
+    patience_s: float = math.inf
+    """After so long an answer leaves without its records, and says so."""
+    failover: Failover | None = None
+
+    @property
+    def is_from_copies(self) -> bool:
+        """Whether an access that is in use may rest on what its stand-in has listed."""
+        return self.failover is not None and trio.current_time() - self.failover.served_s < SESSION_MS / 1000
+
+
+@dataclass(frozen=True, slots=True)
+class VaultReading:
+    """Records in vaults."""
+
+    houses: Sequence[VaultHouse]
+    desk: PeopleDesk
+    sessions: VaultSessions
+    pace: DecisionPace = field(default_factory=DecisionPace)
+
+    async def read(self, enquiry: Enquiry, *path: str) -> Visible:
+        """A record of a chart that the caller is reading, or a version of it; raises NOT_FOUND for all others."""
+        found = await _in_last_version(lambda: self._versions(enquiry, path[0], path[1], *path[3:]))
+        return Visible(tuple(found[:1]), 1)
+
+    async def history(self, enquiry: Enquiry, *path: str) -> Visible:
+        """The versions that the caller may see: the last one, and earlier ones for those who keep records or judge."""
+        found = await _in_last_version(lambda: self._versions(enquiry, path[0], path[1], "*"))
+        return Visible(tuple(found), len(found))
+
+    async def held(
+        self, enquiry: Enquiry, patient: str, names: Collection[tuple[str | None, str]]
+    ) -> list[tuple[Readable, Extracted]]:
+        """Those of these records of a patient that the caller may see; by id, and by type where that is known."""
+        return await _in_last_version(lambda: self._held(enquiry, patient, names))
+
+    async def _held(
+        self, enquiry: Enquiry, patient: str, names: Collection[tuple[str | None, str]]
+    ) -> list[tuple[Readable, Extracted]]:
+        asker, found = await self._asker(enquiry), list[tuple[Readable, Extracted]]()
+        readable, _ = await self._readable(enquiry, asker, patient)
+        for one in readable:
+            record = one.record
+            if (record.resource_type, record.resource_id) in names or (None, record.resource_id) in names:
+                found += [(one, item) for item in await self._opened(enquiry, asker, [one])]
+        return found
+
+    async def _versions(
+        self, enquiry: Enquiry, resource_type: str, identifier: str, which: str = ""
+    ) -> list[Extracted]:
+        """One version of a record, the last one or all (`*`)."""
+        asker = await self._asker(enquiry)
+        only = enquiry.caller.patient
+        if resource_type == "Patient" or only is not None:
+            await self._readable(enquiry, asker, only or identifier)
+        pids = None if only is None else {pid for _, pid in await self._charts(only)}
+        await self.sessions.renew(asker, enquiry.now_ms)
+        for one in self.sessions.open_to(asker, enquiry.now_ms, pids):
+            if (one.record.resource_type, one.record.resource_id) == (resource_type, identifier):
+                wanted: Sequence[Readable] = [one]
+                if which and which != version_id(one.record.ref):
+                    versions = await self.sessions.versions(asker, one)
+                    wanted = [each for each in versions if which in ("*", version_id(each.record.ref))]
+                items = await self._opened(enquiry, asker, wanted)
+                if items:
+                    return items
+        await self.pace.wait()
+        raise Ended(NOT_FOUND)
+
+    async def shared(
+        self, enquiry: Enquiry, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
+    ) -> Visible:
+        """Every record in a vault belongs to a chart."""
+        raise Ended(NO_METHOD)
+
+    async def named(self, enquiry: Enquiry, identifier: str) -> str | None:
+        """As the house's own table has it."""
+        known = await self.desk.identifiers(identifier)
+        return next((value for system, value in known if system == self.desk.people), None)
+
+    async def search(
+        self,
+        enquiry: Enquiry,
+        resource_types: Sequence[str],
+        patient: str,
+        parameters: Sequence[tuple[str, str]],
+        part: Slice,
+    ) -> Visible:
+        """A patient's records at all custodians, the newest first. Raises DENIED where nothing may be seen."""
+        return await _in_last_version(lambda: self._search(enquiry, resource_types, patient, parameters, part))
+
+    async def _search(
+        self,
+        enquiry: Enquiry,
+        resource_types: Sequence[str],
+        patient: str,
+        parameters: Sequence[tuple[str, str]],
+        part: Slice,
+    ) -> Visible:
+        asker = await self._asker(enquiry)
+        readable, silent = await self._readable(enquiry, asker, patient)
+        remarks = self._remarks(silent)
+        if not readable:
+            raise refusal(enquiry, await self.desk.member(enquiry.caller))
+        found = [one for one in readable if one.record.resource_type in resource_types and _is_named(one, parameters)]
+        found.sort(key=lambda one: one.record.clinical_date or "", reverse=True)
+        codes = [(name, value) for name, value in parameters if name in ("category", "code")]
+        if codes or enquiry.caller.scopes.has_conditions:
+            if len(found) > _OPENED_MAX:
+                raise Ended(TOO_MANY)
+            fitting = [
+                (one, item) for one, item in await self._paired(enquiry, asker, found) if _has_codes(item, codes)
+            ]
+            shown, total = part.of(fitting), len(fitting)
+        else:
+            shown, total = await self._paired(enquiry, asker, part.of(found)), len(found)
+        provenance = tuple(self._provenance(one, enquiry) for one, _ in shown)
+        return Visible(tuple(item for _, item in shown), total, provenance=provenance, remarks=remarks)
+
+    def _remarks(self, silent: Collection[str]) -> tuple[Extracted, ...]:
+        """One OperationOutcome about all that may be missing, or none."""
+        texts = [f"{name} does not answer just now." for name in sorted(silent)]
+        copied = (house.name for house in self.houses if house.is_from_copies and house.name not in silent)
+        texts += [f"Records of {name} may come from a copy, which can lack the newest." for name in copied]
+        return (_incomplete(texts),) if texts else ()
+
+    async def committed(
+        self, enquiry: Enquiry, resource_types: Sequence[str], patient: str
+    ) -> AsyncIterator[Sequence[tuple[Extracted, OpenedRecord | None]]]:
+        """All of a patient's records of these types, part by part, each as it was committed to; first what is missing.
+
+        Raises what `search` does.
+        """
+        asker = await self._asker(enquiry)
+        readable, silent = await self._readable(enquiry, asker, patient)
+        if not readable:
+            raise refusal(enquiry, await self.desk.member(enquiry.caller))
+        yield [(one, None) for one in self._remarks(silent)]
+        found = [one for one in readable if one.record.resource_type in resource_types]
+        for start in range(0, len(found), _PART):
+            opened = await self.sessions.open(asker, found[start : start + _PART])
+            items = [(_item(one), one) for one in opened]
+            yield [(item, one) for item, one in items if item is not None and enquiry.caller.scopes.show(item.resource)]
+
+    async def _asker(self, enquiry: Enquiry) -> Requester:
+        return requester(enquiry, await self.desk.reader(enquiry.caller), self.desk, SESSION_MS)
+
+    async def _readable(self, enquiry: Enquiry, asker: Requester, patient: str) -> tuple[list[Readable], list[str]]:
+        """At all houses that know the patient, and which do not answer. Where none knows it, it takes as long."""
+        found, silent = dict[str, tuple[Readable, ...]](), list[str]()
+
+        async def at(house: VaultHouse, pid: bytes) -> None:
+            try:
+                with trio.fail_after(house.patience_s):
+                    found[house.name] = await self.sessions.records(asker, house.office, pid, enquiry.now_ms)
+            except (Unavailable, PeerFault, trio.TooSlowError):
+                silent.append(house.name)
+
+        known = await self._charts(patient)
+        if not known or not enquiry.is_about(patient):
+            await self.pace.wait()
+            return [], []
+        began = trio.current_time()
+        async with trio.open_nursery() as nursery:
+            for house, pid in known:
+                nursery.start_soon(at, house, pid)
+        self.pace.took(trio.current_time() - began)
+        readable = [one for house, _ in known for one in found.get(house.name, ())]
+        if silent and not readable:
+            raise Ended(NO_LEDGER)
+        return readable, silent
+
+    async def _charts(self, patient: str) -> list[tuple[VaultHouse, bytes]]:
+        """Of the houses that know the patient, each with the pid there."""
+        pids = [
+            (house, await self.desk.pid_at(house.office.organisation, house.people, patient)) for house in self.houses
+        ]
+        return [(house, pid) for house, pid in pids if pid is not None]
+
+    async def _opened(self, enquiry: Enquiry, asker: Requester, wanted: Sequence[Readable]) -> list[Extracted]:
+        return [item for _, item in await self._paired(enquiry, asker, wanted)]
+
+    async def _paired(
+        self, enquiry: Enquiry, asker: Requester, wanted: Sequence[Readable]
+    ) -> list[tuple[Readable, Extracted]]:
+        """Those that the token's scopes show, each with its content."""
+        items = zip(wanted, map(_item, await self.sessions.open(asker, wanted)), strict=True)
+        return [(one, item) for one, item in items if item is not None and enquiry.caller.scopes.show(item.resource)]
+
+    def _provenance(self, one: Readable, enquiry: Enquiry) -> Extracted:
+        """Which custodian has committed to a record, and to which."""
+        record, house = one.record, next(house for house in self.houses if house.office is one.office)
+        who = {"system": "urn:p2pledger:organisation", "value": house.office.organisation.hex()}
+        what = {"system": "urn:p2pledger:record", "value": str(record.ref)}
+        kind = {"coding": [{"system": _PARTICIPANT, "code": "custodian"}]}
+        resource = {
+            "resourceType": "Provenance",
+            "id": f"{record.ref.batch_id.hex()}-{record.ref.index}",
+            "target": [{"reference": f"{record.resource_type}/{record.resource_id}/_history/{version_id(record.ref)}"}],
+            "recorded": instant(enquiry.now_ms),
+            "agent": [{"type": kind, "who": {"identifier": who, "display": house.name}}],
+            "entity": [{"role": "source", "what": {"identifier": what}}],
+        }
+        return Extracted(0, json.dumps(resource, ensure_ascii=False).encode(), resource)
+
+
+def _incomplete(texts: Sequence[str]) -> Extracted:
+    issues = [{"severity": "warning", "code": "incomplete", "details": {"text": text}} for text in texts]
+    resource = {"resourceType": "OperationOutcome", "id": "incomplete", "issue": issues}
+    return Extracted(0, json.dumps(resource, ensure_ascii=False).encode(), resource)
+
+
+async def _in_last_version(ask: Callable[[], Awaitable[T]]) -> T:
+    """Asked once more where a record has had a new version since the chain was asked, or its vault has gone."""
+    try:
+        return await ask()
+    except VaultSilent:
+        pass
+    except Rejected as error:
+        if error.code is not Code.E_SUPERSEDED:
+            raise
+    return await ask()
+
+
+def version_id(ref: RecordRef) -> str:
+    """What FHIR calls this version of a record. It says nothing of others, not even of how many there are."""
+    return record_handle(ref.batch_id, ref.index).hex()
+
+
+def _item(opened: OpenedRecord) -> Extracted | None:
+    """A resource, which says its version; None for a document of another kind."""
+    if opened.media_type != FHIR_JSON:
+        return None
+    text = with_meta(opened.data, versionId=version_id(opened.ref)).decode()
+    return next((one for one in read([text]) if isinstance(one, Extracted)), None)
+
+
+def _is_named(one: Readable, parameters: Sequence[tuple[str, str]]) -> bool:
+    return all(one.record.resource_id in value.split(",") for name, value in parameters if name == "_id")
+
+
+def _has_codes(item: Extracted, codes: Sequence[tuple[str, str]]) -> bool:
+    """FHIR's tokens: `code`, `system|code`, several with commas between."""
+    for name, value in codes:
+        there = set(codings(item.resource.get(name)))
+        asked = [one.rpartition("|") for one in value.split(",")]
+        if not any(code == own and (not bar or system == where) for where, own in there for system, bar, code in asked):
+            return False
+    return True

@@ -1,0 +1,223 @@
+"""One access, many answers: readers of a chart in a vault ask the chain once, and read under that access for a while.
+
+Validators judge each release by the state of now, so nothing outlives a consent. What is kept is noise without their
+shares: sealed records and the list of those that may be asked for. Keys and opened records are never kept.
+"""
+
+from collections import OrderedDict
+from collections.abc import Collection, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from secrets import token_bytes
+
+import trio
+
+from p2pledger.custodian.client import Askable, HouseOffice
+from p2pledger.gateway.access.decisions import Decisions
+from p2pledger.gateway.access.ledgers import Ledgers
+from p2pledger.gateway.access.precheck import Request, Requester, slip_of
+from p2pledger.health.records.commitments import RecordRef
+from p2pledger.health.records.versions import KEEPING
+from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
+from p2pledger.primitives.ids import ChainId
+from p2pledger.records.chart_index import ChartIndex, IndexEntry
+from p2pledger.records.manifest import SealedRecord
+from p2pledger.records.reader import OpenedRecord, Source, ask_for, read_records
+from p2pledger.records.tickets import Ticket
+from p2pledger.records.vault_service import VaultSource
+from p2pledger.vault.custodian_wire import AllowedRecord
+
+SESSION_MS = 15 * 60 * 1000
+_SESSIONS_MAX = 1_024
+_SEALED_BYTES_MAX = 256 * 1024 * 1024
+
+
+class VaultSilent(Unavailable):
+    """A vault has stopped answering while one of its charts was being read."""
+
+
+class SealedCache:
+    """Sealed records of all sessions, those that were used last."""
+
+    def __init__(self, bytes_max: int = _SEALED_BYTES_MAX) -> None:
+        self._kept: OrderedDict[tuple[bytes, int], SealedRecord] = OrderedDict()
+        self._bytes_max, self._bytes = bytes_max, 0
+
+    def get(self, ref: RecordRef) -> SealedRecord | None:
+        found = self._kept.get((ref.batch_id, ref.index))
+        if found is not None:
+            self._kept.move_to_end((ref.batch_id, ref.index))
+        return found
+
+    def put(self, record: SealedRecord) -> None:
+        if self.get(record.ref) is None:
+            self._kept[record.ref.batch_id, record.ref.index] = record
+            self._bytes += len(record.object)
+        while self._bytes > self._bytes_max:
+            self._bytes -= len(self._kept.popitem(last=False)[1].object)
+
+
+@dataclass(frozen=True, slots=True)
+class CachedSource:
+    """A vault that is asked only for what is not kept."""
+
+    source: Source
+    cache: SealedCache
+
+    async def fetch(
+        self, access_id: bytes, salt: bytes, scope: Sequence[RecordRef], wanted: Sequence[RecordRef]
+    ) -> tuple[SealedRecord, ...]:
+        """As the vault does; raises VaultSilent."""
+        found = {(ref.batch_id, ref.index): self.cache.get(ref) for ref in wanted}
+        missing = [ref for ref in wanted if found[ref.batch_id, ref.index] is None]
+        try:
+            fetched = await self.source.fetch(access_id, salt, scope, missing) if missing else ()
+        except (Unavailable, PeerFault) as error:
+            raise VaultSilent(str(error)) from error
+        for record in fetched:
+            self.cache.put(record)
+            found[record.ref.batch_id, record.ref.index] = record
+        return tuple(record for record in found.values() if record is not None)
+
+
+@dataclass(frozen=True, slots=True)
+class Readable:
+    """A record that an access covers."""
+
+    record: AllowedRecord
+    ticket: Ticket
+    office: HouseOffice
+
+
+@dataclass(slots=True)
+class _Session:
+    until_ms: int = 0
+    records: tuple[Readable, ...] = ()
+    office: HouseOffice | None = None
+    is_outdated: bool = False
+    """One of its records has a newer version, for which the chain is to be asked."""
+    lock: trio.Lock = field(default_factory=trio.Lock)
+
+
+class VaultSessions:
+    """The accesses in use at one gateway."""
+
+    def __init__(self, chain: ChainId, ledgers: Ledgers, decisions: Decisions) -> None:
+        self._chain, self._ledgers, self._decisions = chain, ledgers, decisions
+        self._sessions: OrderedDict[tuple[bytes, str, bytes, bytes], _Session] = OrderedDict()
+        self._cache = SealedCache()
+
+    async def records(self, asker: Requester, office: HouseOffice, pid: bytes, now_ms: int) -> tuple[Readable, ...]:
+        """What somebody may read of a chart, after the chain has allowed it; nothing, with a line in the log, else."""
+        key = (asker.persona.account, asker.purpose, office.organisation, pid)
+        session = self._sessions.setdefault(key, _Session())
+        self._sessions.move_to_end(key)
+        if len(self._sessions) > _SESSIONS_MAX:
+            self._sessions.popitem(last=False)
+        async with session.lock:
+            if session.until_ms <= now_ms or session.is_outdated:
+                session.records = await self._asked(
+                    asker, pid, office, await office.allowed(asker.persona, pid, asker.purpose)
+                )
+                session.until_ms = asker.not_after_ms if session.records else 0
+                session.office, session.is_outdated = office, False
+        return session.records
+
+    async def versions(self, asker: Requester, one: Readable) -> tuple[Readable, ...]:
+        """All that somebody may read of a record, the newest first; the chain decides anew about earlier ones."""
+        if asker.purpose not in KEEPING:
+            return (one,)
+        pid = one.ticket.pid
+        parts, newest_first = await one.office.versions(asker.persona, pid, asker.purpose, one.record.ref)
+        found = {found.record.ref: found for found in await self._asked(asker, pid, one.office, parts)}
+        return tuple(found[ref] for ref in newest_first if ref in found)
+
+    def outdate(self, pid: bytes) -> None:
+        """This patient's chart must be listed anew: a record has a new version, or its vault is silent."""
+        for key, session in self._sessions.items():
+            session.is_outdated |= key[3] == pid
+
+    async def renew(self, asker: Requester, now_ms: int) -> None:
+        """Ask anew for charts that somebody is reading, and that have changed."""
+        mine = (asker.persona.account, asker.purpose)
+        for (account, purpose, _, pid), session in list(self._sessions.items()):
+            is_read = (account, purpose) == mine and session.until_ms > now_ms
+            if is_read and session.is_outdated and session.office is not None:
+                with suppress(Unavailable, PeerFault):  # whoever asks for a record of that chart hears it
+                    await self.records(asker, session.office, pid, now_ms)
+
+    def open_to(self, asker: Requester, now_ms: int, pids: Collection[bytes] | None = None) -> list[Readable]:
+        """All that somebody may read under accesses that are in use; with `pids` only of these patients."""
+        mine = (asker.persona.account, asker.purpose)
+        return [
+            record
+            for (account, purpose, _, pid), session in self._sessions.items()
+            if (account, purpose) == mine and session.until_ms > now_ms and (pids is None or pid in pids)
+            for record in session.records
+        ]
+
+    async def _asked(
+        self, asker: Requester, pid: bytes, office: HouseOffice, parts: Sequence[Askable]
+    ) -> tuple[Readable, ...]:
+        requests, records = list[Request](), list[list[Readable]]()
+        for part in filter(None, (one.only(asker.remit.has) for one in parts)):
+            operation, ticket = ask_for(
+                asker.persona,
+                self._chain,
+                part.index,
+                asker.purpose,
+                asker.not_after_ms,
+                card=part.card,
+                reason=asker.reason,
+                declared=part.declared,
+                by_name=part.by_name,
+            )
+            slip = slip_of(ticket, asker.reason)
+            requests.append(Request(operation, frozenset({len(requests)}), is_foreseen=True, slip=slip))
+            records.append([Readable(record, ticket, office) for record in part.records])
+        if not requests:
+            index = unknown_record(pid, office.organisation)
+            operation, ticket = ask_for(
+                asker.persona, self._chain, index, asker.purpose, asker.not_after_ms, reason=asker.reason
+            )
+            requests.append(Request(operation, frozenset(), False, slip_of(ticket, asker.reason)))
+        decided = await self._decisions.on(asker, requests, may_wait=False)
+        return tuple(record for place in sorted(decided.places) for record in records[place])
+
+    async def open(self, asker: Requester, wanted: Sequence[Readable]) -> list[OpenedRecord]:
+        """These records in the clear and as committed, in their order. Raises Rejected, Unavailable.
+
+        Who is refused asks the chain anew next time.
+        """
+        ledger, found = self._ledgers.of(asker.persona.signing), dict[RecordRef, OpenedRecord]()
+        tickets = {one.ticket.access_id: one for one in wanted}
+        for access_id, first in tickets.items():
+            refs = [one.record.ref for one in wanted if one.ticket.access_id == access_id]
+            office = first.office
+            vault = VaultSource(office.address, asker.persona.signing, self._chain, office.links)
+            try:
+                reading = await read_records(ledger, CachedSource(vault, self._cache), first.ticket, refs)
+            except (VaultSilent, trio.Cancelled):  # a vault that hangs lets the request run out of time
+                self.outdate(first.ticket.pid)
+                raise
+            except Rejected as error:
+                if error.code is Code.E_SUPERSEDED:
+                    self.outdate(first.ticket.pid)
+                else:
+                    self._end(access_id)
+                raise
+            found.update((one.ref, one) for one in reading.records)
+        return [found[one.record.ref] for one in wanted]
+
+    def _end(self, access_id: bytes) -> None:
+        for session in self._sessions.values():
+            if any(one.ticket.access_id == access_id for one in session.records):
+                session.until_ms, session.records = 0, ()
+
+
+def unknown_record(pid: bytes, custodian: bytes) -> ChartIndex:
+    """A record with names that nobody knows: asking for it is denied, and that is written down."""
+    entry = IndexEntry(
+        RecordRef(token_bytes(16), 0), "other", token_bytes(16), (token_bytes(16),), (), (custodian,), None, 197001
+    )
+    return ChartIndex(pid, custodian, (entry,))

@@ -1,0 +1,1 @@
+"""Read records from other members' gateways, and answer their requests."""

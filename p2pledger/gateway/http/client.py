@@ -1,0 +1,50 @@
+"""Asking others over HTTP: bounded answers, bounded times, no redirects, no proxies that the environment names."""
+
+import ssl
+from functools import cache
+
+import httpx2
+
+from p2pledger.gateway.http.errors import Ended, Fault
+from p2pledger.gateway.http.limits import hold
+
+ANSWER_BYTES_MAX = 64 * 1024 * 1024
+
+
+@cache
+def _trusted() -> ssl.SSLContext:
+    """The authorities that this machine trusts, the house's own among them."""
+    return ssl.create_default_context()
+
+
+def client(timeout_s: float) -> httpx2.AsyncClient:
+    """One pool of connections."""
+    return httpx2.AsyncClient(timeout=timeout_s, follow_redirects=False, trust_env=False, verify=_trusted())
+
+
+async def get(http: httpx2.AsyncClient, url: str, headers: dict[str, str], failure: Fault) -> tuple[int, bytes]:
+    """Status and body; raises `failure` where nobody answers in time, or with too much, and what `hold` raises."""
+    return await _asked(http, "GET", url, headers, failure)
+
+
+async def post(
+    http: httpx2.AsyncClient, url: str, headers: dict[str, str], content: bytes, failure: Fault
+) -> tuple[int, bytes]:
+    """As `get`, with something to say."""
+    return await _asked(http, "POST", url, headers, failure, content)
+
+
+async def _asked(
+    http: httpx2.AsyncClient, method: str, url: str, headers: dict[str, str], failure: Fault, content: bytes = b""
+) -> tuple[int, bytes]:
+    body = bytearray()
+    try:
+        async with http.stream(method, url, headers=headers, content=content or None) as response:
+            async for chunk in response.aiter_bytes():
+                hold(len(chunk))
+                body += chunk
+                if len(body) > ANSWER_BYTES_MAX:
+                    raise Ended(failure)
+            return int(response.status_code), bytes(body)
+    except (httpx2.HTTPError, httpx2.InvalidURL, OSError) as error:
+        raise Ended(failure) from error

@@ -1,0 +1,121 @@
+"""What each request passes, whatever it asks: limits, time, errors as FHIR has them, and one line in the log.
+
+The log has the route, the status and the time. It never has an address, a query, an id or a body.
+"""
+
+from collections import Counter
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from hashlib import blake2b
+from typing import TypeAlias
+
+import structlog
+import trio
+from prometheus_client import CollectorRegistry, Histogram
+from starlette.requests import ClientDisconnect, Request
+from starlette.responses import Response
+
+from p2pledger.gateway.config import LimitsSection
+from p2pledger.gateway.http.errors import (
+    BUSY,
+    FHIR_JSON,
+    NO_FORMAT,
+    NO_METHOD,
+    NOT_FOUND,
+    OURS,
+    TOO_SLOW,
+    Ended,
+    Fault,
+    fault_of,
+)
+
+_TAKEN = ("application/fhir+json", "application/json", "application/*", "*/*", "json")
+_GONE = Fault(400, "invalid", "The client has gone before it had sent everything.")
+"""Nobody hears it."""
+_log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class HttpReply:
+    """What a handler found."""
+
+    body: bytes
+    headers: Mapping[str, str] = field(default_factory=dict)
+    media_type: str = FHIR_JSON
+    status: int = 200
+
+
+Handler: TypeAlias = Callable[[Request], Awaitable[HttpReply]]
+
+
+class Gate:
+    """Lets in as much as the gateway can take."""
+
+    def __init__(self, limits: LimitsSection, registry: CollectorRegistry) -> None:
+        self._limits = limits
+        self._open: Counter[bytes] = Counter()
+        self._seconds = Histogram(
+            "p2pledger_gateway_request_seconds", "Answers by route and status.", ("route", "status"), registry=registry
+        )
+
+    def to(self, handler: Handler, route: str, also: Sequence[str] = ()) -> Callable[[Request], Awaitable[Response]]:
+        """The handler as Starlette calls it; `also`: formats that clients may ask for beside JSON."""
+
+        async def answer(request: Request) -> Response:
+            began = trio.current_time()
+            found = await self._answered(handler, request, also)
+            seconds = trio.current_time() - began
+            self._seconds.labels(route, str(found.status)).observe(seconds)
+            _log.info("request_answered", route=route, status=found.status, ms=round(seconds * 1000))
+            return _response(found)
+
+        return answer
+
+    async def unknown(self, request: Request, error: Exception) -> Response:
+        """What no route leads to."""
+        return _response(_refusal(NO_METHOD if getattr(error, "status_code", 404) == 405 else NOT_FOUND))
+
+    async def _answered(self, handler: Handler, request: Request, also: Sequence[str]) -> HttpReply:
+        who = blake2b(request.headers.get("authorization", "").encode(), digest_size=16).digest()
+        if self._open.total() >= self._limits.requests or self._open[who] >= self._limits.requests_of_one:
+            return _refusal(BUSY)
+        self._open[who] += 1
+        try:
+            with trio.move_on_after(self._limits.request_s):
+                _require_json(request, also)
+                return await handler(request)
+            return _refusal(TOO_SLOW)
+        except ClientDisconnect:
+            return _refusal(_GONE)
+        except Exception as error:
+            return _refusal(self._told(error))
+        finally:
+            self._open[who] -= 1
+            if not self._open[who]:
+                del self._open[who]
+
+    @staticmethod
+    def _told(error: Exception) -> Fault:
+        """The answer to an error; what the caller is not told stands in the log."""
+        fault = fault_of(error)
+        if fault is OURS:
+            _log.error("request_failed", exc_info=error)
+        elif fault.status >= 500:
+            _log.warning("request_not_served", issue=fault.issue, exc_info=error.__cause__ or error)
+        return fault
+
+
+def _require_json(request: Request, also: Sequence[str]) -> None:
+    """XML alone is not spoken. Raises NO_FORMAT."""
+    asked = request.query_params.get("_format") or request.headers.get("accept", "*/*")
+    if not any(part.split(";")[0].strip() in (*_TAKEN, *also) for part in asked.replace(" json", "+json").split(",")):
+        raise Ended(NO_FORMAT)
+
+
+def _refusal(fault: Fault) -> HttpReply:
+    return HttpReply(fault.body, fault.headers, status=fault.status)
+
+
+def _response(answer: HttpReply) -> Response:
+    headers = {"Cache-Control": "no-store", "X-Content-Type-Options": "nosniff", **answer.headers}
+    return Response(answer.body, answer.status, headers, answer.media_type)

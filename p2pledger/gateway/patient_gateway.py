@@ -1,0 +1,197 @@
+"""A patient's own gateway: the same interface on the patient's machine, with the keys of the wallet (F-12).
+
+Each custodian has an address of its own, so that references inside its records lead somewhere. The wallet's owner reads
+without anybody's leave; the custodian's log has it all the same. Programs on the machine show a token that lies in a
+file beside the wallet.
+"""
+
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from hashlib import blake2b
+from hmac import compare_digest
+from pathlib import Path
+from time import time
+from typing import Any
+
+import trio
+from prometheus_client import CollectorRegistry
+from starlette.applications import Starlette
+from starlette.routing import Mount
+
+from p2pledger.client.epochs import Epochs
+from p2pledger.client.ledger import LedgerClient, open_ledger
+from p2pledger.client.links import Node
+from p2pledger.custodian.client import HouseOffice
+from p2pledger.gateway.access.decisions import Decisions
+from p2pledger.gateway.access.journal import Journal
+from p2pledger.gateway.access.ledgers import Ledgers
+from p2pledger.gateway.access.member_directory import Practitioner, deciding
+from p2pledger.gateway.access.precheck import Chart, Colleague
+from p2pledger.gateway.auth.scopes import Scopes
+from p2pledger.gateway.auth.tokens import Bearer
+from p2pledger.gateway.backends.vault_read import VaultHouse, VaultReading
+from p2pledger.gateway.backends.vault_sessions import VaultSessions
+from p2pledger.gateway.bundles import Cursors, Writer
+from p2pledger.gateway.config import LimitsSection
+from p2pledger.gateway.http.errors import BAD_TOKEN, DENIED, NOT_FOUND, Ended
+from p2pledger.gateway.http.middleware import Gate
+from p2pledger.gateway.r4 import VAULT
+from p2pledger.gateway.routes.export import ExportDesk
+from p2pledger.gateway.routes.export_files import ExportFolder
+from p2pledger.gateway.routes.export_jobs import Exports
+from p2pledger.gateway.routes.read import Fhir
+from p2pledger.gateway.routes.write import ReadOnly
+from p2pledger.health.consent.evaluator import Reader
+from p2pledger.vault.connection import VaultAddress
+from p2pledger.vault.links import VaultLinks
+from p2pledger.wallet.keyring import Persona
+
+_TOKEN_S = 3600.0
+_SCOPES = "patient/*.cruds"
+
+
+@dataclass(frozen=True, slots=True)
+class OwnCustodian:
+    """Somebody who keeps the wallet owner's records."""
+
+    name: str
+    persona: Persona
+    """Who the owner is there."""
+    office: VaultAddress
+
+    @property
+    def path(self) -> str:
+        """Below the gateway's address: `/at/city-hospital`."""
+        return "/at/" + "-".join("".join(one if one.isalnum() else " " for one in self.name.lower()).split())
+
+
+@dataclass(frozen=True, slots=True)
+class OwnGateway:
+    """What it is made of."""
+
+    token: str
+    custodians: Sequence[OwnCustodian]
+    nodes: Sequence[Node]
+    epochs: Epochs
+    folder: Path
+    """For what it keeps while it runs."""
+    now_s: Callable[[], float] = time
+
+
+@dataclass(frozen=True, slots=True)
+class OwnToken:
+    """Lets in who has it, as the wallet's owner."""
+
+    token: str
+    patient: str
+    now_s: Callable[[], float]
+
+    async def caller(self, authorization: str | None) -> Bearer:
+        """Raises BAD_TOKEN for all others."""
+        if not compare_digest((authorization or "").encode(), f"Bearer {self.token}".encode()):
+            raise Ended(BAD_TOKEN)
+        return Bearer(
+            issuer="",
+            subject=self.patient,
+            scopes=Scopes.parse(_SCOPES),
+            patient=self.patient,
+            is_patient=True,
+            purpose="PATRQT",
+            ends_s=self.now_s() + _TOKEN_S,
+        )
+
+    async def described(self) -> Mapping[str, Any]:
+        """No provider gives it. Raises NOT_FOUND."""
+        raise Ended(NOT_FOUND)
+
+
+@dataclass(frozen=True, slots=True)
+class OwnDesk:
+    """Knows one person at one custodian."""
+
+    office: HouseOffice
+    ledger: LedgerClient
+    persona: Persona
+    patient: str
+    """The id in the records."""
+    people: str = ""
+
+    async def member(self, caller: Bearer) -> Practitioner:
+        """The owner, who has no role."""
+        reader = Reader(self.persona.did, self.persona.organisation, (), (), may_break_glass=False)
+        return Practitioner(self.persona, reader)
+
+    async def reader(self, caller: Bearer) -> Practitioner:
+        """The owner."""
+        return await self.member(caller)
+
+    def colleague(self, subject: str) -> Colleague:
+        """Nobody, for whoever needs no leave. Raises DENIED."""
+        raise Ended(DENIED)
+
+    async def pid(self, patient: str) -> bytes | None:
+        """Of the owner alone."""
+        return self.persona.did if patient == self.patient else None
+
+    async def pid_at(self, custodian: bytes, system: str, patient: str) -> bytes | None:
+        """Of the owner alone."""
+        return await self.pid(patient)
+
+    async def identifiers(self, token: str) -> tuple[tuple[str, str], ...]:
+        """Nobody has told any."""
+        return ()
+
+    async def chart(self, pid: bytes) -> Chart:
+        """What decides about others' access to the owner's records."""
+        return deciding(await self.office.chart(pid), self.ledger)
+
+
+@asynccontextmanager
+async def opened_own(own: OwnGateway, base: str) -> AsyncIterator[Starlette]:
+    """The application while the block lasts, at this address. Raises Unavailable where a custodian does not answer."""
+    async with trio.open_nursery() as nursery:
+        parts = [await nursery.start(_at, own, custodian, base + custodian.path) for custodian in own.custodians]
+        yield Starlette(routes=parts)
+        nursery.cancel_scope.cancel()
+
+
+async def _at(own: OwnGateway, custodian: OwnCustodian, base: str, task_status: trio.TaskStatus[Mount]) -> None:
+    """One custodian's part, until cancelled."""
+    founding, persona = own.epochs.charters.founding, custodian.persona
+    async with (
+        open_ledger(founding, own.nodes, persona.signing, now_s=own.now_s, epochs=own.epochs) as ledger,
+        trio.open_nursery() as nursery,
+    ):
+        office = HouseOffice(
+            VaultLinks(nursery, founding.chain, persona.signing), custodian.office, persona.organisation
+        )
+        desk = OwnDesk(office, ledger, persona, await _name_of(office, persona))
+        ledgers, folder = Ledgers(ledger), own.folder / persona.organisation.hex()
+        sessions = VaultSessions(founding.chain, ledgers, Decisions(ledgers, Journal(folder), None))
+        records, writer = VaultReading([VaultHouse(office, custodian.name, "")], desk, sessions), Writer(base, None)
+        exports = Exports(ExportFolder(folder / "exports", own.now_s), records, writer, nursery, own.now_s)
+        interface = VAULT.for_patients()
+        fhir = Fhir(
+            base=base,
+            interface=interface,
+            provider=OwnToken(own.token, desk.patient, own.now_s),
+            desk=desk,
+            records=records,
+            changes=ReadOnly(),
+            writer=writer,
+            cursors=Cursors(blake2b(own.token.encode(), digest_size=32).digest()),
+            started=datetime.now(UTC).isoformat(timespec="seconds"),
+            now_s=own.now_s,
+            beside=[ExportDesk(exports, interface, writer)],
+        )
+        task_status.started(Mount(custodian.path, fhir.app("", Gate(LimitsSection(), CollectorRegistry()))))
+        await trio.sleep_forever()
+
+
+async def _name_of(office: HouseOffice, persona: Persona) -> str:
+    """By which id the custodian's records call the owner; where they do not say it, the one on the ledger."""
+    parts = await office.allowed(persona, persona.did, "PATRQT")
+    names = (one.resource_id for part in parts for one in part.records if one.resource_type == "Patient")
+    return next(filter(None, names), persona.did.hex())

@@ -1,0 +1,1 @@
+"""The gateway's FHIR routes, one module for each interaction or operation."""

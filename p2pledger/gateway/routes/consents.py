@@ -1,0 +1,182 @@
+"""Consents that are written through the gateway: patients keep their keys, so each waits for a signature.
+
+What was posted is `proposed`, and opens nothing. `$draft` gives what the wallet signs. The patient writes consents, and
+so do the house's clerks, who take them down at the desk.
+"""
+
+import json
+import re
+from dataclasses import dataclass
+from typing import Any
+
+from p2pledger.fhir.spans import Extracted
+from p2pledger.gateway.access.directory import PeopleDesk
+from p2pledger.gateway.access.query import Enquiry
+from p2pledger.gateway.auth.scopes import Deed
+from p2pledger.gateway.backends.ledger_resources import LedgerRecords
+from p2pledger.gateway.http.errors import DENIED, NO_SCOPE, NOT_FOUND, Ended, Fault, IssueType
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected
+from p2pledger.primitives.json_text import read_json
+from p2pledger.vault.custodian_wire import ProposedConsent
+
+_ID = re.compile(r"[0-9a-f]{32}")
+_PATIENT = re.compile(r"Patient/([A-Za-z0-9.-]{1,64})")
+_ELEMENT = re.compile(r"Consent(\.[A-Za-z]+(\[\d+\])?)+")
+_ENDED = ("inactive", "rejected", "entered-in-error")
+_REFUSED: dict[Code, tuple[int, IssueType, str]] = {
+    Code.E_UNENFORCEABLE: (422, "not-supported", "The ledger cannot enforce this element of the consent."),
+    Code.E_CONSENT_INCOMPLETE: (422, "invalid", "The consent lacks this element."),
+    Code.E_FORMAT: (400, "invalid", "This is no Consent of FHIR R4."),
+    Code.E_QUOTA: (422, "too-costly", "Too many consents wait for this patient's signature."),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class WrittenConsent:
+    """A Consent as somebody has sent it."""
+
+    text: str
+    resource: dict[str, Any]
+
+    @staticmethod
+    def parse(data: bytes) -> "WrittenConsent":
+        """Raises Ended."""
+        try:
+            text = data.decode()
+            resource = read_json(text, "a Consent")
+        except (UnicodeDecodeError, InvalidInput) as error:
+            raise _refusal(Code.E_FORMAT) from error
+        if not isinstance(resource, dict) or resource.get("resourceType") != "Consent":
+            raise _refusal(Code.E_FORMAT)
+        return WrittenConsent(text, resource)
+
+    @property
+    def patient(self) -> str:
+        """The id of whom it is about. Raises Ended."""
+        about = self.resource.get("patient")
+        found = _PATIENT.fullmatch(str(about.get("reference"))) if isinstance(about, dict) else None
+        if found is None:
+            raise _refusal(Code.E_CONSENT_INCOMPLETE, "Consent.patient")
+        return found[1]
+
+    @property
+    def names_records(self) -> str | None:
+        """The first element that names a record or its author. Only the patient's may: each is refused if not there."""
+        parts = [("Consent.provision", self.resource.get("provision"))]
+        for element, part in parts:  # which grows meanwhile
+            if isinstance(part, dict):
+                if part.get("data"):
+                    return f"{element}.data[0].reference"
+                inner = part.get("provision")
+                parts += [(f"{element}.provision[{number}]", one) for number, one in enumerate(_list(inner))]
+        return None
+
+
+@dataclass(frozen=True, slots=True)
+class ConsentDesk:
+    """Takes consents down. All calls raise Ended."""
+
+    desk: PeopleDesk
+
+    async def propose(self, enquiry: Enquiry, data: bytes, replaced: str | None = None) -> Extracted | None:
+        """The Consent as it waits now. None where it says that the one it replaces has ended."""
+        written = WrittenConsent.parse(data)
+        deed: Deed = "c" if replaced is None else "u"
+        if not enquiry.caller.scopes.let(deed, written.resource):
+            raise Ended(NO_SCOPE)
+        pid = await self._pid(enquiry, written.patient)
+        if not enquiry.caller.is_patient and (element := written.names_records) is not None:
+            raise _refusal(Code.E_UNENFORCEABLE, element)
+        if replaced is not None and written.resource.get("status") in _ENDED:
+            await self._end(pid, replaced)
+            return None
+        earlier = None if replaced is None else _id_in(replaced)
+        try:
+            made = await self.desk.office.propose(pid, f"Patient/{written.patient}", written.text, earlier)
+        except Rejected as error:
+            raise _told(error) from error
+        return await self._one(enquiry, written.patient, made.hex())
+
+    async def end(self, enquiry: Enquiry, identifier: str) -> None:
+        """Have the patient of the token asked to end a consent."""
+        await self._end(await self._own(enquiry), identifier)
+
+    async def read(self, enquiry: Enquiry, identifier: str) -> Extracted:
+        """One of the consents of the patient whom the token names."""
+        await self._own(enquiry)
+        return await self._one(enquiry, str(enquiry.caller.patient), identifier)
+
+    async def draft(self, enquiry: Enquiry, identifier: str) -> str:
+        """What the wallet of the patient whom the token names has to sign for it."""
+        return (await self._waiting(await self._own(enquiry), identifier)).draft
+
+    async def _one(self, enquiry: Enquiry, patient: str, identifier: str) -> Extracted:
+        pid = await self._pid(enquiry, patient)
+        records = LedgerRecords(self.desk.office, self.desk.ledger)
+        every = await records.of_type("Consent", patient, pid, await self.desk.chart(pid))
+        found = next((one for one in every if one.resource["id"] == identifier), None)
+        if found is None:
+            raise Ended(NOT_FOUND)
+        return found
+
+    async def _waiting(self, pid: bytes, identifier: str) -> ProposedConsent:
+        wanted = _id_in(identifier)
+        found = next((one for one in await self.desk.office.proposed(pid) if one.consent_id == wanted), None)
+        if found is None:
+            raise Ended(NOT_FOUND)
+        return found
+
+    async def _end(self, pid: bytes, identifier: str) -> None:
+        try:
+            await self.desk.office.propose_end(pid, _id_in(identifier))
+        except Rejected as error:
+            raise _told(error) from error
+
+    async def _own(self, enquiry: Enquiry) -> bytes:
+        """Of the patient whom the token names: an id of a consent says nothing about whose it is."""
+        if enquiry.caller.patient is None:
+            raise Ended(NOT_FOUND)
+        try:
+            return await self._pid(enquiry, enquiry.caller.patient)
+        except Ended as ended:
+            raise Ended(NOT_FOUND if ended.fault is DENIED else ended.fault) from ended
+
+    async def _pid(self, enquiry: Enquiry, patient: str) -> bytes:
+        """Raises DENIED for everybody but the patient and clerks, and alike for nobody's id."""
+        is_theirs = enquiry.caller.is_patient or "clerk" in (await self.desk.member(enquiry.caller)).reader.roles
+        pid = await self.desk.pid(patient) if is_theirs and enquiry.is_about(patient) else None
+        if pid is None:
+            raise Ended(DENIED)
+        return pid
+
+
+def waits() -> bytes:
+    """That something was taken down and counts once the patient has signed it."""
+    text = "This counts as soon as the patient has signed it; a proposal that nobody had signed is gone."
+    issue = {"severity": "information", "code": "informational", "details": {"text": text}}
+    return json.dumps({"resourceType": "OperationOutcome", "issue": [issue]}).encode()
+
+
+def _list(value: Any) -> list[Any]:
+    return value if isinstance(value, list) else []
+
+
+def _id_in(identifier: str) -> bytes:
+    if not _ID.fullmatch(identifier):
+        raise Ended(NOT_FOUND)
+    return bytes.fromhex(identifier)
+
+
+def _told(error: Rejected) -> Exception:
+    """By its element: the words beside it may be about the chart."""
+    if error.code is Code.E_NOT_FOUND:
+        return Ended(NOT_FOUND)
+    if error.code not in _REFUSED:
+        return error
+    element = _ELEMENT.search(error.detail)
+    return _refusal(error.code, element and element[0])
+
+
+def _refusal(code: Code, element: str | None = None) -> Ended:
+    status, issue, text = _REFUSED[code]
+    return Ended(Fault(status, issue, text, element=element))

@@ -1,0 +1,61 @@
+"""Other identifiers of a patient: IHE's PIXm query (ITI-83), from the table that the house has filled.
+
+Only who may see the patient is told any; for all others the patient is unknown.
+"""
+
+import json
+from dataclasses import dataclass
+from typing import Any
+
+from starlette.requests import Request
+from starlette.routing import Route
+
+from p2pledger.gateway.access.directory import PeopleDesk
+from p2pledger.gateway.access.query import Enquiry, RecordReading, Slice
+from p2pledger.gateway.bundles import Writer
+from p2pledger.gateway.http.errors import NOT_FOUND, Ended, Fault
+from p2pledger.gateway.http.middleware import Gate, HttpReply
+from p2pledger.gateway.requests import NOBODY
+from p2pledger.gateway.routes.write import Enquire
+
+_NO_SOURCE = Fault(400, "invalid", "Name one sourceIdentifier=SYSTEM|VALUE.")
+
+
+@dataclass(frozen=True, slots=True)
+class PixDesk:
+    """Answers `Patient/$ihe-pix`."""
+
+    desk: PeopleDesk
+    records: RecordReading
+    writer: Writer
+
+    def routes(self, path: str, door: Gate, enquire: Enquire) -> list[Route]:
+        """Beside those of the records."""
+        where = "/Patient/$ihe-pix"
+
+        async def answer(request: Request) -> HttpReply:
+            enquiry, given = await enquire(request, "Patient", "s"), request.query_params
+            sources = given.getlist("sourceIdentifier")
+            if len(sources) != 1 or "|" not in sources[0]:
+                raise Ended(_NO_SOURCE)
+            return HttpReply(json.dumps(await self._found(enquiry, sources[0], given.getlist("targetSystem"))).encode())
+
+        return [Route(path + where, door.to(answer, where), methods=["GET"])]
+
+    async def _found(self, enquiry: Enquiry, source: str, systems: list[str]) -> dict[str, Any]:
+        known = await self.desk.identifiers(source)
+        patient = next((value for system, value in known if system == self.desk.people), NOBODY)
+        try:
+            shown = await self.records.search(enquiry, ("Patient",), patient, (), Slice(0, 1))
+        except Ended as ended:
+            raise (Ended(NOT_FOUND) if ended.fault.status == 403 else ended) from ended
+        if not shown.items:
+            raise Ended(NOT_FOUND)
+        found: list[dict[str, Any]] = [
+            {"name": "targetIdentifier", "valueIdentifier": {"system": system, "value": value}}
+            for system, value in known
+            if system != self.desk.people and f"{system}|{value}" != source and (not systems or system in systems)
+        ]
+        if not systems:
+            found.append({"name": "targetId", "valueReference": {"reference": self.writer.url(("Patient", patient))}})
+        return {"resourceType": "Parameters", **({"parameter": found} if found else {})}

@@ -1,0 +1,138 @@
+"""Tells subscribers that there is news: an empty request, after which they look for themselves.
+
+The house's office says how long a patient's log is and which consents there are; gateways may not follow the chain's
+own feed. Whoever may not see that any more is not told either. A subscriber that does not answer is asked again after
+ever longer pauses, for about a day.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from hashlib import blake2b
+
+import httpx2
+import structlog
+import trio
+from msgspec.structs import replace
+
+from p2pledger.gateway.access.member_directory import FrontDesk
+from p2pledger.gateway.access.query import Enquiry
+from p2pledger.gateway.auth.scopes import Scopes
+from p2pledger.gateway.auth.tokens import Bearer
+from p2pledger.gateway.backends.ledger_resources import whose
+from p2pledger.gateway.http.errors import DENIED, NOT_ENROLLED, OURS, Ended, fault_of
+from p2pledger.gateway.routes.subscription_store import Allowed, Subscription, SubscriptionFolder
+from p2pledger.network.api import ConsentsReply, GetConsents, GetLog, LogReply
+from p2pledger.primitives.codec import encode
+from p2pledger.primitives.errors import Unavailable
+from p2pledger.primitives.ids import Bytes16
+
+LOOK_AGAIN_S = 5.0
+PAUSE_FIRST_MS, PAUSE_MOST_MS = 10_000, 3_600_000
+FAILURES_MAX = 32
+_AT_ONCE = 8
+_ANSWER_S = 10.0
+_NO_RELEASES = 2**62
+"""Beyond the end of every log: they are not wanted."""
+_log = structlog.get_logger()
+
+
+class Teller:
+    """Of one gateway."""
+
+    def __init__(
+        self,
+        folder: SubscriptionFolder,
+        desk: FrontDesk,
+        http: httpx2.AsyncClient,
+        may_reach: Allowed,
+        now_s: Callable[[], float],
+    ) -> None:
+        self.folder, self.may_reach = folder, may_reach
+        self._desk, self._http, self._now_s = desk, http, now_s
+
+    async def tell_always(self) -> None:
+        """For as long as the gateway runs."""
+        while True:
+            await self.tell_once()
+            await trio.sleep(LOOK_AGAIN_S)
+
+    async def tell_once(self) -> None:
+        """Everybody for whom there is news, and whose pause is over."""
+        limit = trio.Semaphore(_AT_ONCE)
+
+        async def one(subscription: Subscription) -> None:
+            async with limit:
+                try:
+                    await self._tell(subscription)
+                except Exception as error:  # none of them ends the gateway; it is looked at again soon
+                    _log.warning("subscription_not_served", exc_info=error if fault_of(error) is OURS else None)
+
+        async with trio.open_nursery() as nursery:
+            for subscription in self.folder.all():
+                if not subscription.is_over and subscription.next_ms <= self._now_ms:
+                    nursery.start_soon(one, subscription)
+
+    async def news(self, subscription: Subscription) -> str:
+        """What there is now, as `Subscription.told` has it. Raises DENIED and NOT_ENROLLED for who may not know."""
+        subscriber = Bearer(
+            issuer=subscription.issuer,
+            subject=subscription.subject,
+            scopes=Scopes(()),
+            patient=subscription.about if subscription.is_patient else None,
+            is_patient=subscription.is_patient,
+            purpose=None,
+            ends_s=self._now_s(),
+        )
+        pid = Bytes16(await whose(self._desk, Enquiry(subscriber, None, self._now_ms), subscription.about))
+        if subscription.type == "Consent":
+            return await self._consents(pid)
+        return str(await self._lines(pid, int(subscription.told or "0")))
+
+    async def _lines(self, pid: Bytes16, known: int) -> int:
+        """How many the log has, up to the last checkpoint: what a search for AuditEvents finds."""
+        while True:
+            reply = await self._desk.office.ask_node(GetLog(0, pid, known + 1, _NO_RELEASES))
+            if not isinstance(reply, LogReply):
+                raise Unavailable("the house's node does not hand over a log")
+            if not reply.lines:
+                return known
+            known += len(reply.lines)
+
+    async def _consents(self, pid: Bytes16) -> str:
+        """Granted ones, and those that wait for a signature."""
+        reply = await self._desk.office.ask_node(GetConsents(0, pid))
+        if not isinstance(reply, ConsentsReply):
+            raise Unavailable("the house's node does not say which consents there are")
+        waiting = tuple(one.consent_id for one in await self._desk.office.proposed(pid))
+        return blake2b(encode((reply.consents, waiting)), digest_size=16).hexdigest()
+
+    async def _tell(self, subscription: Subscription) -> None:
+        try:
+            news = await self.news(subscription)
+        except Ended as ended:
+            if ended.fault not in (DENIED, NOT_ENROLLED):
+                raise
+            await self.folder.change(replace(subscription, is_over=True))
+            return
+        if news == subscription.told:
+            return
+        if await self._reached(subscription.endpoint):
+            await self.folder.change(replace(subscription, told=news, failures=0, next_ms=0))
+            return
+        failures = subscription.failures + 1
+        pause_ms = min(PAUSE_FIRST_MS * 2 ** (failures - 1), PAUSE_MOST_MS)
+        is_over, next_ms = failures >= FAILURES_MAX, self._now_ms + pause_ms
+        await self.folder.change(replace(subscription, failures=failures, next_ms=next_ms, is_over=is_over))
+
+    async def _reached(self, endpoint: str) -> bool:
+        """Whether the subscriber has taken the news; its answer is not read. The settings may have changed."""
+        if not self.may_reach(endpoint):
+            return False
+        with trio.move_on_after(_ANSWER_S), suppress(httpx2.HTTPError, httpx2.InvalidURL, OSError):
+            async with self._http.stream("POST", endpoint, content=b"") as response:
+                return bool(response.is_success)
+        return False
+
+    @property
+    def _now_ms(self) -> int:
+        return int(self._now_s() * 1000)

@@ -1,0 +1,114 @@
+"""`Patient/ID/$summary`: the emergency summary that a patient has left with the house, for staff that breaks the glass.
+
+The chain decides, as about other records. If it cannot, the office opens the summary all the same: the person signs for
+it first, and the patient's log has it later.
+"""
+
+import json
+from dataclasses import dataclass, field
+
+from starlette.requests import Request as HttpRequest
+from starlette.routing import Route
+
+from p2pledger.gateway.access.break_glass import refusal, requester
+from p2pledger.gateway.access.decisions import Decisions
+from p2pledger.gateway.access.member_directory import FrontDesk
+from p2pledger.gateway.access.precheck import Requester
+from p2pledger.gateway.access.query import Enquiry
+from p2pledger.gateway.access.timing import DecisionPace
+from p2pledger.gateway.http.errors import DENIED, FHIR_JSON, LATER, NO_LEDGER, NOT_FOUND, Ended
+from p2pledger.gateway.http.middleware import Gate, HttpReply
+from p2pledger.gateway.requests import name_in
+from p2pledger.gateway.routes.write import Enquire
+from p2pledger.health.access.emergency import sign_opening
+from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
+from p2pledger.vault.custodian_wire import PreparedReply
+
+_ACCESS_MS = 60_000
+_TRIES = 3
+"""Two may open summaries at the same time; one of them signs again."""
+
+
+@dataclass(frozen=True, slots=True)
+class EmergencyDesk:
+    """Of one gateway."""
+
+    desk: FrontDesk
+    decisions: Decisions
+    pace: DecisionPace = field(default_factory=DecisionPace)
+
+    def routes(self, path: str, door: Gate, enquire: Enquire) -> list[Route]:
+        """Beside those of the records."""
+        where = "/Patient/{id}/$summary"
+
+        async def answer(request: HttpRequest) -> HttpReply:
+            enquiry = await enquire(request, "Patient", "r")
+            return await self._summary(enquiry, name_in(request.path_params["id"]))
+
+        return [Route(path + where, door.to(answer, where), methods=["GET"])]
+
+    async def _summary(self, enquiry: Enquiry, patient: str) -> HttpReply:
+        """Raises Ended: a refusal for who does not break the glass, NOT_FOUND where there is no summary."""
+        if enquiry.caller.is_patient:
+            raise Ended(DENIED)
+        member = await self.desk.member(enquiry.caller)
+        if enquiry.named_purpose != "BTG" or not member.reader.may_break_glass:
+            raise refusal(enquiry, member)
+        asker = requester(enquiry, member, self.desk, _ACCESS_MS)
+        pid = await self.desk.pid(patient) if enquiry.is_about(patient) else None
+        if pid is None:
+            await self.pace.wait()
+            raise Ended(NOT_FOUND)
+        prepared = await self._prepared(enquiry, asker, pid)
+        try:
+            content = await self._allowed(asker, pid)
+        except (Unavailable, PeerFault):
+            content = None
+        except Ended as ended:
+            if ended.fault is not NO_LEDGER:
+                raise
+            content = None
+        if content is not None:
+            return _reply(content, {})
+        return _reply(await self._opened(enquiry, asker, pid, prepared), LATER)
+
+    async def _allowed(self, asker: Requester, pid: bytes) -> bytes:
+        """After the chain has decided. Raises DENIED, and NO_LEDGER or Unavailable where it cannot."""
+        chart, ordinary = await self.desk.chart(pid), await self.desk.ordinary(pid, "Patient")
+        requests = chart.plan(asker, ordinary)
+        if not (await self.decisions.on(asker, requests, may_wait=False)).places:
+            raise Ended(DENIED)
+        return await self.desk.office.summary(requests[0].operation.access_id, asker.persona.account)
+
+    async def _prepared(self, enquiry: Enquiry, asker: Requester, pid: bytes) -> PreparedReply | None:
+        """None while an earlier opening should have been on the chain long ago. Raises NOT_FOUND without a summary."""
+        try:
+            return await self.desk.office.prepare_opening(enquiry.caller.subject, pid, (asker.reason or b"").decode())
+        except Rejected as error:
+            if error.code is Code.E_OFFLINE_UNANCHORED:
+                return None
+            raise (Ended(NOT_FOUND) if error.code is Code.E_NOT_FOUND else error) from error
+
+    async def _opened(self, enquiry: Enquiry, asker: Requester, pid: bytes, prepared: PreparedReply | None) -> bytes:
+        """While the chain cannot decide."""
+        chain, reason = self.desk.ledger.founding.chain, (asker.reason or b"").decode()
+        for _ in range(_TRIES):
+            if prepared is None:
+                break
+            signature = sign_opening(asker.persona.signing, chain, prepared.opening)
+            try:
+                return await self.desk.office.open_summary(enquiry.caller.subject, prepared, signature, reason)
+            except Rejected as error:
+                if error.code is not Code.E_STATE:
+                    raise
+            prepared = await self._prepared(enquiry, asker, pid)
+        raise Ended(NO_LEDGER)
+
+
+def _reply(content: bytes, headers: dict[str, str]) -> HttpReply:
+    """As the patient has written it: mostly a document of FHIR, else a text."""
+    try:
+        is_fhir = "resourceType" in json.loads(content)
+    except (ValueError, TypeError, RecursionError):
+        is_fhir = False
+    return HttpReply(content, headers, FHIR_JSON if is_fhir else "text/plain; charset=utf-8")

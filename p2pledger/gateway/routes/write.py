@@ -1,0 +1,145 @@
+"""What clients may change through the gateway: the routes for it, and who answers each."""
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Protocol
+
+from starlette.requests import Request
+from starlette.routing import Route
+
+from p2pledger.fhir.pcf import BYTES_MAX
+from p2pledger.gateway.access.query import Enquiry
+from p2pledger.gateway.auth.scopes import Deed
+from p2pledger.gateway.backends.overlay_write import RESOURCE_BYTES_MAX, OverlayWriting, Stored
+from p2pledger.gateway.backends.vault_write import VaultWriting
+from p2pledger.gateway.bundles import Writer
+from p2pledger.gateway.http.errors import NO_METHOD, Ended, Fault
+from p2pledger.gateway.http.limits import hold
+from p2pledger.gateway.http.middleware import Gate, Handler, HttpReply
+from p2pledger.gateway.r4 import Interface
+from p2pledger.gateway.requests import name_in, require
+from p2pledger.gateway.routes.batch import Batches
+from p2pledger.gateway.routes.consents import ConsentDesk, waits
+from p2pledger.gateway.sent_bundles import SentBundle, kind_of
+
+_TOO_LONG = Fault(413, "too-costly", "The request is too long.")
+Enquire = Callable[[Request, str | None, Deed], Awaitable[Enquiry]]
+"""Who asks, with a scope for it; without a type each record is looked at later. Raises Ended."""
+
+
+class Routed(Protocol):
+    """A part of the interface that has routes of its own."""
+
+    def routes(self, path: str, door: Gate, enquire: Enquire) -> list[Route]:
+        """Below a path."""
+
+
+class ReadOnly:
+    """Where no records are changed; those that come here have been refused already, as the interface has none."""
+
+    async def offered(self, interface: Interface) -> Interface:
+        """All of it."""
+        return interface
+
+    async def create(self, enquiry: Enquiry, resource_type: str, data: bytes) -> Stored:
+        raise Ended(NO_METHOD)
+
+    async def update(
+        self, enquiry: Enquiry, resource_type: str, identifier: str, data: bytes, match: str | None
+    ) -> Stored:
+        raise Ended(NO_METHOD)
+
+    async def transact(self, enquiry: Enquiry, data: bytes) -> bytes:
+        raise Ended(NO_METHOD)
+
+
+@dataclass(frozen=True, slots=True)
+class Writing:
+    """The changing half of the interface."""
+
+    interface: Interface
+    enquire: Enquire
+    consents: ConsentDesk
+    writer: Writer
+    records: OverlayWriting | VaultWriting | ReadOnly
+    batches: Batches
+
+    def routes(self, path: str, door: Gate) -> list[Route]:
+        """Beside those that read."""
+        handlers: list[tuple[str, str, Handler]] = [
+            ("GET", "/Consent/{id}/$draft", self.draft),
+            ("GET", "/Consent/{id}", self.consent),
+            ("POST", "/", self.transact),
+            ("POST", "/{type}", self.create),
+            ("PUT", "/{type}/{id}", self.update),
+            ("DELETE", "/{type}/{id}", self.delete),
+        ]
+        if path:
+            handlers.append(("POST", "", self.transact))
+        return [Route(path + where, door.to(handler, where), methods=[method]) for method, where, handler in handlers]
+
+    async def consent(self, request: Request) -> HttpReply:
+        enquiry = await self.enquire(request, "Consent", "r")
+        return HttpReply(self.writer.resource(await self.consents.read(enquiry, request.path_params["id"])))
+
+    async def draft(self, request: Request) -> HttpReply:
+        """For `p2pledger tx sign`."""
+        enquiry = await self.enquire(request, "Consent", "r")
+        text = await self.consents.draft(enquiry, request.path_params["id"])
+        return HttpReply(text.encode(), media_type="application/json")
+
+    async def create(self, request: Request) -> HttpReply:
+        kind = request.path_params["type"]
+        require(self.interface, kind, "create")
+        if kind == "Consent":
+            return await self._proposed(request, None)
+        enquiry = await self.enquire(request, kind, "c")
+        stored = await self.records.create(enquiry, kind, await body_of(request, RESOURCE_BYTES_MAX))
+        where = {} if stored.identifier is None else {"Location": self.writer.url((kind, stored.identifier))}
+        return HttpReply(b"", {**where, **_tag(stored)}, status=201)
+
+    async def transact(self, request: Request) -> HttpReply:
+        """All of a Bundle or nothing; of a batch each request by itself."""
+        enquiry = await self.enquire(request, None, "c")
+        data = await body_of(request, RESOURCE_BYTES_MAX)
+        if kind_of(data) == "batch":
+            return HttpReply(await self.batches.answer(request, SentBundle.parse(data).entry))
+        return HttpReply(await self.records.transact(enquiry, data))
+
+    async def update(self, request: Request) -> HttpReply:
+        kind, identifier = request.path_params["type"], name_in(request.path_params["id"])
+        require(self.interface, kind, "update")
+        if kind == "Consent":
+            return await self._proposed(request, identifier)
+        enquiry, match = await self.enquire(request, kind, "u"), request.headers.get("if-match")
+        data = await body_of(request, RESOURCE_BYTES_MAX)
+        return HttpReply(b"", _tag(await self.records.update(enquiry, kind, identifier, data, match)))
+
+    async def delete(self, request: Request) -> HttpReply:
+        require(self.interface, request.path_params["type"], "delete")
+        await self.consents.end(await self.enquire(request, "Consent", "d"), request.path_params["id"])
+        return HttpReply(waits(), status=202)
+
+    async def _proposed(self, request: Request, replaced: str | None) -> HttpReply:
+        """A changed consent has an id of its own: what was signed stays as it was."""
+        enquiry = await self.enquire(request, "Consent", "c" if replaced is None else "u")
+        made = await self.consents.propose(enquiry, await body_of(request, BYTES_MAX), replaced)
+        if made is None:
+            return HttpReply(waits(), status=202)
+        where = self.writer.url(("Consent", str(made.resource["id"])))
+        return HttpReply(self.writer.resource(made), {"Location": where}, status=201 if replaced is None else 202)
+
+
+def _tag(stored: Stored) -> dict[str, str]:
+    return {} if stored.tag is None else {"ETag": stored.tag}
+
+
+async def body_of(request: Request, most: int) -> bytes:
+    """Raises Ended for more bytes than that, and as `hold` does."""
+    body = bytearray()
+    async for chunk in request.stream():
+        hold(len(chunk))
+        body += chunk
+        if len(body) > most:
+            raise Ended(_TOO_LONG)
+    return bytes(body)

@@ -1,0 +1,254 @@
+"""Puts the gateway together: from its folder to everything that a request needs."""
+
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field, replace
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+from time import time
+
+import httpx2
+import structlog
+import trio
+from prometheus_client import CollectorRegistry
+
+from p2pledger.chain.genesis import Founding
+from p2pledger.client.epochs import Epochs
+from p2pledger.client.ledger import LedgerClient, open_ledger
+from p2pledger.client.links import Node, named
+from p2pledger.client.organisations import KeyedMember
+from p2pledger.client.timeouts import Patience
+from p2pledger.custodian.client import HouseOffice
+from p2pledger.custodian.ingest.labelling import Judges
+from p2pledger.gateway.access.cached_directory import SteadyOffice
+from p2pledger.gateway.access.chart_labels import ChartContext
+from p2pledger.gateway.access.coalescing import SharedAccesses
+from p2pledger.gateway.access.decisions import Decisions
+from p2pledger.gateway.access.handles import Marking
+from p2pledger.gateway.access.journal import Journal
+from p2pledger.gateway.access.ledgers import Ledgers
+from p2pledger.gateway.access.member_directory import FrontDesk
+from p2pledger.gateway.access.query import RecordReading
+from p2pledger.gateway.auth.role_limits import Remits
+from p2pledger.gateway.auth.staff_keys import GATEWAY, StaffKeys
+from p2pledger.gateway.auth.tokens import Provider
+from p2pledger.gateway.backends.failover import Failover, FailoverLinks
+from p2pledger.gateway.backends.overlay import OverlayReading
+from p2pledger.gateway.backends.overlay_write import OverlayWriting
+from p2pledger.gateway.backends.vault_read import VaultHouse, VaultReading
+from p2pledger.gateway.backends.vault_sessions import VaultSessions
+from p2pledger.gateway.backends.vault_write import ChainRules, VaultWriting
+from p2pledger.gateway.bundles import Cursors, Writer
+from p2pledger.gateway.config import GatewayConfig, OverlaySection
+from p2pledger.gateway.federation.client import OtherHouse, OtherHouseReading
+from p2pledger.gateway.federation.server import GuestDesk
+from p2pledger.gateway.folder import LABELS, STAFF
+from p2pledger.gateway.http.client import client, get
+from p2pledger.gateway.http.errors import NO_PROVIDER, Ended
+from p2pledger.gateway.r4 import ELSEWHERE, OVERLAY, VAULT
+from p2pledger.gateway.routes.export import ExportDesk
+from p2pledger.gateway.routes.export_files import ExportFolder
+from p2pledger.gateway.routes.export_jobs import Exports
+from p2pledger.gateway.routes.pix import PixDesk
+from p2pledger.gateway.routes.read import Elsewhere, Fhir
+from p2pledger.gateway.routes.subscription import SubscriptionDesk
+from p2pledger.gateway.routes.subscription_sender import Teller
+from p2pledger.gateway.routes.subscription_store import SubscriptionFolder, allowed_by
+from p2pledger.gateway.routes.summary import EmergencyDesk
+from p2pledger.gateway.routes.write import Routed
+from p2pledger.gateway.upstream import Upstream
+from p2pledger.node.home.home import load_seed
+from p2pledger.primitives.errors import ConfigError, P2PLedgerError
+from p2pledger.vault.connection import VaultAddress
+from p2pledger.vault.links import VaultLinks
+from p2pledger.wallet.consents import ConsentCard
+
+_SIGNED_FOR_S = 23 * 3600.0
+"""A signature may wait a day; clocks differ."""
+_log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class Neighbour:
+    """Another house whose vault is read."""
+
+    name: str
+    organisation: bytes
+    office: VaultAddress
+    people: str
+
+
+@dataclass(frozen=True, slots=True)
+class GatewaySetup:
+    """One member's gateway: its folder, and whom it asks."""
+
+    folder: Path
+    config: GatewayConfig
+    founding: Founding
+    card: KeyedMember
+    """The member's; from the directory where it joined later."""
+    nodes: Sequence[Node]
+    """Our own first."""
+    office: VaultAddress
+    custodians: Sequence[Neighbour] = ()
+    houses: Sequence[OtherHouse] = ()
+    welcome: frozenset[bytes] = frozenset()
+    """Organisations whose people may ask here."""
+    now_s: Callable[[], float] = time
+    stand_ins: Mapping[bytes, VaultAddress] = field(default_factory=dict)
+    """By the organisation for which each serves."""
+
+    def staff_keys(self) -> StaffKeys:
+        """Raises ConfigError."""
+        return StaffKeys(load_seed(self.folder / STAFF), self.card.organisation)
+
+    def judges(self) -> Judges:
+        """Raises InvalidInput for a table of labels that is none."""
+        return Judges.of_folder(self.folder / LABELS)
+
+    def upstream(self, http: httpx2.AsyncClient, settings: OverlaySection) -> Upstream:
+        """The server behind; raises ConfigError for a file that cannot be read."""
+        authorization, name = None, settings.authorization
+        try:
+            authorization = (self.folder / name).read_text().strip() if name else None
+        except OSError as error:
+            raise ConfigError(f"overlay.authorization = {name!r} cannot be read: {error.strerror}") from error
+        return Upstream(http, settings.upstream.rstrip("/"), authorization, self.config.limits.records)
+
+
+@dataclass(frozen=True, slots=True)
+class Running:
+    """What a running gateway consists of."""
+
+    fhir: Fhir
+    desk: FrontDesk
+    ledger: LedgerClient
+    """In the gateway's own name."""
+    journal: Journal
+    decisions: Decisions
+    upstream: Upstream | None
+    registry: CollectorRegistry
+    exports: Exports
+    teller: Teller
+
+
+@asynccontextmanager
+async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
+    """All parts, with their connections; raises ConfigError."""
+    config, limits = house.config, house.config.limits
+    staff_keys, judges, journal = house.staff_keys(), house.judges(), Journal(house.folder / "journal")
+    own = staff_keys.persona("", GATEWAY)
+    epochs = Epochs(house.founding, house.folder / "passages")
+    hasty = Patience(silence_s=limits.decision_s, total_s=limits.decision_s, expiry_s=_SIGNED_FOR_S)
+    async with (
+        open_ledger(house.founding, house.nodes, own.signing, hasty, house.now_s, epochs=epochs) as ledger,
+        client(limits.upstream_s) as http,
+        trio.open_nursery() as nursery,
+    ):
+        links = FailoverLinks(nursery, house.founding.chain, own.signing)
+        office = SteadyOffice(links, house.office, house.card.organisation)
+        upstream = None if config.overlay is None else house.upstream(http, config.overlay)
+        people = config.vault.people
+        if config.mode == "overlay" and config.overlay is not None and upstream is not None:
+            people = config.overlay.people or upstream.base
+        marking = Marking(office.organisation, judges, office.handles)
+        desk = FrontDesk(office, house.card.account, ledger, staff_keys, marking, people)
+        nursery.start_soon(_enter, desk, staff_keys)
+        ledgers = Ledgers(ledger)
+        decisions = Decisions(ledgers, journal, named(house.nodes, house.founding)[0])
+        records: RecordReading
+        changes: OverlayWriting | VaultWriting
+        base = config.base.rstrip("/")
+        writer, guests = Writer(base, None if upstream is None else upstream.base), list[Routed]()
+        if config.mode == "overlay" and upstream is not None:
+            context = ChartContext(upstream, judges, nursery)
+            records = OverlayReading(upstream, desk, decisions, context, SharedAccesses(decisions))
+            changes = OverlayWriting(upstream, desk, records, base)
+            if house.welcome:
+                guests.append(GuestDesk(upstream, desk, context, writer, house.welcome, staff_keys.offer_key()))
+        else:
+            houses = list(_custodians(house, links, office))
+            records = VaultReading(houses, desk, VaultSessions(house.founding.chain, ledgers, decisions))
+            changes = VaultWriting(desk, records, ChainRules(ledger))
+        interface = OVERLAY if config.mode == "overlay" else VAULT
+        exports = Exports(ExportFolder(house.folder / "exports", house.now_s), records, writer, nursery, house.now_s)
+        told = SubscriptionFolder(house.folder / "subscriptions")
+        teller = Teller(told, desk, http, allowed_by(config.subscriptions), house.now_s)
+        guests += [EmergencyDesk(desk, decisions), PixDesk(desk, records, writer)]
+        beside: list[Routed] = [ExportDesk(exports, interface, writer), *guests]
+        if config.subscriptions:
+            interface = interface.with_subscriptions()
+            beside.append(SubscriptionDesk(teller, writer))
+        fhir = Fhir(
+            base=base,
+            interface=interface,
+            provider=Provider(config.tokens, partial(_fetched, http), house.now_s, config.services),
+            desk=desk,
+            records=records,
+            changes=changes,
+            writer=writer,
+            cursors=Cursors(staff_keys.cursor_key()),
+            started=datetime.now(UTC).isoformat(timespec="seconds"),
+            now_s=house.now_s,
+            remits=Remits.of(config),
+        )
+        beside += [_elsewhere(fhir, one, OtherHouseReading(one, desk, decisions, http)) for one in house.houses]
+        fhir = replace(fhir, beside=beside)
+        yield Running(fhir, desk, ledger, journal, decisions, upstream, CollectorRegistry(), exports, teller)
+        nursery.cancel_scope.cancel()
+
+
+def _custodians(house: GatewaySetup, links: FailoverLinks, own: HouseOffice) -> Iterator[VaultHouse]:
+    """Ours first. Stand-ins become known to the links; a request has time left for them, and for the other houses."""
+    request_s = house.config.limits.request_s
+    found = [VaultHouse(own, house.card.name, house.config.vault.people)]
+    for other in house.custodians:
+        office = HouseOffice(links, other.office, other.organisation)
+        found.append(VaultHouse(office, other.name, other.people, patience_s=0.7 * request_s))
+    for one in found:
+        whose, address = one.office.organisation, one.office.address
+        if whose in house.stand_ins:
+            links.failovers[address] = Failover(whose, house.stand_ins[whose], patience_s=0.3 * request_s)
+        yield replace(one, failover=links.failovers.get(address))
+
+
+async def _fetched(http: httpx2.AsyncClient, url: str) -> bytes:
+    """What the identity provider has there. Raises NO_PROVIDER."""
+    status, body = await get(http, url, {"Accept": "application/json"}, NO_PROVIDER)
+    if status != 200:
+        raise Ended(NO_PROVIDER)
+    return body
+
+
+def _elsewhere(fhir: Fhir, other: OtherHouse, records: OtherHouseReading) -> Elsewhere:
+    """The same people, asking another house."""
+    base = f"{fhir.base}/at/{other.name}"
+    writer = Writer(base, other.base)
+    there = replace(fhir, base=base, interface=ELSEWHERE, records=records, changes=None, writer=writer)
+    return Elsewhere(other.name, there)
+
+
+@asynccontextmanager
+async def office_of(house: GatewaySetup) -> AsyncIterator[HouseOffice]:
+    """The house's office, asked in the gateway's name."""
+    own = house.staff_keys().persona("", GATEWAY)
+    async with trio.open_nursery() as nursery:
+        links = VaultLinks(nursery, house.founding.chain, own.signing)
+        yield HouseOffice(links, house.office, house.card.organisation)
+        nursery.cancel_scope.cancel()
+
+
+async def hand_over(house: GatewaySetup, cards: Sequence[ConsentCard]) -> None:
+    """Consent cards to the house's office. Raises Rejected for one that belongs to no consent, Unavailable."""
+    async with office_of(house) as office:
+        for card in cards:
+            await office.keep_card(card)
+
+
+async def _enter(desk: FrontDesk, staff_keys: StaffKeys) -> None:
+    """Nodes give those whom they do not know little of their time."""
+    try:
+        await desk.enrol(staff_keys.persona("", GATEWAY), GATEWAY, staff_keys.attestation("", GATEWAY))
+    except P2PLedgerError as error:
+        _log.warning("gateway_not_enrolled", reason=str(error))

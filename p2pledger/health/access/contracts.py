@@ -1,0 +1,294 @@
+"""Access requests: is the reader who it says, what do the patient's consents say, and the line that remains.
+
+A denial is a success of the contract: it is written down like a permission (F-01). Refused, and so without a line,
+are only requests that cannot be about anything: an unknown patient, a used id, a key that is not the reader's.
+"""
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from p2pledger.execution.contract import Call, Contracts, Outcome
+from p2pledger.health import parameters, state_keys
+from p2pledger.health.access import break_glass, log, quotas
+from p2pledger.health.consent import contracts as consent_contracts
+from p2pledger.health.consent import evaluator, proxies
+from p2pledger.health.consent.contracts import AccessRequest, Consent, pop_bytes
+from p2pledger.health.consent.evaluator import Decision, Reader, Setting
+from p2pledger.health.consent.purposes import Purpose
+from p2pledger.health.identity import credentials, directory, guardian_state
+from p2pledger.health.identity.credentials import Credential
+from p2pledger.health.identity.directory import Identity, Organisation
+from p2pledger.health.vocabulary import BasisKind
+from p2pledger.primitives import limits
+from p2pledger.primitives.codec import Record, Value, decode, encode
+from p2pledger.primitives.errors import Code, Refused
+from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32, ChainId, Height
+from p2pledger.primitives.signatures import Check
+from p2pledger.state.memory import remembered
+from p2pledger.state.view import StateView
+
+
+class AccessDecided(Record, frozen=True, tag=30):
+    """An access was allowed or denied; either way the patient's log has a line about it (F-01)."""
+
+    access_id: Bytes16
+    pid: Bytes16
+    decision: int
+    """A `Code`: OK = ALLOWED; any other: DENIED for that reason."""
+    basis: BasisKind
+    consent_id: Bytes16 | None
+    purpose: Purpose
+    sequence: U64
+    """Of the line in the patient's log."""
+    line_hash: Bytes32
+
+    @property
+    def is_allowed(self) -> bool:
+        return self.decision == 0
+
+
+class Access(Record, frozen=True):
+    """A decided access, for those who release shares."""
+
+    request: AccessRequest
+    author: AccountKey
+    height: Height
+    decision: int
+    basis: BasisKind
+    consent_id: Bytes16 | None
+    cosigners: tuple[AccountKey, ...] = ()
+    """Who has signed the request too: broken glass is judged by them again before each release."""
+
+
+def request_access(operation: AccessRequest, call: Call, state: StateView) -> Outcome:
+    """Decide and write it down; refused as `require_askable` says."""
+    require_askable(operation, call, state)
+    decision = evaluate(operation, call.author, call.time_ms, state, call.cosigners)
+    return written_down(operation, decision, call, state)
+
+
+def require_askable(operation: AccessRequest, call: Call, state: StateView) -> None:
+    """Demand a request that can be decided.
+
+    Raises Refused: E_QUOTA (too many refusals lately), E_NOT_FOUND (unknown pid), E_DUP (used id), E_POP, E_FORMAT
+    (months).
+    """
+    is_used_up = quotas.is_used_up(call.author, call.time_ms, state)
+    if is_used_up and not is_emergency((operation,), call.author, call.time_ms, state):
+        raise Refused(Code.E_QUOTA)
+    patient = directory.identity_of(operation.pid, state)
+    if patient is None or patient.kind != "patient":
+        raise Refused(Code.E_NOT_FOUND)
+    if state.get(state_keys.access(operation.access_id)) is not None:
+        raise Refused(Code.E_DUP)
+    if operation.months is not None and operation.months[0] > operation.months[1]:
+        raise Refused(Code.E_FORMAT)
+    if not call.is_proven(*proof_in(operation, call.chain, call.author)):
+        raise Refused(Code.E_POP)
+
+
+def proof_in(operation: AccessRequest, chain: ChainId, author: AccountKey) -> Check:
+    """That the author has the ephemeral key made for this request."""
+    ephemeral, scope = operation.reader_eph_x25519, operation.scope_commit
+    return author, pop_bytes(chain, ephemeral, operation.access_id, scope), operation.pop
+
+
+def evaluate(
+    request: AccessRequest, author: AccountKey, time_ms: int, state: StateView, cosigners: Sequence[AccountKey] = ()
+) -> Decision:
+    """The decision on this state at this block time; changes nothing, and counts no use."""
+    patient = directory.identity_of(request.pid, state)
+    if patient is not None and patient.key == author:
+        return _of_owner(request, time_ms, state)
+    if request.purpose in proxies.READING and _is_proxy(request, author, time_ms, state):
+        return Decision(Code.OK, "proxy")
+    reader = reader_of(request, author, time_ms, state, cosigners)
+    if isinstance(reader, Code):
+        return Decision(reader, "none")
+    setting = Setting(parameters.of(state).default_policy, time_ms, proxies.is_deceased(request.pid, state))
+    return evaluator.decide(request, reader, consents_for(request, state), setting)
+
+
+def _of_owner(request: AccessRequest, time_ms: int, state: StateView) -> Decision:
+    """F-12: patients read their own without anybody's leave, as patients and as nothing else.
+
+    F-25: not with a key that guardians call stolen.
+    """
+    if guardian_state.is_frozen(request.pid, time_ms, state):
+        return Decision(Code.E_FROZEN, "none")
+    if proxies.is_deceased(request.pid, state):
+        return Decision(Code.E_DECEASED, "none")
+    if request.purpose == "PATRQT":
+        return Decision(Code.OK, "owner")
+    return Decision(Code.E_PURPOSE, "none")
+
+
+def _is_proxy(request: AccessRequest, author: AccountKey, time_ms: int, state: StateView) -> bool:
+    """F-30: whether the author may read for the patient, from the house that it belongs to."""
+    identity = directory.identity_by_key(author, state)
+    is_at_home = identity is not None and identity.organisation == request.organisation
+    return is_at_home and proxies.acting(request.pid, author, "read", time_ms, state) is not None
+
+
+def is_emergency(operations: Sequence[Record], author: AccountKey, time_ms: int, state: StateView) -> bool:
+    """Whether this is broken glass by somebody who may break it: no quota stands in its way."""
+    for operation in operations:
+        if not isinstance(operation, AccessRequest) or operation.purpose != "BTG":
+            return False
+        reader = reader_of(operation, author, time_ms, state)
+        if isinstance(reader, Code) or not reader.may_break_glass:
+            return False
+    return True
+
+
+def reader_of(
+    request: AccessRequest, author: AccountKey, time_ms: int, state: StateView, cosigners: Sequence[AccountKey] = ()
+) -> Reader | Code:
+    """What the directory proves about the author, or why it may not read at all: the code of the denial.
+
+    E_UNKNOWN_ACTOR where the key is no current key of one of that organisation's people, E_SUSPENDED where person or
+    organisation is not active, E_CREDENTIAL without a credential that is valid at this time.
+    """
+    person = _employee(author, state)
+    if person is None:
+        return Code.E_UNKNOWN_ACTOR
+    identity, organisation = person.identity, person.organisation
+    if identity.organisation != request.organisation:
+        return Code.E_UNKNOWN_ACTOR
+    if identity.is_suspended or not organisation.is_active:
+        return Code.E_SUSPENDED
+    valid = [held for held in person.held if held.is_valid(time_ms)]
+    if not valid:
+        return Code.E_CREDENTIAL
+    reader = person.reader if len(valid) == len(person.held) else _reader(identity, valid)
+    if cosigners and any(_is_colleague(key, identity, time_ms, state) for key in cosigners):
+        return replace(reader, has_second_factor=True)
+    return reader
+
+
+class _Employee(Value, frozen=True):
+    """What the directory says of one of an organisation's people, whatever the time."""
+
+    identity: Identity
+    organisation: Organisation
+    held: tuple[Credential, ...]
+    reader: Reader
+    """While all of these are valid."""
+
+
+@remembered
+def _employee(author: AccountKey, state: StateView) -> _Employee | None:
+    identity = directory.identity_by_key(author, state)
+    if identity is None or identity.kind == "patient":
+        return None
+    organisation = directory.organisation_of(identity.organisation, state)
+    assert organisation is not None, "an identity's organisation was registered before it"
+    held = credentials.credentials_of(identity.did, state)
+    return _Employee(identity, organisation, held, _reader(identity, held))
+
+
+def _reader(identity: Identity, valid: Sequence[Credential]) -> Reader:
+    groups = [group for held in valid for group in held.groups]
+    return Reader(
+        did=identity.did,
+        organisation=identity.organisation,
+        roles=tuple(held.role for held in valid),
+        groups=tuple(group.handle for group in groups),
+        may_break_glass=any(group.is_break_glass for group in groups),
+    )
+
+
+def _is_colleague(key: AccountKey, reader: Identity, time_ms: int, state: StateView) -> bool:
+    """F-15: whether a cosigner is the reader's house itself, or another of its people with a valid credential."""
+    organisation = directory.organisation_by_key(key, state)
+    if organisation is not None:
+        return organisation.is_active and organisation.id == reader.organisation
+    other = directory.identity_by_key(key, state)
+    if other is None or other.is_suspended or other.did == reader.did:
+        return False
+    held = credentials.credentials_of(other.did, state)
+    return other.organisation == reader.organisation and any(credential.is_valid(time_ms) for credential in held)
+
+
+def consents_for(request: AccessRequest, state: StateView) -> list[Consent]:
+    """Those that can matter: the named one, or all where none is named or glass is broken."""
+    if request.basis is None or request.purpose == "BTG":
+        return consent_contracts.load_all(request.pid, state)
+    named = consent_contracts.load(request.pid, request.basis, state)
+    return [] if named is None else [named]
+
+
+def written_down(request: AccessRequest, decision: Decision, call: Call, state: StateView) -> Outcome:
+    """The line of the patient's log, and what follows from the decision."""
+    identity = directory.identity_by_key(call.author, state)
+    before, code = log.head(request.pid, state), int(decision.code)
+    line = log.LogLine(
+        pid=request.pid,
+        sequence=before.count + 1,
+        previous=before.hash,
+        height=call.height,
+        time_ms=call.time_ms,
+        transaction=call.transaction,
+        access_id=request.access_id,
+        reader=call.author,
+        actor=None if identity is None else identity.did,
+        organisation=request.organisation,
+        purpose=request.purpose,
+        decision=code,
+        basis=decision.basis,
+        consent_id=decision.consent_id,
+        compartments=request.compartments,
+        labels=request.labels,
+        n_records=request.n_records,
+        scope_commit=request.scope_commit,
+        reason_commit=request.reason_commit,
+    )
+    writes, line_hash = log.append(line, before)
+    access = Access(request, call.author, call.height, code, decision.basis, decision.consent_id, call.cosigners)
+    event = AccessDecided(
+        request.access_id,
+        request.pid,
+        code,
+        decision.basis,
+        decision.consent_id,
+        request.purpose,
+        line.sequence,
+        line_hash,
+    )
+    writes[state_keys.access(request.access_id)] = encode(access)
+    if code:
+        return Outcome({**writes, **quotas.counted(call.author, call.time_ms, state)}, [encode(event)])
+    if identity is None or decision.basis in ("owner", "proxy"):
+        return Outcome(writes, [encode(event)])
+    use = break_glass.allowed(break_glass.Use(request, identity.did, line.sequence), call, state)
+    writes.update(_use(request, decision, state))
+    writes.update(use.writes)
+    return Outcome(writes, [encode(event), *use.events])
+
+
+def _use(request: AccessRequest, decision: Decision, state: StateView) -> dict[bytes, bytes | None]:
+    """Count an allowed access under its consent; a consent without a limit is left as it is."""
+    if decision.consent_id is None:
+        return {}
+    basis = consent_contracts.load(request.pid, decision.consent_id, state)
+    assert basis is not None, "a decision rests on a consent that is there"
+    if not basis.terms.max_uses:
+        return {}
+    return {state_keys.consent(request.pid, decision.consent_id): encode(consent_contracts.used(basis))}
+
+
+def access_of(access_id: bytes, state: StateView) -> Access | None:
+    """A decided access by id."""
+    data = state.get(state_keys.access(access_id))
+    return None if data is None else decode_access(data)
+
+
+def decode_access(data: bytes) -> Access:
+    """The state value under `keys.access`."""
+    return decode(Access, data, limits.STATE_VALUE_BYTES_MAX)
+
+
+CONTRACTS: Contracts = {
+    AccessRequest: request_access,
+}

@@ -1,0 +1,1 @@
+"""Contracts for organisations and people: registration, credentials, guardians and key recovery."""

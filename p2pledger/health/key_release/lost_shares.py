@@ -1,0 +1,53 @@
+"""What would open for nobody if other validators had seats: known before anybody votes on them."""
+
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass
+
+from p2pledger.execution import validator_set
+from p2pledger.health.key_release import deposit_usage, deposits
+from p2pledger.health.key_release.deposits import DepositTable
+from p2pledger.health.threshold_key import contracts as threshold_key_contracts
+from p2pledger.health.threshold_key.contracts import ActiveKey
+from p2pledger.primitives.ids import Bytes16, ValidatorId
+from p2pledger.state.view import StateView
+
+
+@dataclass(frozen=True, slots=True)
+class LostShares:
+    """What t holders with seats can open now, and could not any more."""
+
+    joint_keys: tuple[int, ...]
+    """By key epoch. The holders renew their shares among those who have seats; then nothing is lost."""
+    records: Mapping[Bytes16, int]
+    """How many with one-time secrets, by custodian: it seals them anew."""
+
+
+def lost(
+    before: Collection[bytes],
+    after: Collection[bytes],
+    active: Iterable[ActiveKey],
+    tables: Iterable[DepositTable],
+    uses: Mapping[Bytes16, Mapping[int, int]],
+) -> LostShares:
+    """By who has a seat, who is to have one, all joint keys, and the deposit tables that custodians' records need."""
+
+    def loses(holders: tuple[bytes, ...], threshold: int) -> bool:
+        return len(set(holders) & set(after)) < threshold <= len(set(holders) & set(before))
+
+    shut = {table.number for table in tables if loses(table.holders, table.threshold)}
+    records = {custodian: sum(used[table] for table in shut & used.keys()) for custodian, used in uses.items()}
+    return LostShares(
+        tuple(one.key.key_epoch for one in active if loses(one.holders, one.key.threshold)),
+        {custodian: count for custodian, count in records.items() if count},
+    )
+
+
+def lost_in(state: StateView, after: Collection[ValidatorId]) -> LostShares:
+    """By this state."""
+    uses = deposit_usage.uses(state)
+    tables = []
+    for number in sorted({number for used in uses.values() for number in used}):
+        table = deposits.table_of(number, state)
+        assert table is not None, f"deposit table {number} is used"
+        tables.append(table)
+    return lost(validator_set.members(state), after, threshold_key_contracts.active_keys(state), tables, uses)

@@ -1,0 +1,226 @@
+"""All that members and patients can ask of the health layer under any rules, and all that its receipts report.
+
+Each topic owns its operations, events and contracts; which of them a chain has is for its rules to say (`rules/`). A
+kind is told apart by a number (`tag`) that never changes. No field can hold free text: there are fixed-size bytes,
+numbers, codes from closed lists, and the public names of organisations (F-29). Whatever describes a person stays
+outside and is named here by a hash or a random handle.
+"""
+
+from collections.abc import Iterable
+from functools import reduce
+from operator import or_
+from typing import TypeAlias, get_args
+
+from p2pledger.execution import governance
+from p2pledger.execution.evidence import EquivocationRecorded, ValidatorEvidence
+from p2pledger.health import pruning, trials, vitals
+from p2pledger.health.access import break_glass, emergency
+from p2pledger.health.access import contracts as access_contracts
+from p2pledger.health.consent import contracts as consent_contracts
+from p2pledger.health.consent import proxies
+from p2pledger.health.identity import (
+    credentials,
+    directory,
+    guardian_state,
+    guardians,
+    membership,
+    recovery,
+    stolen_keys,
+)
+from p2pledger.health.key_release import deposits, release_receipts
+from p2pledger.health.medicines import contracts as medicines_contracts
+from p2pledger.health.medicines import trade_keys
+from p2pledger.health.records import batches, erasure, integrity, versions
+from p2pledger.health.threshold_key import contracts as threshold_key_contracts
+from p2pledger.primitives import limits
+from p2pledger.primitives.codec import Record, Shape, decode
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected
+
+Operation: TypeAlias = (
+    directory.OrganisationRegister
+    | directory.IdentityRegister
+    | directory.KeyRotate
+    | directory.IdentitySuspend
+    | directory.IdentityResume
+    | credentials.CredentialIssue
+    | credentials.CredentialRevoke
+    | stolen_keys.KeyRevoke
+    | stolen_keys.IdentityRekey
+    | membership.OrganisationSuspend
+    | membership.OrganisationResume
+    | membership.OrganisationKeyRotate
+    | membership.OrganisationRekey
+    | batches.RecordBatch
+    | consent_contracts.ConsentGrant
+    | consent_contracts.ConsentRevoke
+    | consent_contracts.AccessRequest
+    | proxies.ProxyGrant
+    | proxies.ProxyRevoke
+    | proxies.DeceasedMark
+    | break_glass.BtgReview
+    | integrity.IntegrityAlert
+    | emergency.EmergencyAnchor
+    | threshold_key_contracts.LtsInit
+    | threshold_key_contracts.LtsDeal
+    | threshold_key_contracts.LtsComplaint
+    | threshold_key_contracts.LtsJustify
+    | threshold_key_contracts.LtsActivate
+    | deposits.DepositKey
+    | deposits.DepositAck
+    | release_receipts.ReleaseReceipt
+    | guardian_state.GuardianSet
+    | guardian_state.RecoveryStart
+    | guardian_state.RecoveryVeto
+    | guardian_state.RecoveryFinalize
+    | guardian_state.Freeze
+    | guardian_state.Unfreeze
+    | pruning.Prune
+    | erasure.EraseRequest
+    | erasure.EraseDecision
+    | erasure.EraseCertificate
+    | erasure.HolderRegister
+    | versions.RecordSupersede
+    | trade_keys.TradeKeyOpen
+    | trade_keys.TradeKeyStop
+    | medicines_contracts.ProductRegister
+    | medicines_contracts.UnitsCommission
+    | medicines_contracts.UnitsMove
+    | medicines_contracts.PackPut
+    | medicines_contracts.PackShip
+    | medicines_contracts.PackShipVoid
+    | medicines_contracts.PackReceive
+    | medicines_contracts.UnitsDispense
+    | medicines_contracts.UnitsEnd
+    | medicines_contracts.UnitsHold
+    | medicines_contracts.UnitSuspect
+    | medicines_contracts.LotRecall
+    | vitals.VitalsAnchor
+    | trials.StudyRegister
+    | trials.StudyAmend
+    | trials.StudyAdvance
+    | trials.DataCut
+    | trials.AnalysisRun
+)
+AnyOperation: TypeAlias = Operation | ValidatorEvidence | governance.Operation
+"""What transactions of this chain consist of: the health layer's operations and the ledger's own."""
+
+Event: TypeAlias = (
+    directory.OrganisationRegistered
+    | directory.IdentityRegistered
+    | directory.KeyRotated
+    | directory.IdentitySuspended
+    | directory.IdentityResumed
+    | credentials.CredentialIssued
+    | credentials.CredentialRevoked
+    | stolen_keys.KeyRevoked
+    | stolen_keys.IdentityRekeyed
+    | membership.OrganisationSuspended
+    | membership.OrganisationResumed
+    | membership.OrganisationKeyChanged
+    | batches.BatchRecorded
+    | consent_contracts.ConsentGranted
+    | consent_contracts.ConsentRevoked
+    | access_contracts.AccessDecided
+    | proxies.ProxyGranted
+    | proxies.ProxyRevoked
+    | proxies.DeceasedMarked
+    | break_glass.BreakGlassReviewed
+    | break_glass.BreakGlassUsed
+    | emergency.EmergencyAnchored
+    | break_glass.BreakGlassRateExceeded
+    | integrity.IntegrityAlerted
+    | threshold_key_contracts.CeremonyMoved
+    | threshold_key_contracts.JointKeyActivated
+    | release_receipts.SharesReleased
+    | deposits.DepositTableMade
+    | deposits.DepositAcknowledged
+    | guardians.GuardiansChanged
+    | recovery.RecoveryStarted
+    | recovery.RecoveryVetoed
+    | recovery.RecoveryFinalized
+    | guardians.PatientFrozen
+    | guardians.PatientUnfrozen
+    | pruning.PruningApproved
+    | erasure.ErasureRequested
+    | erasure.ErasureDecided
+    | erasure.ErasureCertified
+    | erasure.HolderRegistered
+    | versions.RecordsSuperseded
+    | trade_keys.TradeKeyOpened
+    | trade_keys.TradeKeyStopped
+    | medicines_contracts.ProductRegistered
+    | medicines_contracts.UnitsCommissioned
+    | medicines_contracts.UnitsChanged
+    | medicines_contracts.PackMoved
+    | medicines_contracts.UnitSuspected
+    | medicines_contracts.LotRecalled
+    | vitals.VitalsAnchored
+    | trials.StudyChanged
+)
+AnyEvent: TypeAlias = Event | EquivocationRecorded | governance.Event
+"""What receipts of this chain report: the health layer's events and the ledger's own."""
+
+
+class Kinds:
+    """Some kinds of operations, and how a transaction that consists of them is read."""
+
+    def __init__(self, kinds: Iterable[type[Record]]) -> None:
+        known = tuple(kinds)
+        self._operations: Shape[tuple[AnyOperation, ...]] = Shape(tuple[reduce(or_, known), ...])  # type: ignore[misc]
+        self._tags = frozenset(kind.__struct_config__.tag for kind in known)
+
+    def decode(self, data: bytes) -> tuple[AnyOperation, ...]:
+        """The operations whose canonical bytes are `data`.
+
+        Raises Rejected: E_UNKNOWN_KIND (judged by the first operation), E_FORMAT, E_TOO_LARGE, E_ALONE.
+        """
+        try:
+            operations = decode(self._operations, data, limits.TRANSACTION_BYTES_MAX)
+        except InvalidInput as error:
+            raise self._reason(data, error) from error
+        _check_together(operations)
+        return operations
+
+    def _reason(self, data: bytes, error: InvalidInput) -> Rejected:
+        kind = _first_tag(data)
+        if kind is not None and kind not in self._tags:
+            return Rejected(Code.E_UNKNOWN_KIND, f"no operation has the number {kind}")
+        return Rejected(Code.E_FORMAT, str(error))
+
+
+def _check_together(operations: tuple[AnyOperation, ...]) -> None:
+    if not operations:
+        raise Rejected(Code.E_FORMAT, "a transaction without operations")
+    if len(operations) > limits.OPERATIONS_MAX:
+        raise Rejected(Code.E_TOO_LARGE, f"{len(operations)} operations, the limit is {limits.OPERATIONS_MAX}")
+    if len(operations) > 1 and consent_contracts.AccessRequest in map(type, operations):
+        raise Rejected(Code.E_ALONE, f"an access request among {len(operations)} operations; it must travel alone")
+
+
+_ALL = Kinds(get_args(AnyOperation))
+
+
+def decode_operations(data: bytes) -> tuple[AnyOperation, ...]:
+    """`Kinds.decode` for who reads transactions and judges none: whichever rules they fall under."""
+    return _ALL.decode(data)
+
+
+def _first_tag(data: bytes) -> int | None:
+    """The number of the first operation, from the heads of the two arrays around it; None if it is not there."""
+    rest = _after_array_head(data)
+    rest = None if rest is None else _after_array_head(rest)
+    return rest[0] if rest and rest[0] < 0x80 else None
+
+
+def _after_array_head(data: bytes) -> bytes | None:
+    if not data:
+        return None
+    if 0x90 <= data[0] <= 0x9F:
+        return data[1:]
+    return data[3:] if data[0] == 0xDC else None
+
+
+def decode_event(data: bytes) -> AnyEvent:
+    """The event whose canonical bytes are `data`; raises InvalidInput."""
+    event: AnyEvent = decode(AnyEvent, data, limits.STATE_VALUE_BYTES_MAX)  # type: ignore[arg-type]
+    return event

@@ -1,0 +1,38 @@
+"""New shares of a joint key after a change of members (G5): nobody waits for holders that have no seat any more."""
+
+from msgspec.structs import replace
+
+from p2pledger.execution import validator_set
+from p2pledger.execution.contract import Call, Contracts, Outcome
+from p2pledger.health import state_keys
+from p2pledger.health.threshold_key import contracts as threshold_key_contracts
+from p2pledger.health.threshold_key.contracts import CeremonyMoved, LtsDeal
+from p2pledger.primitives.codec import encode
+from p2pledger.state.view import StateView
+from p2pledger.threshold.dkg import Ceremony, Phase
+
+
+def deal(operation: LtsDeal, call: Call, state: StateView) -> Outcome:
+    """As under rules 1. The last one that can be expected also ends the phase, where enough have dealt."""
+    outcome = threshold_key_contracts.deal(operation, call, state)
+    where = state_keys.ceremony(operation.ceremony)
+    data = outcome.writes[where]
+    assert data is not None, "a deal deletes no ceremony"
+    ceremony = threshold_key_contracts.decode_ceremony(data)
+    if ceremony.phase != Phase.DEAL or not _has_all(ceremony, state):
+        return outcome
+    identifier, after = ceremony.id, replace(ceremony, phase=Phase.REPORT, since_ms=call.time_ms)
+    moved = CeremonyMoved(identifier.key_epoch, identifier.share_epoch, identifier.attempt, int(after.phase))
+    return Outcome({**outcome.writes, where: encode(after)}, [*outcome.events, encode(moved)])
+
+
+def _has_all(ceremony: Ceremony, state: StateView) -> bool:
+    """Whether all holders with seats have dealt, and are enough."""
+    members = validator_set.members(state)
+    seated = {index for index, dealer in enumerate(ceremony.dealers, start=1) if dealer in members}
+    return len(ceremony.dealt) >= ceremony.dealers_needed and seated.issubset(ceremony.dealt)
+
+
+CONTRACTS: Contracts = {
+    LtsDeal: deal,
+}

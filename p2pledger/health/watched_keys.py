@@ -1,0 +1,85 @@
+"""Which state keys concern a patient or an auditor. No contract asks this, so it is the same under all rules."""
+
+from collections.abc import Iterator
+from heapq import merge
+from itertools import islice
+
+from p2pledger.health import queries, state_keys
+from p2pledger.health.access import break_glass
+from p2pledger.health.identity import credentials, directory, guardian_state
+from p2pledger.health.records import erasure
+from p2pledger.health.threshold_key import contracts as threshold_key_contracts
+from p2pledger.primitives.ids import AccountKey, Bytes16
+from p2pledger.state.view import StateView
+
+DUE_MAX = 5_000
+"""Open reviews, and open erasures, of the whole consortium that are searched for those of one organisation."""
+
+
+def of_patient(pid: bytes, state: StateView) -> Iterator[bytes]:
+    """The keys of what stands about a patient, and of what its device needs to act.
+
+    The count proves that no consent is left out. The state counts neither proxies nor erasures. Erasures come last,
+    because only they have no bound.
+    """
+    yield from (
+        state_keys.RULES,
+        state_keys.NEWEST_KEY,
+        state_keys.joint_key(threshold_key_contracts.newest_epoch(state)),
+    )
+    yield from (
+        state_keys.identity(pid),
+        state_keys.log_head(pid),
+        state_keys.consent_count(pid),
+        state_keys.guardianship(pid),
+    )
+    held = guardian_state.guardianship_of(pid, state)
+    if held is not None and held.pending is not None:
+        yield state_keys.recovery(held.pending)
+    for prefix in (state_keys.consents(pid), state_keys.proxies(pid)):
+        yield from (key for key, _ in state.scan(prefix))
+    yield from (state_keys.erasure(key[-16:]) for key, _ in state.scan(state_keys.patient_erasures(pid)))
+
+
+def may_read(account: AccountKey, key: bytes, state: StateView) -> bool:
+    """As `queries.may_read_state`, and patients may read the reviews of emergency accesses to their records."""
+    if queries.may_read_state(account, key, state):
+        return True
+    used = break_glass.broken_glass_of(key[1:], state) if key[:1] == state_keys.BROKEN_GLASS else None
+    return used is not None and queries.pid_owner(used.pid, state) == account
+
+
+def audited_by(account: AccountKey, time_ms: int, state: StateView) -> Bytes16 | None:
+    """The organisation whose auditor has this key at this block time."""
+    identity = directory.identity_by_key(account, state)
+    if identity is None or directory.is_stopped(identity, state):
+        return None
+    held = credentials.credentials_of(identity.did, state)
+    return identity.organisation if any(one.role == "auditor" and one.is_valid(time_ms) for one in held) else None
+
+
+def of_organisation(organisation: bytes, state: StateView) -> Iterator[bytes]:
+    """The keys of the reviews and erasures that wait for an organisation, the first due first."""
+    for _, found in merge(_reviews(organisation, state), _erasures(organisation, state)):
+        yield from found
+
+
+def has_unsearched(state: StateView) -> bool:
+    """Whether more is open than `of_organisation` looks at."""
+    return any(
+        list(islice(state.scan(due), DUE_MAX, DUE_MAX + 1)) for due in (state_keys.REVIEW_DUE, state_keys.ERASURE_DUE)
+    )
+
+
+def _reviews(organisation: bytes, state: StateView) -> Iterator[tuple[int, list[bytes]]]:
+    """The review's own key is last, so that a reply that is cut never has it without what explains it."""
+    for used in islice(break_glass.pending(state), DUE_MAX):
+        if organisation in (used.organisation, queries.custodian_of(used.pid, state)):
+            signers = map(state_keys.key_owner, used.signers)
+            yield used.due_ms, [*signers, state_keys.access(used.access_id), state_keys.broken_glass(used.access_id)]
+
+
+def _erasures(organisation: bytes, state: StateView) -> Iterator[tuple[int, list[bytes]]]:
+    for asked in islice(erasure.unfinished(state), DUE_MAX):
+        if organisation in (asked.custodian, *asked.missing):
+            yield asked.due_ms, [state_keys.erasure(asked.request.erase_id)]

@@ -1,0 +1,1 @@
+"""Track serialised medicines from the manufacturer to the patient, with EPCIS capture and queries."""

@@ -1,0 +1,216 @@
+"""The five kinds of events of GS1's EPCIS 2.0: what happened to which things, when, where and why.
+
+Names are those of the standard. What a company has added stands under `own`, and what a sensor said is kept as it came:
+both come out again unchanged.
+"""
+
+from collections.abc import Iterable, Mapping
+from datetime import datetime
+from typing import Annotated, Any, Literal, TypeAlias
+
+from msgspec import Meta, Struct, field
+
+from p2pledger.medicines.epcis.vocabulary import DISPOSITIONS, ERRORS, PARTIES, STEPS, TRANSACTIONS, Vocabulary
+
+_URI = r"[A-Za-z][A-Za-z0-9+.-]*:\S+"
+_TIME = r"[0-9]{4}-[0-9][0-9]-[0-9][0-9]T[0-9][0-9]:[0-9][0-9]:[0-9][0-9](?:\.[0-9]+)?(?:Z|[+-][0-9][0-9]:[0-9][0-9])"
+FORMS: dict[str, str] = {}
+"""What each pattern below asks for, in words."""
+
+
+def _form(pattern: str, words: str) -> Meta:
+    whole = rf"\A(?:{pattern})\Z"
+    FORMS[whole] = words
+    return Meta(pattern=whole, max_length=2_048)
+
+
+def _word(vocabulary: Vocabulary, what: str) -> Meta:
+    return _form("|".join([*sorted(vocabulary.all), _URI]), f"{what} of the standard, or a URI of your own")
+
+
+Uri: TypeAlias = Annotated[str, _form(_URI, "a URI")]
+Time: TypeAlias = Annotated[str, _form(_TIME, "a time with its zone, like 2026-01-31T08:00:00+01:00")]
+Offset: TypeAlias = Annotated[str, _form(r"[+-](?:0[0-9]|1[0-4]):[0-5][0-9]", "an offset like +01:00")]
+Step: TypeAlias = Annotated[str, _word(STEPS, "a business step")]
+Disposition: TypeAlias = Annotated[str, _word(DISPOSITIONS, "a disposition")]
+Action: TypeAlias = Literal["ADD", "OBSERVE", "DELETE"]
+Own: TypeAlias = Mapping[str, Any]
+
+
+class _Element(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True, rename="camel"):
+    """Written without what was not said."""
+
+
+class _Extended(_Element, frozen=True, kw_only=True):
+    own: Own = field(name=":", default_factory=dict)
+    """A company's own fields, by prefix and name."""
+
+
+class EventPlace(_Extended, frozen=True, kw_only=True):
+    """Where something was read, or is since."""
+
+    id: Uri
+
+
+class EventQuantity(_Element, frozen=True, kw_only=True):
+    """Things without serial numbers."""
+
+    epc_class: Uri
+    quantity: int | float | None = None
+    uom: str | None = None
+
+
+class EventPaper(_Element, frozen=True, kw_only=True):
+    """An order, an invoice, a despatch advice."""
+
+    type: Annotated[str, _word(TRANSACTIONS, "a kind of transaction")] | None = None
+    biz_transaction: Uri
+
+
+_Party: TypeAlias = Annotated[str, _word(PARTIES, "a kind of party")]
+
+
+class EventSource(_Element, frozen=True, kw_only=True):
+    """From whom things came."""
+
+    type: _Party
+    source: Uri
+
+
+class EventDestination(_Element, frozen=True, kw_only=True):
+    """To whom they go."""
+
+    type: _Party
+    destination: Uri
+
+
+class LastingDisposition(_Element, frozen=True, kw_only=True):
+    """What holds until it is unset."""
+
+    set: tuple[Disposition, ...] = ()
+    unset: tuple[Disposition, ...] = ()
+
+
+class ErrorDeclaration(_Extended, frozen=True, kw_only=True):
+    """The event was a mistake; others tell what is right."""
+
+    declaration_time: Time
+    reason: Annotated[str, _word(ERRORS, "a reason")] | None = None
+    corrective_event_ids: tuple[Uri, ...] = field(name="correctiveEventIDs", default=())
+
+    def __post_init__(self) -> None:
+        datetime.fromisoformat(self.declaration_time)  # the pattern allows a 31st of February
+
+
+class _Event(_Extended, frozen=True, kw_only=True, tag_field="type"):
+    context: Mapping[str, str] = field(name="@context", default_factory=dict)
+    """What the prefixes in it stand for."""
+    event_id: Uri | None = field(name="eventID", default=None)
+    event_time: Time
+    event_time_zone_offset: Offset
+    record_time: Time | None = None
+    error_declaration: ErrorDeclaration | None = None
+    certification_info: str | tuple[Uri, ...] | None = None
+    """No `Uri` beside a list: with a pattern there msgspec 0.22 breaks memory as the program ends."""
+    biz_step: Step | None = None
+    disposition: Disposition | None = None
+    persistent_disposition: LastingDisposition | None = None
+    read_point: EventPlace | None = None
+    biz_location: EventPlace | None = None
+    biz_transaction_list: tuple[EventPaper, ...] = ()
+    source_list: tuple[EventSource, ...] = ()
+    destination_list: tuple[EventDestination, ...] = ()
+    sensor_element_list: tuple[Mapping[str, Any], ...] = ()
+
+
+class ObjectEvent(_Event, frozen=True, kw_only=True, tag=True):
+    """Something happened to things."""
+
+    action: Action
+    epc_list: tuple[Uri, ...] = ()
+    quantity_list: tuple[EventQuantity, ...] = ()
+    ilmd: Own = field(default_factory=dict)
+    """What is true of them for good: lot, date."""
+
+    def __post_init__(self) -> None:
+        _demand(self.epc_list or self.quantity_list or self.sensor_element_list, "epcList or quantityList")
+
+
+class AggregationEvent(_Event, frozen=True, kw_only=True, tag=True):
+    """Things were put into another one, or taken out."""
+
+    action: Action
+    parent_id: Uri | None = field(name="parentID", default=None)
+    child_epcs: tuple[Uri, ...] = field(name="childEPCs", default=())
+    child_quantity_list: tuple[EventQuantity, ...] = ()
+
+    def __post_init__(self) -> None:
+        _demand(self.parent_id or self.action == "OBSERVE", "parentID")
+        _demand(self.child_epcs or self.child_quantity_list or self.action == "DELETE", "childEPCs")
+
+
+class AssociationEvent(_Event, frozen=True, kw_only=True, tag=True):
+    """A device was fixed to something, or taken off."""
+
+    action: Action
+    parent_id: Uri = field(name="parentID")
+    child_epcs: tuple[Uri, ...] = field(name="childEPCs", default=())
+    child_quantity_list: tuple[EventQuantity, ...] = ()
+
+    def __post_init__(self) -> None:
+        _demand(self.child_epcs or self.child_quantity_list or self.action == "DELETE", "childEPCs")
+
+
+class TransactionEvent(_Event, frozen=True, kw_only=True, tag=True):
+    """Things belong to an order, or no longer."""
+
+    action: Action
+    parent_id: Uri | None = field(name="parentID", default=None)
+    epc_list: tuple[Uri, ...] = ()
+    quantity_list: tuple[EventQuantity, ...] = ()
+
+    def __post_init__(self) -> None:
+        _demand(self.biz_transaction_list, "bizTransactionList")
+        _demand(self.parent_id or self.epc_list or self.quantity_list or self.action == "DELETE", "epcList")
+
+
+class TransformationEvent(_Event, frozen=True, kw_only=True, tag=True):
+    """Things were made from others."""
+
+    input_epc_list: tuple[Uri, ...] = field(name="inputEPCList", default=())
+    input_quantity_list: tuple[EventQuantity, ...] = ()
+    output_epc_list: tuple[Uri, ...] = field(name="outputEPCList", default=())
+    output_quantity_list: tuple[EventQuantity, ...] = ()
+    transformation_id: Uri | None = field(name="transformationID", default=None)
+    ilmd: Own = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        inputs, outputs = self.input_epc_list or self.input_quantity_list, self.output_epc_list
+        _demand(inputs or self.transformation_id, "inputEPCList")
+        _demand(outputs or self.output_quantity_list or self.transformation_id, "outputEPCList")
+
+
+Event: TypeAlias = ObjectEvent | AggregationEvent | AssociationEvent | TransactionEvent | TransformationEvent
+
+
+def when(event: Event) -> datetime:
+    """When it happened."""
+    return datetime.fromisoformat(event.event_time)
+
+
+def named_in(event: Event) -> Iterable[str]:
+    """All things with serial numbers of their own in an event."""
+    match event:
+        case ObjectEvent():
+            return event.epc_list
+        case AggregationEvent() | AssociationEvent():
+            return (*([event.parent_id] if event.parent_id else ()), *event.child_epcs)
+        case TransactionEvent():
+            return (*([event.parent_id] if event.parent_id else ()), *event.epc_list)
+        case TransformationEvent():
+            return (*event.input_epc_list, *event.output_epc_list)
+
+
+def _demand(found: object, name: str) -> None:
+    if not found:
+        raise ValueError(f"Object missing required field `{name}`")

@@ -1,0 +1,144 @@
+"""What events call things and places: EPC URNs and GS1 Digital Links, which say the same in two ways.
+
+    urn:epc:id:sgtin:0614141.107346.2017    https://shop.example/01/10614141073464/21/2017?17=261231
+
+are both https://id.gs1.org/01/10614141073464/21/2017, the *canonical link*.
+"""
+
+import re
+from collections.abc import Mapping
+from functools import lru_cache
+from typing import NamedTuple
+
+from p2pledger.medicines.epcis.gs1 import Printed, read_code
+from p2pledger.primitives.errors import InvalidInput
+
+CANONICAL = "https://id.gs1.org"
+_ESCAPED = str.maketrans({one: f"%{ord(one):02X}" for one in "!()*+,:"})
+
+
+class _Scheme(NamedTuple):
+    """How a URN becomes a link: an application identifier, the number's digits, and what a serial stands behind."""
+
+    key: str
+    digits: int
+    """Without the check digit."""
+    serial: str = ""
+    is_first_moved: bool = False
+    """The reference's first digit stands before the company's prefix."""
+
+
+_NUMBERS: Mapping[str, _Scheme] = {
+    "sgtin": _Scheme("01", 13, "/21/", True),
+    "upui": _Scheme("01", 13, "/235/", True),
+    "lgtin": _Scheme("01", 13, "/10/", True),
+    "itip": _Scheme("8006", 13, "/21/", True),
+    "sscc": _Scheme("00", 17, is_first_moved=True),
+    "sgln": _Scheme("414", 12, "/254/"),
+    "pgln": _Scheme("417", 12),
+    "grai": _Scheme("8003", 12),
+    "gdti": _Scheme("253", 12),
+    "sgcn": _Scheme("255", 12),
+    "gsin": _Scheme("402", 16),
+    "gsrn": _Scheme("8018", 17),
+    "gsrnp": _Scheme("8017", 17),
+}
+_NAMES = {"giai": "8004", "ginc": "401"}
+"""What a company names as it likes."""
+
+_URN = re.compile(r"urn:epc:(?:id|class|idpat):([a-z]+):([0-9]{6,12})\.(\S*)")
+_LINK = re.compile(r"https?://[^/?#]+(/[^?#]*)(?:[?#].*)?", re.DOTALL)
+_SHORT_NAMES = {
+    "gtin": "01", "itip": "8006", "cpid": "8010", "gln": "414", "party": "417", "gsrnp": "8017", "gsrn": "8018",
+    "gcn": "255", "sscc": "00", "gdti": "253", "ginc": "401", "gsin": "402", "grai": "8003", "giai": "8004",
+    "lot": "10", "ser": "21",
+}  # fmt: skip
+_KEYS = {
+    "00": r"\d{18}",
+    "01": r"\d{14}",
+    "253": r"\d{13}.{0,17}",
+    "255": r"\d{13,25}",
+    "401": r"\d{4}.{1,26}",
+    "402": r"\d{17}",
+    "414": r"\d{13}",
+    "417": r"\d{13}",
+    "8003": r"\d{14}.{0,16}",
+    "8004": r"\d{4}.{1,26}",
+    "8006": r"\d{18}",
+    "8010": r"\d{4}.{1,26}",
+    "8017": r"\d{18}",
+    "8018": r"\d{18}",
+}
+_FINEST = {"01": ("21", "235", "10"), "8006": ("21", "10"), "414": ("254",), "8010": ("8011",)}
+"""What may stand behind a key; the first that is there tells most, and the others are left out."""
+
+
+def canonical(uri: str) -> str:
+    """The canonical link of what has a GS1 key; anything else as it is."""
+    if found := _URN.fullmatch(uri):
+        is_pattern = uri.startswith("urn:epc:idpat:") and uri.endswith(".*")
+        path = _path_of_urn(found[1], found[2], found[3].removesuffix("*") if is_pattern else found[3])
+    elif found := _LINK.fullmatch(uri):
+        path = _path_of_link(found[1])
+    else:
+        path = None
+    return uri if path is None else CANONICAL + path
+
+
+@lru_cache(32_768)
+def thing(uri: str) -> Printed:
+    """Product, serial and lot, or a pack's number; raises InvalidInput for anything else, or a wrong check digit."""
+    return read_code(canonical(uri))
+
+
+def place(uri: str) -> str:
+    """The GLN of a place or party, or what it is called else. Raises InvalidInput for a wrong check digit."""
+    found = re.fullmatch(rf"{CANONICAL}/41[47]/(\d{{13}})(?:/.*)?", canonical(uri))
+    if found is None:
+        return uri
+    number = found[1]
+    if check_digit(number[:-1]) != number[-1]:
+        raise InvalidInput(f"the place {number} has a wrong check digit")
+    return number
+
+
+def check_digit(digits: str) -> str:
+    """The last digit of GTIN, GLN, SSCC and their like: weights of 3 and 1, from the right."""
+    total = sum(int(digit) * (1 if place % 2 else 3) for place, digit in enumerate(reversed(digits)))
+    return str(-total % 10)
+
+
+def _path_of_urn(scheme: str, company: str, rest: str) -> str | None:
+    if scheme in _NAMES:
+        return f"/{_NAMES[scheme]}/{company}{rest.translate(_ESCAPED)}"
+    if scheme == "cpi":
+        part, _, serial = rest.rpartition(".")
+        return f"/8010/{company}{part}" + (f"/8011/{serial}" if serial else "")
+    if scheme not in _NUMBERS:
+        return None
+    key, digits, before, is_first_moved = _NUMBERS[scheme]
+    reference, _, serial = rest.partition(".")
+    number = reference[:1] + company + reference[1:] if is_first_moved else company + reference
+    if len(number) != digits or not re.fullmatch("[0-9]+", number):
+        return None
+    number = ("0" if scheme == "grai" else "") + number + check_digit(number)
+    if scheme == "itip":
+        piece, total, serial = [*serial.split(".", 2), "", ""][:3]
+        number += piece + total
+    has_serial = bool(serial) and (scheme, serial) != ("sgln", "0")
+    return f"/{key}/{number}" + (before + serial.translate(_ESCAPED) if has_serial else "")
+
+
+def _path_of_link(path: str) -> str | None:
+    parts = [_SHORT_NAMES.get(part, part) for part in path.strip("/").split("/")]
+    at = next((place for place, part in enumerate(parts[:-1]) if part in _KEYS), None)
+    if at is None:
+        return None
+    key, number, *others = parts[at:]
+    if key == "01" and len(number) in {8, 12, 13}:
+        number = number.zfill(14)
+    if not re.fullmatch(_KEYS[key], number, re.ASCII):
+        return None
+    more = dict(zip(others[::2], others[1::2], strict=False))
+    finest = next((f"/{one}/{more[one]}" for one in _FINEST.get(key, ()) if one in more), "")
+    return f"/{key}/{number}{finest}"

@@ -1,0 +1,169 @@
+"""The SimpleEventQuery of EPCIS 2.0: which events its parameters choose, and in which order.
+
+An event must meet all parameters, and one of the values of each. Identifiers and words match in any spelling. A
+parameter that is not known here (sensor data, master data, a company's own fields) is refused, never ignored.
+"""
+
+import operator
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime
+from functools import partial
+from typing import Any, TypeAlias
+
+from p2pledger.medicines.epcis.identifiers import CANONICAL, canonical
+from p2pledger.medicines.epcis.vocabulary import DISPOSITIONS, ERRORS, PARTIES, STEPS, TRANSACTIONS
+from p2pledger.primitives.errors import InvalidInput
+
+Fields: TypeAlias = Mapping[str, Any]
+"""Of an event, as in JSON."""
+QueryParameters: TypeAlias = Mapping[str, Sequence[str]]
+_Test: TypeAlias = Callable[[Fields], bool]
+
+_EPCS = ("epcList", "childEPCs")
+_CLASSES = ("quantityList.epcClass", "childQuantityList.epcClass")
+_PLACES: Mapping[str, tuple[str, ...]] = {
+    "eventType": ("type",),
+    "EQ_action": ("action",),
+    "EQ_bizStep": ("bizStep",),
+    "EQ_disposition": ("disposition",),
+    "EQ_persistentDisposition_set": ("persistentDisposition.set",),
+    "EQ_persistentDisposition_unset": ("persistentDisposition.unset",),
+    "EQ_readPoint": ("readPoint.id",),
+    "EQ_bizLocation": ("bizLocation.id",),
+    "EQ_transformationID": ("transformationID",),
+    "EQ_eventID": ("eventID",),
+    "EQ_errorReason": ("errorDeclaration.reason",),
+    "EQ_correctiveEventID": ("errorDeclaration.correctiveEventIDs",),
+    "EQ_ILMD_cbvmda:lotNumber": ("ilmd.cbvmda:lotNumber",),
+    "MATCH_epc": _EPCS,
+    "MATCH_parentID": ("parentID",),
+    "MATCH_inputEPC": ("inputEPCList",),
+    "MATCH_outputEPC": ("outputEPCList",),
+    "MATCH_anyEPC": (*_EPCS, "parentID", "inputEPCList", "outputEPCList"),
+    "MATCH_epcClass": _CLASSES,
+    "MATCH_inputEPCClass": ("inputQuantityList.epcClass",),
+    "MATCH_outputEPCClass": ("outputQuantityList.epcClass",),
+    "MATCH_anyEPCClass": (*_CLASSES, "inputQuantityList.epcClass", "outputQuantityList.epcClass"),
+}
+"""Where in an event each parameter looks."""
+_WORDS = {
+    "EQ_bizStep": STEPS,
+    "EQ_disposition": DISPOSITIONS,
+    "EQ_persistentDisposition_set": DISPOSITIONS,
+    "EQ_persistentDisposition_unset": DISPOSITIONS,
+    "EQ_errorReason": ERRORS,
+}
+_TYPED = {"bizTransaction": TRANSACTIONS, "source": PARTIES, "destination": PARTIES}
+_TIMES = {
+    "eventTime": "eventTime",
+    "recordTime": "recordTime",
+    "errorDeclarationTime": "errorDeclaration.declarationTime",
+}
+_COMPARISONS = {"GE": operator.ge, "LT": operator.lt}
+_SHAPING = ("orderBy", "orderDirection", "eventCountLimit", "maxEventCount")
+_COMPANY = re.compile(r"urn:epc:idpat:(sgtin|sscc):(?:([0-9]{6,12})|\*)(?:\.\*)+")
+
+
+@dataclass(frozen=True, slots=True)
+class EventQuery:
+    """A query whose parameters are all understood."""
+
+    tests: tuple[_Test, ...]
+    order_by: str
+    is_descending: bool
+    first: int | None
+    """Only so many are wanted."""
+    count_max: int | None
+    """More are an error."""
+
+    def matches(self, event: Fields) -> bool:
+        return all(test(event) for test in self.tests)
+
+    def rank(self, event: Fields) -> int:
+        """Lower ones come first."""
+        time_us = round(1e6 * datetime.fromisoformat(event.get(self.order_by, event["eventTime"])).timestamp())
+        return -time_us if self.is_descending else time_us
+
+
+def read_query(parameters: QueryParameters) -> EventQuery:
+    """Without `orderBy`, events come as they were recorded. Raises InvalidInput naming the parameter."""
+    given = {name: values for name, values in parameters.items() if any(values)}  # an empty one counts as absent
+    first, count_max = count_in(given, "eventCountLimit"), count_in(given, "maxEventCount")
+    if first is not None and ("orderBy" not in given or count_max is not None):
+        raise InvalidInput("eventCountLimit needs orderBy, and excludes maxEventCount")
+    order_by = _choice("orderBy", given.get("orderBy", ["recordTime"]), ("eventTime", "recordTime"))
+    direction = _choice("orderDirection", given.get("orderDirection", ["DESC"]), ("ASC", "DESC"))
+    tests = tuple(_test(name, values) for name, values in given.items() if name not in _SHAPING)
+    return EventQuery(tests, order_by, "orderBy" in given and direction == "DESC", first, count_max)
+
+
+def count_in(parameters: QueryParameters, name: str) -> int | None:
+    """None where it is not given; raises InvalidInput."""
+    if name not in parameters:
+        return None
+    if not re.fullmatch("[1-9][0-9]{0,8}", "|".join(parameters[name])):
+        raise InvalidInput(f"{name} is one number, from 1")
+    return int(parameters[name][0])
+
+
+def values_of(parameter: str, event: Fields) -> Iterable[str]:
+    """What an event has where this parameter looks, in one spelling."""
+    return (canonical(str(value)) for place in _PLACES[parameter] for value in _at(event, place))
+
+
+def _test(name: str, values: Sequence[str]) -> _Test:
+    how, _, what = name.partition("_")
+    if name in _PLACES:
+        if name == "EQ_action":
+            values = [_choice(name, [one], ("ADD", "OBSERVE", "DELETE")) for one in values]
+        spelled = _WORDS[name].bare if name in _WORDS else canonical
+        wanted = re.compile("|".join(_pattern(one) if how == "MATCH" else re.escape(spelled(one)) for one in values))
+        return lambda event: any(map(wanted.fullmatch, values_of(name, event)))
+    if how in _COMPARISONS and what in _TIMES:
+        compare, bound = _COMPARISONS[how], _time(name, "|".join(values))
+        return lambda event: any(compare(datetime.fromisoformat(one), bound) for one in _at(event, _TIMES[what]))
+    if name == "EXISTS_errorDeclaration":
+        is_wanted = _choice(name, values, ("true", "false")) == "true"
+        return lambda event: not is_wanted or "errorDeclaration" in event
+    field, _, kind = what.partition("_")
+    if how == "EQ" and field in _TYPED and kind:
+        return partial(_has_typed, field, _TYPED[field].bare(kind), frozenset(map(canonical, values)))
+    raise InvalidInput(f"the query parameter {name[:100]!r} is not supported")
+
+
+def _has_typed(field: str, kind: str, wanted: frozenset[str], event: Fields) -> bool:
+    return any(one.get("type") == kind and canonical(one[field]) in wanted for one in _at(event, f"{field}List"))
+
+
+def _pattern(value: str) -> str:
+    """An expression for canonical links: one thing, or all of a product or company."""
+    if found := _COMPANY.fullmatch(value):
+        return f"{re.escape(CANONICAL)}/{'01' if found[1] == 'sgtin' else '00'}/[0-9]{found[2] or ''}.*"
+    link = canonical(value)
+    if value.startswith("urn:epc:idpat:") and not link.startswith(f"{CANONICAL}/01/"):
+        raise InvalidInput(f"{value[:100]!r} is no pattern of sgtin or sscc")
+    return re.escape(link) + ("(?:/.*)?" if link.startswith(CANONICAL) else "")
+
+
+def _at(event: Fields, place: str) -> list[Any]:
+    found: list[Any] = [event]
+    for name in place.split("."):
+        inner = [one[name] for one in found if name in one]
+        found = [each for one in inner for each in (one if isinstance(one, list | tuple) else [one])]
+    return found
+
+
+def _choice(name: str, values: Sequence[str], choices: tuple[str, ...]) -> str:
+    if len(values) != 1 or values[0] not in choices:
+        raise InvalidInput(f"{name} is one of {', '.join(choices)}")
+    return values[0]
+
+
+def _time(name: str, text: str) -> datetime:
+    with suppress(ValueError):
+        if (time := datetime.fromisoformat(text)).tzinfo is not None:
+            return time
+    raise InvalidInput(f"{name} is one time with its zone, like 2026-01-31T08:00:00Z; in a URL, + is %2B")

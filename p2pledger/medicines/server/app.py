@@ -1,0 +1,85 @@
+"""The standard's paths, behind one bearer token: whoever has it acts for the house and reads all of its events."""
+
+import secrets
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+import trio
+from anycorn.config import Config as ServerConfig
+from starlette.applications import Starlette
+from starlette.datastructures import Headers, MutableHeaders
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+
+from p2pledger.gateway.http.server import serve_at
+from p2pledger.medicines.server.capture import CAPTURE_HEADERS, CaptureDesk
+from p2pledger.medicines.server.problems import EpcisProblem, not_found, problem_of
+from p2pledger.medicines.server.query import RESOURCES, QueryDesk, collection
+from p2pledger.primitives.errors import ConfigError, P2PLedgerError
+
+VERSIONS = {"GS1-EPCIS-Version": "2.0.0", "GS1-CBV-Version": "2.0.0"}
+
+
+def epcis_app(capture: CaptureDesk, query: QueryDesk, token: bytes) -> ASGIApp:
+    """Jobs wait until somebody runs `capture`."""
+    routes = [
+        Route("/", lambda _: collection(["capture", "events", "queries", *RESOURCES])),
+        Route("/capture", capture.post_document, methods=["POST"]),
+        Route("/capture", capture.jobs),
+        Route("/capture/{name}", capture.job),
+        Route("/events", capture.post_event, methods=["POST"]),
+        Route("/events", query.events),
+        Route("/events/{value:path}", query.event),
+        Route("/queries", query.define, methods=["POST"]),
+        Route("/queries", query.definitions),
+        Route("/queries/{name}", query.definition),
+        Route("/queries/{name}", query.delete, methods=["DELETE"]),
+        Route("/queries/{name}/events", query.named_events),
+        Route("/queries/{name}/subscriptions", _no_subscriptions, methods=["GET", "POST"]),
+        *(Route(f"/{one}", partial(query.members, one)) for one in RESOURCES),
+        *(Route(f"/{one}/{{value:path}}/events", partial(query.events_of, one)) for one in RESOURCES),
+    ]
+    inner = Starlette(routes=routes)
+    inner.add_exception_handler(P2PLedgerError, lambda _, error: problem_of(error).response())
+    inner.add_exception_handler(404, lambda _, __: not_found("resource").response())
+
+    async def app(scope: Scope, receive: Receive, send: Send) -> None:
+        async def with_versions(message: Message) -> None:
+            if message["type"] == "http.response.start":
+                MutableHeaders(scope=message).update(VERSIONS)
+            await send(message)
+
+        await _admitted(scope, token, inner)(scope, receive, with_versions)
+
+    return app
+
+
+def _admitted(scope: Scope, token: bytes, inner: ASGIApp) -> ASGIApp:
+    """Who answers a request."""
+    scheme, _, shown = Headers(scope=scope).get("authorization", "").partition(" ")
+    if scheme.lower() != "bearer" or not secrets.compare_digest(shown.encode(), token):  # T116
+        return EpcisProblem(401, "SecurityException", "send the token: Authorization: Bearer …").response()
+    if scope.get("method") == "OPTIONS":
+        return Response(status_code=204, headers=CAPTURE_HEADERS)
+    return inner
+
+
+async def _no_subscriptions(request: Request) -> Response:
+    raise EpcisProblem(501, "ImplementationException", "there are no subscriptions: ask with GE_recordTime")
+
+
+async def serve_epcis(app: ASGIApp, listen: str, certificate: Path | None, started: Callable[[str], None]) -> None:
+    """Until cancelled; raises ConfigError. No access log: it would have serial numbers and partners."""
+    config = ServerConfig()
+    config.bind, config.accesslog, config.errorlog, config.include_server_header = [listen], None, None, False
+    if certificate is not None:
+        config.certfile = config.keyfile = str(certificate)
+    async with trio.open_nursery() as nursery:
+        try:
+            places = await nursery.start(serve_at, app, config)
+        except OSError as error:
+            raise ConfigError(f"cannot serve at {listen}: {error}; check --listen and --certificate") from error
+        started(places[0])

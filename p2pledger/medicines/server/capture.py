@@ -1,0 +1,119 @@
+"""The capture interface: a document is checked as a whole, then becomes a job.
+
+The chain takes nothing back, so jobs `proceed` after an error and cannot `rollback`. They live in memory: a client
+whose job is gone after a restart sends the document again, and each event still counts once.
+"""
+
+import secrets
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, TypeAlias
+from urllib.parse import quote
+
+import trio
+from starlette.requests import Request
+from starlette.responses import JSONResponse, Response
+
+from p2pledger.medicines.epcis.documents import BYTES_MAX, CONTEXT, EVENTS_MAX, fields_of
+from p2pledger.medicines.epcis.event_hash import event_id
+from p2pledger.medicines.epcis.events import Event
+from p2pledger.medicines.epcis.xml import read_json_or_xml
+from p2pledger.medicines.server.problems import EpcisProblem, body_of, not_found, problem_of
+from p2pledger.primitives.errors import InvalidInput, Refused, Unavailable
+
+Steps: TypeAlias = Iterator[tuple[Event, str | Refused]]
+"""Each step captures one event, and blocks."""
+Planner: TypeAlias = Callable[[Sequence[Event], Mapping[str, str]], Steps]
+"""From events and the parameters of their request; raises InvalidInput before anything is done."""
+
+WAITING_MAX, JOBS_MAX, ERRORS_MAX = 8, 1_000, 100
+BEHAVIOUR = "GS1-Capture-Error-Behaviour"
+CAPTURE_HEADERS = {
+    BEHAVIOUR: "proceed",
+    "GS1-EPCIS-Capture-Limit": str(EVENTS_MAX),
+    "GS1-EPCIS-Capture-File-Size-Limit": str(BYTES_MAX),
+}
+_TYPES = ("application/json", "application/ld+json", "application/xml", "text/xml")
+
+
+class CaptureDesk:
+    """Jobs run one at a time, in the order in which they were accepted."""
+
+    def __init__(self, plan: Planner, now: Callable[[], str]) -> None:
+        self._plan, self._now = plan, now
+        self._jobs: dict[str, dict[str, Any]] = {}
+        self._reading = trio.Semaphore(2)
+        self._accept, self._waiting = trio.open_memory_channel[tuple[dict[str, Any], Steps, trio.Event]](WAITING_MAX)
+
+    async def run(self) -> None:
+        """Until cancelled."""
+        async for job, steps, done in self._waiting:
+            try:
+                while step := await trio.to_thread.run_sync(next, steps, None):
+                    event, result = step
+                    if isinstance(result, Refused):
+                        _fail(job, problem_of(result).body | {"instance": event_id(event)})
+            except Exception as error:  # the job tells it; one document must not end the others' jobs
+                _fail(job, problem_of(error).body | {"title": "The job broke off: send the document again"})
+            job |= {"running": False, "finishedAt": self._now()}
+            done.set()
+
+    async def post_document(self, request: Request) -> Response:
+        if request.headers.get(BEHAVIOUR, "proceed") != "proceed":
+            raise EpcisProblem(501, "ImplementationException", f"the chain takes nothing back: {BEHAVIOUR} is proceed")
+        _, steps = await self._read(request)
+        job, _ = self._begin(steps)
+        return Response(status_code=202, headers={"Location": f"/capture/{job['captureID']}", BEHAVIOUR: "proceed"})
+
+    async def post_event(self, request: Request) -> Response:
+        """Answers when the chain has decided."""
+        events, steps = await self._read(request)
+        if len(events) != 1:
+            raise InvalidInput(f"/events takes one event, not {len(events)}: documents go to /capture")
+        job, done = self._begin(steps)
+        await done.wait()
+        if not job["success"]:
+            return JSONResponse(job["errors"][0], job["errors"][0]["status"], media_type="application/problem+json")
+        name = event_id(events[0])
+        fields = {"@context": [CONTEXT, events[0].context], **fields_of(events[0]), "eventID": name}
+        return JSONResponse(fields, 201, {"Location": f"/events/{quote(name, safe='')}"})
+
+    async def jobs(self, request: Request) -> Response:
+        return JSONResponse(list(self._jobs.values()))
+
+    async def job(self, request: Request) -> Response:
+        if request.path_params["name"] not in self._jobs:
+            raise not_found("job: send the document again")
+        return JSONResponse(self._jobs[request.path_params["name"]], headers={BEHAVIOUR: "proceed"})
+
+    async def _read(self, request: Request) -> tuple[Sequence[Event], Steps]:
+        if request.headers.get("content-type", "").partition(";")[0].strip().lower() not in _TYPES:
+            raise EpcisProblem(415, "UnsupportedMediaTypeException", f"Content-Type is one of {', '.join(_TYPES)}")
+        async with self._reading:
+            data = await body_of(request, BYTES_MAX, "CaptureLimitExceededException")
+            events = await trio.to_thread.run_sync(read_json_or_xml, data)
+            return events, await trio.to_thread.run_sync(self._plan, events, request.query_params)
+
+    def _begin(self, steps: Steps) -> tuple[dict[str, Any], trio.Event]:
+        name, done = secrets.token_hex(16), trio.Event()
+        job = {
+            "captureID": name,
+            "createdAt": self._now(),
+            "running": True,
+            "success": True,
+            "captureErrorBehaviour": "proceed",
+            "errors": [],
+        }
+        try:
+            self._accept.send_nowait((job, steps, done))
+        except trio.WouldBlock as error:
+            raise Unavailable(f"{WAITING_MAX} documents are waiting: send it again later") from error
+        self._jobs[name] = job
+        if len(self._jobs) > JOBS_MAX:
+            del self._jobs[next(iter(self._jobs))]
+        return job, done
+
+
+def _fail(job: dict[str, Any], problem: Mapping[str, Any]) -> None:
+    """The job keeps its first errors, and its last."""
+    job["success"] = False
+    job["errors"][ERRORS_MAX - 1 :] = [problem]

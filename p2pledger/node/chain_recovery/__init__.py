@@ -1,0 +1,1 @@
+"""Continue on a new chain after the old one has permanently lost its quorum."""

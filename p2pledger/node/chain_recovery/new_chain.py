@@ -1,0 +1,240 @@
+"""Founding a chain that goes on from one which has lost its quorum, once those who are left have closed (L2 to L4).
+
+Each of them executes the old ledger to its end for itself, and signs only what it has come to.
+"""
+
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from msgspec.structs import asdict, replace
+
+from p2pledger.chain.continuation import Continuation, NextGenesis, SignedNextGenesis, TipProof
+from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.genesis import Founding, SignedCard, check_card, sign_card
+from p2pledger.chain.member_names import check_names_differ
+from p2pledger.client.times import instant
+from p2pledger.consensus.certificates import check_certificate
+from p2pledger.consensus.chain_recovery import history_of
+from p2pledger.consensus.messages import Certificate
+from p2pledger.engine.epochs import charters_of
+from p2pledger.engine.executor import StateRows, genesis_flush
+from p2pledger.health.chain_recovery import Shut, shut_by_refounding
+from p2pledger.network.certificates import check_certificate as check_transport
+from p2pledger.node.chain_recovery import state_handover
+from p2pledger.node.chain_recovery.closing_statement import ClosingPaper
+from p2pledger.node.chain_recovery.old_chain import Blocks, OldEnd, execute_old
+from p2pledger.node.config import load_config
+from p2pledger.node.genesis.ceremony import MemberSignature, install_genesis, parse_parameters, sign_as_member
+from p2pledger.node.home.home import Home, Layout, existing_home, load_founding, load_seed
+from p2pledger.node.home.ledger import stopped_ledger
+from p2pledger.primitives import limits
+from p2pledger.primitives.crypto import SigningKey
+from p2pledger.primitives.errors import ConfigError, InvalidInput
+from p2pledger.primitives.ids import AccountKey, ChainId, Millis
+from p2pledger.rules import KNOWN
+from p2pledger.state.overlay import Overlay
+from p2pledger.state.view import NOTHING
+from p2pledger.storage.files import sync_folder
+from p2pledger.storage.home_lock import exclusive_lock
+from p2pledger.storage.sign_floor import SignFloor
+
+
+@dataclass(frozen=True, slots=True)
+class Assembled:
+    """A new genesis for everybody to sign, and the end of the old chain that goes along with it."""
+
+    genesis: NextGenesis
+    end: OldEnd
+
+    def write_inheritance(self, target: Path) -> None:
+        """Into a new file; raises InvalidInput where there is one."""
+        try:
+            with target.open("xb") as file:
+                state_handover.write(file, self.genesis.continues.chain, self.end.last_blocks, self.end.rows)
+        except OSError as error:
+            raise InvalidInput(f"{target} cannot be written: {error.strerror}") from error
+
+
+def prepare(
+    home: Home,
+    papers: Sequence[ClosingPaper],
+    cards: Sequence[SignedCard],
+    name: str,
+    begins_ms: int,
+    parameters: Mapping[str, str] | None = None,
+    shown: Sequence[Certificate] = (),
+) -> Assembled:
+    """The genesis that these closings allow, made in the home of somebody who has the highest block.
+
+    `parameters`: in place of some of the old chain's. `shown`: certificates of blocks that nobody who closed has named.
+    Raises InvalidInput, ConfigError, UnusableStore.
+    """
+    foreign = [paper.member for paper in papers if paper.chain != home.founding.chain]
+    if foreign or not papers:
+        raise InvalidInput(f"closings of another chain: {', '.join(foreign)}" if foreign else "there are no closings")
+    claims = {f"the closing of {paper.member!r}": paper.certificate for paper in papers}
+    claims |= {f"proof {number}": certificate for number, certificate in enumerate(shown, start=1)}
+    with stopped_ledger(home) as ledger:
+        _check_claims(claims, charters_of(home.founding, ledger))
+    highest = max(claims.values(), key=_rank)
+    lowest = min(paper.certificate.height for paper in papers)
+    end = execute_old(home, highest, first=lowest - limits.WINDOW_MAX)
+    _check_claims(claims, end.charters)
+    for card in cards:
+        check_transport(card.card.certificate, card.card.node)
+    check_names_differ([card.card.name for card in cards])
+    charter = end.charters.of(highest.epoch)
+    continued = Continuation(
+        chain=end.charters.chain,
+        tip=end.tip,
+        proof=_proof(highest),
+        voters=charter.validators.members,
+        history=history_of(end.history),
+        following=end.following,
+        members=end.members,
+        state_root=end.state_root,
+        closings=tuple(sorted((paper.closing for paper in papers), key=lambda closing: closing.validator)),
+    )
+    sorted_cards = tuple(sorted((check_card(card) for card in cards), key=lambda card: card.organisation))
+    present = {key: str(value) for key, value in asdict(charter.parameters).items()}
+    settings = parse_parameters({**present, **(parameters or {})})
+    made = NextGenesis(max(KNOWN), name, Millis(begins_ms), settings, sorted_cards, continued)
+    made.check()
+    _check_state(made, end.rows)
+    return Assembled(made, end)
+
+
+def _check_claims(claims: Mapping[str, Certificate], charters: Charters) -> None:
+    """Raises InvalidInput that names whose certificate nobody has signed, as far as the epochs are known."""
+    for whose, certificate in claims.items():
+        if certificate.epoch <= charters.newest.epoch:
+            try:
+                check_certificate(certificate, charters.chain, charters.of(certificate.epoch).validators)
+            except InvalidInput as error:
+                raise InvalidInput(f"{whose} is false: {error}") from error
+
+
+def _rank(certificate: Certificate) -> tuple[int, int, int]:
+    return (certificate.epoch, *certificate.rank)
+
+
+def _proof(certificate: Certificate) -> TipProof:
+    votes = tuple((vote.seat, vote.signature) for vote in certificate.votes)
+    return TipProof(certificate.kind, certificate.view, votes)
+
+
+def _check_state(genesis: NextGenesis, rows: StateRows) -> None:
+    """Raises InvalidInput unless this is the state that the genesis names, and the new members fit into it."""
+    genesis_flush(KNOWN, Founding(SignedNextGenesis(genesis, ())), rows)
+
+
+def shut_in(rows: StateRows) -> Shut:
+    """What nobody can open any more."""
+    state = Overlay(NOTHING)
+    state.apply(dict(rows))
+    return shut_by_refounding(state)
+
+
+def sign(
+    root: Path, genesis: NextGenesis, file: Path, now_ms: int, organisation_keys: Path | None = None
+) -> MemberSignature:
+    """Sign as a new member, after looking at everything that can be seen from this home; `file`: the inheritance.
+
+    Raises InvalidInput, ConfigError for an old home that has not closed.
+    """
+    genesis.check()
+    if genesis.created_ms < now_ms + limits.PUBLICITY_MS:
+        days = limits.PUBLICITY_MS // 86_400_000
+        raise InvalidInput(f"this chain would begin less than {days} days from now; assemble it again with a later day")
+    blocks, rows = state_handover.read(file, genesis.continues.chain)
+    _check_state(genesis, rows)
+    layout = Layout(existing_home(root), organisation_keys)
+    if layout.genesis.exists():
+        _check_by_own_ledger(Home.load(root, os.environ, organisation_keys=organisation_keys), genesis, blocks)
+    return sign_as_member(root, genesis, organisation_keys)
+
+
+def _check_by_own_ledger(home: Home, genesis: NextGenesis, blocks: Blocks) -> None:
+    continued = genesis.continues
+    tip, proof = continued.tip, continued.proof
+    if home.founding.chain != continued.chain:
+        raise InvalidInput(f"this home is of chain {home.founding.chain.hex()}, not of the one that goes on")
+    end = execute_old(home, Certificate(proof.kind, tip.epoch, proof.view, tip.height, tip.hash, ()), blocks)
+    if (end.tip, end.state_root, end.members) != (tip, continued.state_root, continued.members):
+        raise InvalidInput("this member's own execution of the old chain comes to another end: do not sign")
+
+
+# Installing
+
+
+def install(
+    root: Path, signed: SignedNextGenesis, file: Path, now_ms: int, organisation_keys: Path | None = None
+) -> Founding:
+    """Put the new chain into a home, once it was public for long enough; `file`: the inheritance.
+
+    What the home had of the old chain stays beside it, as `….former-…`. After a crash the same command goes on. Raises
+    InvalidInput, ConfigError for an old home that has not closed.
+    """
+    genesis, layout = signed.genesis, Layout(existing_home(root), organisation_keys)
+    if now_ms < genesis.created_ms:
+        raise InvalidInput(f"this chain begins at {instant(genesis.created_ms)}: until then anybody may show it void")
+    _, rows = state_handover.read(file, genesis.continues.chain)
+    _check_state(genesis, rows)
+    with exclusive_lock(layout.lock):
+        if layout.genesis.exists():
+            installed = load_founding(layout)
+            if installed.chain == genesis.chain:
+                return installed
+            _check_is_left(layout, installed.chain, genesis)
+        for path in _of_the_old_chain(layout, genesis.continues.chain):
+            if path.exists():
+                _set_aside(path, genesis.continues.chain)
+        _take_present_account(layout, genesis)
+        state_handover.keep(file, layout)
+        return install_genesis(root, signed)
+
+
+def _set_aside(path: Path, chain: ChainId) -> None:
+    try:
+        path.rename(path.with_name(f"{path.name}.former-{chain[:4].hex()}"))
+    except OSError as error:
+        raise ConfigError(
+            f"{path} belongs to the old chain and cannot be renamed: {error.strerror}. If it is a volume of its own, "
+            "name a new folder as node.data in config.toml, and install again"
+        ) from error
+    sync_folder(path.parent)
+
+
+def _check_is_left(layout: Layout, installed: ChainId, genesis: NextGenesis) -> None:
+    if installed != genesis.continues.chain:
+        raise InvalidInput(f"chain {installed.hex()} is installed in this home, not the one that goes on")
+    if SignFloor(layout.sign_floor).closed != installed:
+        raise ConfigError("this home has not closed its part in the old chain: 'p2pledger refound close' does")
+
+
+def _take_present_account(layout: Layout, genesis: NextGenesis) -> None:
+    """A key that had replaced the old card's is on the new card: from now on it is the home's only one."""
+    if layout.account_now.exists():
+        present = SigningKey(load_seed(layout.account_now)).public
+        if any(card.account == present for card in genesis.cards):
+            layout.account_now.replace(layout.key("account"))
+            sync_folder(layout.office)
+
+
+def member_card(home: Home) -> SignedCard:
+    """This member's card for the new chain: the old one, but for an account key that was replaced since."""
+    account = SigningKey(load_seed(home.layout.account_present))
+    return sign_card(replace(home.card, account=AccountKey(account.public)), account)
+
+
+def _of_the_old_chain(layout: Layout, chain: ChainId) -> Sequence[Path]:
+    """The genesis first: without one no node starts on what is left."""
+    data = layout.root / load_config(layout.config, os.environ).node.data
+    first_start = layout.sign_floor.with_name("sign_floor.first_start")
+    secrets = (layout.shares, layout.deposits)
+    # After a crash the next chain's inheritance may be here already.
+    inherited = () if state_handover.is_kept(layout, chain) else (state_handover.kept_in(layout),)
+    rest = (*inherited, layout.joins, layout.passages, layout.ports)
+    return (layout.genesis, data, layout.sign_floor, first_start, *secrets, *rest)

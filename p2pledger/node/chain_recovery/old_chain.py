@@ -1,0 +1,148 @@
+"""The end of an old chain, as a member that has closed finds it by its own execution (docs/protocol.md, L2)."""
+
+from collections.abc import Iterator, Mapping
+from contextlib import ExitStack
+from dataclasses import dataclass
+
+from p2pledger.chain.batch import parse_batch
+from p2pledger.chain.block import Header
+from p2pledger.chain.continuation import FormerMember
+from p2pledger.chain.epoch_config import Charters, NextCharter
+from p2pledger.chain.transaction import parse
+from p2pledger.chain.validators import ValidatorSet
+from p2pledger.consensus.epoch_change import Passage
+from p2pledger.consensus.journal import BlockRecord
+from p2pledger.consensus.messages import Certificate
+from p2pledger.engine.catchup import passages
+from p2pledger.engine.epochs import charters_of
+from p2pledger.engine.executor import Executor, StateRows
+from p2pledger.execution.epoch_configs import adopted
+from p2pledger.health.identity import directory
+from p2pledger.node.chain_recovery.state_handover import LastBodies, first_flush
+from p2pledger.node.home.home import Home
+from p2pledger.node.home.ledger import stopped_ledger
+from p2pledger.node.home.stores import closing_mark
+from p2pledger.primitives.errors import ConfigError, Divergence, InvalidInput, UnusableStore
+from p2pledger.primitives.ids import BlockHash, Height
+from p2pledger.rules import KNOWN
+from p2pledger.state import tree
+from p2pledger.state.view import StateView
+from p2pledger.storage.ledger import LmdbLedgerStore
+from p2pledger.storage.state_store import LmdbStateStore, finish_replacing
+
+Blocks = Mapping[BlockHash, LastBodies]
+
+
+@dataclass(frozen=True, slots=True)
+class OldEnd:
+    """What holds after the last block."""
+
+    charters: Charters
+    history: tuple[Passage, ...]
+    """Of all epochs before that of the last block."""
+    tip: Header
+    following: NextCharter | None
+    """Where the last block ends its epoch."""
+    members: tuple[FormerMember, ...]
+    """Who had a seat for the next block."""
+    rows: StateRows
+    last_blocks: tuple[LastBodies, ...]
+
+    @property
+    def state_root(self) -> bytes:
+        return tree.update(lambda key: None, dict(self.rows))[0]
+
+
+def execute_old(home: Home, claim: Certificate, brought: Blocks | None = None, first: int = 0) -> OldEnd:
+    """Execute the ledger of a home that has closed up to the block that `claim` certifies.
+
+    `brought`: last blocks that others have, for a ledger that ends below. `last_blocks` begin at `first`, or above what
+    was pruned. Raises ConfigError for a home that has not closed, InvalidInput where a block is missing or is another
+    than ours, UnusableStore where this node's execution is not that of its chain.
+    """
+    with ExitStack() as stack:
+        ledger = stack.enter_context(stopped_ledger(home))
+        closed = closing_mark(ledger)
+        if closed is None:
+            raise ConfigError("this home has not closed its part in the old chain: 'p2pledger refound close' does")
+        own = closed.certificate
+        if (own.epoch, *own.rank) > (claim.epoch, *claim.rank):
+            raise InvalidInput(f"this member has closed with block {own.height} of the old chain, which is left out")
+        finish_replacing(home.state)
+        state = LmdbStateStore(home.state, home.founding.chain, home.map_size)
+        stack.callback(state.close)
+        if state.is_new:
+            state.flush(first_flush(KNOWN, home))
+        charters = charters_of(home.founding, ledger)
+        executor = Executor(charters, KNOWN, ledger, state)
+        stack.callback(executor.close)
+        open_blocks = _open_blocks(ledger, claim, brought or {})
+        try:
+            executor.recover(ledger.tip())
+            for block in open_blocks:
+                _execute(block, executor, charters)
+        except Divergence as error:
+            raise UnusableStore(f"this node's execution is not that of its chain: {error}") from error
+        history = tuple(passages(ledger))[: executor.last.epoch]
+        return _found(executor, charters, history, (*_committed(ledger, first), *open_blocks))
+
+
+def _execute(block: LastBodies, executor: Executor, charters: Charters) -> None:
+    batches = [parse_batch(data) for data in block.bodies]
+    following = executor.next_charter
+    executor.apply(block.header, [(batch, [parse(item) for item in batch.transactions]) for batch in batches])
+    if block.header.next_validators_hash is not None and following is not None:
+        charters.add(following.after(block.header))
+
+
+def _open_blocks(ledger: LmdbLedgerStore, claim: Certificate, brought: Blocks) -> tuple[LastBodies, ...]:
+    """Those above the committed ones, up to the claimed one; raises InvalidInput."""
+    own = {record.header.hash: record.header for record in ledger.journal() if isinstance(record, BlockRecord)}
+    height, wanted, tip = claim.height, claim.block_hash, ledger.tip()
+    if height < tip:
+        raise InvalidInput(f"this member has block {tip} of the old chain, which is above block {height}")
+    found: list[LastBodies] = []
+    while height > tip:
+        header = own.get(wanted)
+        block = brought.get(wanted) if header is None else _whole(ledger, header)
+        if block is None or block.header.height != height:
+            raise InvalidInput(f"this member lacks block {height} {wanted.hex()}: whoever has claimed it has it")
+        found.append(block)
+        height, wanted = Height(height - 1), block.header.parent
+    if wanted != ledger.committed_hash(tip):
+        raise InvalidInput(f"the claimed block does not stand on block {tip} of this member's ledger")
+    return tuple(reversed(found))
+
+
+def _committed(ledger: LmdbLedgerStore, first: int) -> Iterator[LastBodies]:
+    blocks = []
+    for height in range(ledger.tip(), first - 1, -1):
+        record = ledger.block(Height(height))
+        block = None if record is None else _whole(ledger, record.header)
+        if block is None:
+            break
+        blocks.append(block)
+    return reversed(blocks)
+
+
+def _whole(ledger: LmdbLedgerStore, header: Header) -> LastBodies | None:
+    bodies = [ledger.body(key) for key in header.batches]
+    kept = tuple(data for data in bodies if data is not None)
+    return LastBodies(header, kept) if len(kept) == len(bodies) else None
+
+
+def _found(
+    executor: Executor, charters: Charters, history: tuple[Passage, ...], blocks: tuple[LastBodies, ...]
+) -> OldEnd:
+    tip, state = executor.last, executor.state
+    following = adopted(state) if tip.next_validators_hash is not None else None
+    members = members_of(charters.at(Height(tip.height + 1)).validators, state)
+    return OldEnd(charters, history, tip, following, members, list(state.scan(b"")), blocks)
+
+
+def members_of(validators: ValidatorSet, state: StateView) -> tuple[FormerMember, ...]:
+    """The organisations behind these seats, as the directory names them."""
+    found = (
+        directory.organisation_of(one, state) for one in sorted({seat.organisation for seat in validators.members})
+    )
+    return tuple(FormerMember(one.id, one.name) for one in found if one is not None)

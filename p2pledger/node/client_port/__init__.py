@@ -1,0 +1,1 @@
+"""Answer clients: submissions, receipts, proven reads and the event feed."""

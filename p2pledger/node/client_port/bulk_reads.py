@@ -1,0 +1,114 @@
+"""Answers `network.affairs_api`: many values of one checkpoint, and headers that show how long they have stood."""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import assert_never
+
+import trio
+
+from p2pledger.chain.block import Header
+from p2pledger.consensus.anchor import Anchor
+from p2pledger.engine.engine import Engine
+from p2pledger.engine.ports import LedgerStore, StateSnapshot
+from p2pledger.health import queries, watched_keys
+from p2pledger.network.bulk_read_api import AffairsQuery, GetAffairs, GetDuties, GetValues, ProvenValue, ValuesReply
+from p2pledger.primitives.errors import Code, Rejected, Unavailable
+from p2pledger.primitives.ids import AccountKey, Height
+from p2pledger.state import tree
+
+VALUES_MAX = 512
+"""In a reply: all consents and proxies that a patient can have, and 200 erasures."""
+VALUE_BYTES_MAX = 2 * 1024 * 1024
+QUIET_HEADERS_MAX = 1_024
+"""After the checkpoint; by default the next one comes after 100."""
+REST = 4
+"""After an answer the next one waits so many times as long as it took: one question asks for hundreds of proofs, and
+the thread must vote."""
+
+
+@dataclass
+class _Queue:
+    turn: trio.Lock = field(default_factory=trio.Lock)
+    rests_until_s: float = 0.0
+
+
+@dataclass
+class Affairs:
+    """Rights are judged by the newest state; values are those of the checkpoint."""
+
+    engine: Engine
+    ledger: LedgerStore
+    checkpoint: Callable[[], tuple[StateSnapshot, Anchor]]
+    _last: tuple[Height, Height, Anchor] | None = None
+    """Checkpoint, tip and their anchor: headers are read once per block, however many ask."""
+    _known: _Queue = field(default_factory=_Queue)
+    _strangers: _Queue = field(default_factory=_Queue)
+    """Apart, so that they cannot keep patients waiting."""
+
+    async def answer(self, account: AccountKey, request: AffairsQuery) -> ValuesReply:
+        """Raises Rejected(E_ROLE), Unavailable."""
+        is_stranger = queries.role_of(account, self.engine.executor.state) == queries.STRANGER
+        queue = self._strangers if is_stranger else self._known
+        async with queue.turn:
+            await trio.sleep_until(queue.rests_until_s)
+            began_s = trio.current_time()
+            try:
+                return self._proven(account, request)
+            finally:
+                queue.rests_until_s = began_s + (1 + REST) * (trio.current_time() - began_s)
+
+    def _proven(self, account: AccountKey, request: AffairsQuery) -> ValuesReply:
+        snapshot, sealed = self.checkpoint()
+        wanted = self._keys(account, request, snapshot)
+        values: list[ProvenValue] = []
+        room, is_cut = VALUE_BYTES_MAX, isinstance(request, GetDuties) and watched_keys.has_unsearched(snapshot)
+        for key in wanted:
+            if len(values) == VALUES_MAX or room < 0:
+                is_cut = True
+                break
+            value = snapshot.get(key)
+            room -= len(value or b"")
+            values.append(ProvenValue(key, value, tree.prove(snapshot.tree, key)))
+        if self._last is None or self._last[:2] != (snapshot.height, self.ledger.tip()):
+            self._last = snapshot.height, self.ledger.tip(), quiet_anchor(self.ledger, snapshot.height, sealed)
+        return ValuesReply(request.id, snapshot.height, tuple(values), self._last[2], is_cut)
+
+    def _keys(self, account: AccountKey, request: AffairsQuery, snapshot: StateSnapshot) -> Iterable[bytes]:
+        state = self.engine.executor.state
+        match request:
+            case GetAffairs():
+                if not queries.may_see_patient(account, request.pid, state):
+                    about = request.pid.hex()
+                    raise Rejected(Code.E_ROLE, f"key {account.hex()} may not see what concerns pid {about}")
+                return watched_keys.of_patient(request.pid, snapshot)
+            case GetValues():
+                if not all(watched_keys.may_read(account, key, state) for key in request.keys):
+                    raise Rejected(Code.E_ROLE, "this state is for member organisations and for those it is about")
+                return request.keys
+            case GetDuties():
+                organisation = watched_keys.audited_by(account, self.engine.executor.last.time_ms, state)
+                if organisation is None:
+                    raise Rejected(Code.E_ROLE, f"key {account.hex()} has no valid credential of an auditor")
+                return watched_keys.of_organisation(organisation, snapshot)
+            case _:
+                assert_never(request)
+
+
+def quiet_anchor(ledger: LedgerStore, checkpoint: Height, sealed: Anchor) -> Anchor:
+    """`sealed`, extended back to the checkpoint and forward over empty blocks; raises Unavailable."""
+    headers: list[Header] = []
+    for height in range(checkpoint, sealed.headers[0].height):
+        record = ledger.block(Height(height))
+        if record is None:
+            raise Unavailable(f"this node has no header {height}; try again after the next checkpoint")
+        headers.append(record.header)
+    headers += sealed.headers
+    certified, certificate = len(headers), sealed.certificate
+    for height in range(headers[-1].height + 1, min(ledger.tip(), checkpoint + QUIET_HEADERS_MAX) + 1):
+        record = ledger.block(Height(height))
+        if record is None or not record.header.is_empty:
+            break
+        headers.append(record.header)
+        if record.certificate is not None:
+            certified, certificate = len(headers), record.certificate
+    return Anchor(tuple(headers[:certified]), certificate)

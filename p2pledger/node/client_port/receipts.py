@@ -1,0 +1,292 @@
+"""What became of transactions: receipts found, proven and waited for. Runs on the driver's thread.
+
+Whoever waits is a `Waiting`, whether it has asked for one receipt or handed in hundreds of transactions. A durable
+block tells those whom it concerns, each once, and costs the others nothing.
+"""
+
+from collections import OrderedDict
+from collections.abc import Callable, Container
+from typing import Optional, Protocol, TypeAlias, TypeVar
+
+import trio
+
+from p2pledger.chain.block import Header
+from p2pledger.chain.receipt import Executed, ReceiptProof
+from p2pledger.chain.transaction import Transaction
+from p2pledger.consensus.anchor import ANCHOR_BYTES_MAX, ANCHOR_HEADERS_MAX, Anchor, ReceiptEvidence
+from p2pledger.engine.engine import Engine
+from p2pledger.engine.events import BlockExecuted, Now
+from p2pledger.engine.ports import LedgerStore
+from p2pledger.execution import keys
+from p2pledger.execution.execute import NOT_INDEXED
+from p2pledger.network import api
+from p2pledger.network.clients import Decided, Session
+from p2pledger.node.client_port.archived_blocks import OldBlocks
+from p2pledger.primitives import merkle
+from p2pledger.primitives.codec import encode
+from p2pledger.primitives.errors import Code
+from p2pledger.primitives.ids import AccountKey, Height, Nonce, TransactionId
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+WAIT_MS_MAX = 60_000
+REMEMBERED_MAX = 20_000
+LULL_S = 0.2
+"""Between two looks of those who wait for `news`."""
+HEIGHTS_MAX = 32
+"""Heights whose proofs are remembered: receipts are asked for soon after they were made."""
+
+
+class Waiting(Protocol):
+    """A request that waits for receipts, each at a place of its own."""
+
+    session: Session
+    until_ms: int
+    decided: Decided
+
+    def tell(self, found: list[tuple[int, Executed]]) -> None:
+        """What one block holds for it, by places."""
+
+    def expire(self) -> None:
+        """Its time is over; says so, and waits for nothing any longer."""
+
+
+_Wanted: TypeAlias = TransactionId | tuple[int, int]
+"""A transaction; or whichever has used a nonce: (account number, nonce)."""
+_Awaiting: TypeAlias = tuple[Waiting, int, Transaction | None, Optional["_Awaiting"]]
+"""Who waits for a receipt: a place of a request, and whoever else does. There is mostly one."""
+
+
+class _One:
+    """An AwaitReceipt."""
+
+    __slots__ = ("_forget", "_request", "decided", "session", "until_ms")
+
+    def __init__(
+        self,
+        session: Session,
+        request: api.AwaitReceipt,
+        decided: Decided,
+        until_ms: int,
+        forget: Callable[["_One"], None],
+    ) -> None:
+        self.session = session
+        self.until_ms = until_ms
+        self.decided = decided
+        self._request = request
+        self._forget = forget
+
+    def tell(self, found: list[tuple[int, Executed]]) -> None:
+        [(_, executed)] = found
+        self._forget(self)
+        self.decided(api.ReceiptReply(self._request.id, executed, None))
+
+    def expire(self) -> None:
+        self._forget(self)
+        self.decided(_not_yet(self._request))
+
+
+class Receipts:
+    """Of all that this node has executed, as far as it is durable."""
+
+    def __init__(self, engine: Engine, ledger: LedgerStore, now: Callable[[], Now]) -> None:
+        self.now = now
+        self.waiting: dict[Waiting, None] = {}
+        """Every request that waits."""
+        self.unindexed: OrderedDict[tuple[AccountKey, Nonce], Executed] = OrderedDict()
+        """Receipts that used no nonce (a refused registration), of transactions handed in here."""
+        self.old_blocks = OldBlocks(engine, ledger)
+        self._engine = engine
+        self._ledger = ledger
+        self._submitted: OrderedDict[TransactionId, tuple[AccountKey, Nonce]] = OrderedDict()
+        """Of transactions for which nobody waits yet."""
+        self._awaited: dict[_Wanted, _Awaiting] = {}
+        self._next_block = trio.Event()
+        self._trees: OrderedDict[Height, merkle.Tree] = OrderedDict()
+        self._anchors: OrderedDict[Height, Anchor] = OrderedDict()
+        """Of the last heights' receipts: made once for all that a block holds."""
+
+    # Found
+
+    def find(self, account: AccountKey, nonce: Nonce) -> Executed | None:
+        """The durable receipt of whichever transaction has used a nonce."""
+        number = keys.account_number(account, self._engine.executor.state)
+        if number is not None:
+            executed = self._engine.executor.receipt(number, nonce)
+            if executed is not None:
+                return executed if self.is_durable(executed) else None
+        return self.unindexed.get((account, nonce))
+
+    def decided_by(self, transaction: Transaction) -> Executed | None:
+        """The receipt of its nonce, durable or not: of this transaction or of another."""
+        executor = self._engine.executor
+        number = keys.account_number(transaction.body.sender, executor.state)
+        return None if number is None else executor.receipt(number, transaction.body.nonce)
+
+    def is_durable(self, executed: Executed) -> bool:
+        """Whether its block is written."""
+        return executed.receipt.height <= self._ledger.tip()
+
+    # Waited for
+
+    def until_ms(self, timeout_ms: int) -> int:
+        """When a request that begins to wait now has waited long enough."""
+        return self.now().monotonic_ms + min(timeout_ms, WAIT_MS_MAX)
+
+    def note_submitted(self, transaction: Transaction) -> None:
+        """Its sender may ask for the receipt by the nonce, even if the chain does not count that as used."""
+        remember(self._submitted, transaction.id, (transaction.body.sender, transaction.body.nonce))
+
+    def wait(self, waiting: Waiting, place: int, transaction: Transaction) -> None:
+        """Its place hears of this transaction as soon as that is decided."""
+        self._awaited[transaction.id] = (waiting, place, transaction, self._awaited.get(transaction.id))
+
+    def forget(self, waiting: Waiting, wanted: _Wanted) -> None:
+        """It does not wait for this any longer."""
+        kept: _Awaiting | None = None
+        others = self._awaited.pop(wanted, None)
+        while others is not None:
+            other, place, transaction, others = others
+            if other is not waiting:
+                kept = (other, place, transaction, kept)
+        if kept is not None:
+            self._awaited[wanted] = kept
+
+    def answer(self, session: Session, request: api.AwaitReceipt, decided: Decided) -> bool:
+        """Call `decided` once, with the receipt or when the time is over; without a task.
+
+        False for a stranger's: without an account its nonces have no place in the chain yet. Raises Rejected where it
+        was let go.
+        """
+        executed = self.find(request.account, request.nonce)
+        if executed is not None:
+            decided(api.ReceiptReply(request.id, executed, None))
+            return True
+        number = keys.account_number(request.account, self._engine.executor.state)
+        if number is None:
+            return False
+        self.old_blocks.demand_receipt(number, request.nonce)
+        wanted = (number, int(request.nonce))
+
+        def forget(one: _One) -> None:
+            self.waiting.pop(one, None)
+            self.forget(one, wanted)
+
+        one = _One(session, request, decided, self.until_ms(request.timeout_ms), forget)
+        self.waiting[one] = None
+        self._awaited[wanted] = (one, 0, None, self._awaited.get(wanted))
+        return True
+
+    async def reply(self, session: Session, request: api.AwaitReceipt) -> api.Reply:
+        """The same for who waits in a task: a stranger, or whoever wants the proof as well."""
+        with trio.move_on_after(min(request.timeout_ms, WAIT_MS_MAX) / 1000):
+            while (executed := self.find(request.account, request.nonce)) is None:
+                happened = trio.Event()
+                if self.answer(session, request, _sets(happened)):
+                    await happened.wait()
+                else:
+                    await self.next_block()
+            if not request.proven:
+                return api.ReceiptReply(request.id, executed, None)
+            while (evidence := self.evidence(executed)) is None:
+                await self.next_block()
+            return api.ReceiptReply(request.id, executed, evidence)
+        return _not_yet(request)
+
+    async def next_block(self) -> None:
+        """Wait until one more block was executed."""
+        await self._next_block.wait()
+
+    async def news(self) -> None:
+        """The same for who looks at the state after each block, which on a busy chain must not be after each one."""
+        next_block = self._next_block
+        await trio.sleep(LULL_S)
+        await next_block.wait()
+
+    def on_executed(self, block: BlockExecuted) -> None:
+        """A durable block: all that it holds for a request is told at once."""
+        if self._awaited or self._submitted:
+            found: dict[Waiting, list[tuple[int, Executed]]] = {}
+            for executed, key in zip(block.receipts, block.keys, strict=True):
+                submitted = self._submitted.pop(executed.receipt.transaction, None)
+                for wanted in (executed.receipt.transaction, key):
+                    others = self._awaited.pop(wanted, None)
+                    while others is not None:
+                        waiting, place, transaction, others = others
+                        found.setdefault(waiting, []).append((place, executed))
+                        if transaction is not None and key == NOT_INDEXED:
+                            submitted = transaction.body.sender, transaction.body.nonce
+                if submitted is not None and key == NOT_INDEXED:
+                    remember(self.unindexed, submitted, executed)
+            for waiting, receipts in found.items():
+                waiting.tell(receipts)
+        event, self._next_block = self._next_block, trio.Event()
+        event.set()
+
+    def expire(self, live: Container[Session]) -> None:
+        """Called now and then: whose time is over is told so, and what a session that is gone waited for is freed."""
+        now_ms = self.now().monotonic_ms
+        for waiting in list(self.waiting):
+            if waiting.session.connection not in live:
+                waiting.decided = _unheard
+                waiting.expire()
+            elif waiting.until_ms <= now_ms:
+                waiting.expire()
+
+    # Proven
+
+    def evidence(self, executed: Executed) -> ReceiptEvidence | None:
+        """The proof of a receipt, once a committed header carries its height's effects root."""
+        anchor = self.sealed(executed.receipt.height)
+        return None if anchor is None else ReceiptEvidence(executed, self.proof(executed), anchor)
+
+    def sealed(self, height: Height) -> Anchor | None:
+        """What proves the effects root of a height, once a committed header carries it."""
+        anchor = self._anchors.get(height) or self.anchor(height, lambda header_executed: header_executed >= height)
+        if anchor is not None:
+            remember(self._anchors, height, anchor, HEIGHTS_MAX)
+        return anchor
+
+    def proof(self, executed: Executed) -> ReceiptProof:
+        """Its path in the effects tree of its height."""
+        height = executed.receipt.height
+        tree = self._trees.get(height)
+        if tree is None:
+            tree = merkle.Tree(self._engine.executor.effects_leaves(height))
+            remember(self._trees, height, tree, HEIGHTS_MAX)
+        return ReceiptProof(tree.size, tree.path(executed.receipt.index))
+
+    def anchor(self, above: Height, is_wanted: Callable[[Height], bool]) -> Anchor | None:
+        """The headers from the first above a height that is wanted up to one with a certificate of its own."""
+        tip, size = self._ledger.tip(), 0
+        headers: list[Header] = []
+        for height in range(above + 1, min(tip, above + ANCHOR_HEADERS_MAX) + 1):
+            record = self._ledger.block(Height(height))
+            if record is None or size > ANCHOR_BYTES_MAX:
+                return None
+            if headers or is_wanted(record.header.executed_height):
+                headers.append(record.header)
+                size += len(encode(record.header))
+                if record.certificate is not None:
+                    return Anchor(tuple(headers), record.certificate)
+        return None
+
+
+def remember(memory: "OrderedDict[K, V]", key: K, value: V, most: int = REMEMBERED_MAX) -> None:
+    """Keep a value, and of all at most so many: the oldest goes."""
+    memory[key] = value
+    if len(memory) > most:
+        memory.popitem(last=False)
+
+
+def _not_yet(request: api.AwaitReceipt) -> api.Failure:
+    return api.Failure(request.id, int(Code.E_BUSY), f"no receipt of nonce {request.nonce} yet")
+
+
+def _sets(event: trio.Event) -> Decided:
+    return lambda reply: event.set()
+
+
+def _unheard(_: object) -> None:
+    """Whoever is gone hears nothing."""

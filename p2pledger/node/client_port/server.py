@@ -1,0 +1,328 @@
+"""What the client port answers: submissions, receipts with proofs, logs, blocks and status."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from itertools import islice
+from typing import assert_never
+
+from p2pledger.consensus.anchor import Anchor
+from p2pledger.consensus.epoch_change import Passage
+from p2pledger.engine.catchup import passages
+from p2pledger.engine.engine import Engine
+from p2pledger.engine.ports import LedgerStore, StateSnapshot
+from p2pledger.execution import keys
+from p2pledger.health import queries
+from p2pledger.health.access.log import decode_line
+from p2pledger.health.medicines import stock
+from p2pledger.health.records import integrity
+from p2pledger.network import api, bulk_read_api, dry_run_api, epoch_api, medicine_api, settings_api, status_api
+from p2pledger.network.clients import Decided, Session
+from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
+from p2pledger.node.client_port.bulk_reads import Affairs
+from p2pledger.node.client_port.feed import Feed
+from p2pledger.node.client_port.receipts import Receipts
+from p2pledger.node.client_port.submissions import Intake
+from p2pledger.node.keys.deposits import Depositing
+from p2pledger.node.keys.share_release import Releasing
+from p2pledger.node.monitoring.logs import Level
+from p2pledger.node.monitoring.peer_reports import Reports
+from p2pledger.node.reload import Reloaded
+from p2pledger.primitives import limits
+from p2pledger.primitives.codec import encode
+from p2pledger.primitives.errors import Code, ConfigError, Rejected, Unavailable
+from p2pledger.primitives.ids import AccountKey, Height, Nonce
+from p2pledger.state import tree
+
+
+@dataclass
+class Server:
+    """Answers requests from the engine's state, on the driver's thread."""
+
+    engine: Engine
+    ledger: LedgerStore
+    receipts: Receipts
+    intake: Intake
+    reports: Reports
+    releasing: Releasing
+    depositing: Depositing
+    reload: Callable[[Level | None], Reloaded]
+    """Takes over the settings file, with another log level if one is given; raises ConfigError."""
+    compact: Callable[[bool], None] = lambda _: None
+    """Leaves to compact the stores, True: whatever becomes of the chain meanwhile; raises ConfigError."""
+    feed: Feed = field(init=False)
+    affairs: Affairs = field(init=False)
+    log_page_bytes: int = limits.LOG_PAGE_BYTES_MAX
+    """Of log lines in one reply."""
+
+    def __post_init__(self) -> None:
+        self.affairs = Affairs(self.engine, self.ledger, self._checkpoint)
+        receipts = self.receipts
+        first = Height(self.engine.executor.genesis + 1)
+        self.feed = Feed(
+            self.engine.executor,
+            self.ledger.tip,
+            receipts.sealed,
+            receipts.proof,
+            receipts.next_block,
+            first,
+            receipts.old_blocks.demand,
+        )
+
+    def role_of(self, account: AccountKey) -> str:
+        """What the chain knows a key as."""
+        return queries.role_of(account, self.engine.executor.state)
+
+    async def next_page(self, session: Session, request: Subscribe, place: Cursor) -> FeedReply:
+        """The next reply of a subscription (F-08); raises Rejected(E_ROLE)."""
+        return await self.feed.next_page(session.account, request, place)
+
+    async def handle(self, session: Session, request: api.Query) -> api.Reply:
+        """The answer to one request; raises Rejected and Unavailable, which the client port puts into words."""
+        match request:
+            case api.AwaitReceipt():
+                return await self._await_receipt(session, request)
+            case status_api.GetStatus():
+                return self.reports.own.status(request.id)
+            case status_api.GetCondition():
+                return self.reports.own.condition(request.id)
+            case status_api.GetMember():
+                return await self.reports.member(request)
+            case api.GetBlock():
+                return self._block(session, request)
+            case api.GetState():
+                return self._state(session, request)
+            case api.GetCurrent():
+                self._demand_state(session, request.key)
+                return api.CurrentReply(request.id, self.engine.executor.state.get(request.key))
+            case bulk_read_api.GetAffairs() | bulk_read_api.GetValues() | bulk_read_api.GetDuties():
+                return await self.affairs.answer(session.account, request)
+            case api.GetLog():
+                return self._log(session, request)
+            case api.GetLine():
+                return self._line(session, request)
+            case api.GetAccount():
+                return self._account(session, request)
+            case api.GetConsents():
+                return self._consents(session, request)
+            case api.GetAlerts():
+                self._demand_right(session, request.pid)
+                return api.AlertsReply(request.id, integrity.alerts_of(request.pid, self.engine.executor.state))
+            case api.GetOrganisations():
+                found_names = queries.organisations(self.engine.executor.state)
+                return api.OrganisationsReply(request.id, tuple((one.id, one.name, one.kind) for one in found_names))
+            case api.GetReviews():
+                return self._reviews(session, request)
+            case api.GetGuardians():
+                return self._guardians(session, request)
+            case api.GetShares():
+                return await self.releasing.shares(session, request)
+            case api.Deposit():
+                return await self.depositing.deposit(session, request)
+            case api.Judge():
+                await self._demand_reader(session, request.request.access_id)
+                return self.releasing.judge(request)
+            case dry_run_api.JudgeAccess():
+                await self._demand_reader(session, request.access_id)
+                return self.releasing.judge_access(request)
+            case dry_run_api.Foresee():
+                if not self._is_member(session):
+                    raise Rejected(Code.E_ROLE, f"key {session.account.hex()} is no member's: readers ask for access")
+                return await self.releasing.foresee(request)
+            case api.GetErasures():
+                return self._erasures(session, request)
+            case medicine_api.GetHolders():
+                return self._holders(session, request)
+            case epoch_api.GetPassages():
+                return self._passages(request)
+            case settings_api.Reload():
+                return self._reload(session, request)
+            case settings_api.Compact():
+                return self._compact(session, request)
+            case _:
+                assert_never(request)
+
+    def _demand_own_key(self, session: Session) -> None:
+        if bytes(session.account) != self.engine.me:
+            raise Rejected(Code.E_ROLE, f"key {session.account.hex()} is not this node's own")
+
+    def _compact(self, session: Session, request: settings_api.Compact) -> api.Reply:
+        self._demand_own_key(session)
+        try:
+            self.compact(request.anyway)
+        except ConfigError as error:
+            return settings_api.CompactReply(request.id, str(error))
+        return settings_api.CompactReply(request.id)
+
+    def _reload(self, session: Session, request: settings_api.Reload) -> api.Reply:
+        self._demand_own_key(session)
+        try:
+            done = self.reload(request.log_level)
+        except ConfigError as error:
+            return settings_api.ReloadReply(request.id, (), (), str(error))
+        return settings_api.ReloadReply(request.id, done.changed, done.pending)
+
+    # Transactions
+
+    def take(self, session: Session, request: api.Request, decided: Decided) -> bool:
+        """Take in transactions, or note who waits for the receipt of its own; False for everything else."""
+        match request:
+            case api.SubmitMany():
+                self.intake.take_many(session, request, decided)
+                return True
+            case api.Submit():
+                self.intake.take_one(request, decided)
+                return True
+            case api.AwaitReceipt() if request.account == session.account and not request.proven:
+                return self.receipts.answer(session, request, decided)
+            case _:
+                return False
+
+    async def _await_receipt(self, session: Session, request: api.AwaitReceipt) -> api.Reply:
+        if request.account != session.account and not self._is_member(session):
+            raise Rejected(Code.E_ROLE, f"key {session.account.hex()} may ask for its own receipts only")
+        return await self.receipts.reply(session, request)
+
+    # State and logs
+
+    def _demand_right(self, session: Session, pid: bytes) -> None:
+        if not queries.may_see_patient(session.account, pid, self.engine.executor.state):
+            raise Rejected(Code.E_ROLE, f"key {session.account.hex()} may not see what concerns pid {pid.hex()}")
+
+    def _consents(self, session: Session, request: api.GetConsents) -> api.Reply:
+        executor, pid = self.engine.executor, request.pid
+        if not queries.may_see_consents(session.account, pid, executor.last.time_ms, executor.state):
+            raise Rejected(Code.E_ROLE, f"key {session.account.hex()} may not see what concerns pid {pid.hex()}")
+        return api.ConsentsReply(request.id, queries.consents_of(pid, executor.state))
+
+    async def _demand_reader(self, session: Session, access_id: bytes) -> None:
+        if not self._is_member(session) and not await self.releasing.is_reader(session, access_id):
+            raise Rejected(Code.E_ROLE, f"access {access_id.hex()} is not that of key {session.account.hex()}")
+
+    def _reviews(self, session: Session, request: api.GetReviews) -> api.Reply:
+        state = self.engine.executor.state
+        if not queries.may_see_all(session.account, state):
+            raise Rejected(
+                Code.E_ROLE, f"key {session.account.hex()} is no member's: reviews are for member organisations"
+            )
+        return api.ReviewsReply(request.id, queries.pending_reviews(state))
+
+    def _guardians(self, session: Session, request: api.GetGuardians) -> api.Reply:
+        state = self.engine.executor.state
+        if not queries.may_see_guardians(session.account, request.pid, request.salt, state):
+            raise Rejected(Code.E_ROLE, f"key {session.account.hex()} may not see who guards pid {request.pid.hex()}")
+        found = queries.guardianship(request.pid, request.recovery, state)
+        if found is None:
+            raise Rejected(Code.E_NOT_FOUND, f"nobody guards pid {request.pid.hex()}")
+        return api.GuardiansReply(request.id, *found)
+
+    def _erasures(self, session: Session, request: api.GetErasures) -> api.Reply:
+        state = self.engine.executor.state
+        if request.pid is not None:
+            self._demand_right(session, request.pid)
+        elif not queries.may_see_all(session.account, state):
+            raise Rejected(Code.E_ROLE, f"key {session.account.hex()} is no member's: say about which pid")
+        return api.ErasuresReply(request.id, queries.erasures(request.pid, state))
+
+    def _holders(self, session: Session, request: medicine_api.GetHolders) -> api.Reply:
+        if not self._is_member(session):
+            raise Rejected(Code.E_ROLE, f"key {session.account.hex()} is no member's: makers and agencies recall")
+        found = stock.holders(request.lot, self.engine.executor.state, request.after or b"")
+        rows = (
+            medicine_api.LotHolder(handle, pack.owner, pack.to, units, pack.contacts)
+            for handle, pack, units in islice(found, medicine_api.HOLDERS_MAX)
+            if pack.owner is not None
+        )
+        return medicine_api.HoldersReply(request.id, tuple(rows))
+
+    def _checkpoint(self) -> tuple[StateSnapshot, Anchor]:
+        """The newest checkpoint that can be proven, with an anchor of its root."""
+        for snapshot in self.engine.executor.checkpoints():
+            anchor = self.receipts.sealed(snapshot.height) if snapshot.height else None
+            if anchor is not None:
+                return snapshot, anchor
+        raise Unavailable("no committed header lists the state root of a checkpoint yet; try again soon")
+
+    def _demand_state(self, session: Session, key: bytes) -> None:
+        if not queries.may_read_state(session.account, key, self.engine.executor.state):
+            raise Rejected(Code.E_ROLE, "this state is for member organisations and for those it is about")
+
+    def _state(self, session: Session, request: api.GetState) -> api.Reply:
+        self._demand_state(session, request.key)
+        snapshot, anchor = self._checkpoint()
+        proof = tree.prove(snapshot.tree, request.key)
+        return api.StateReply(request.id, snapshot.height, snapshot.get(request.key), proof, anchor)
+
+    def _log(self, session: Session, request: api.GetLog) -> api.Reply:
+        self._demand_right(session, request.pid)
+        snapshot, anchor = self._checkpoint()
+        key = queries.log_head_key(request.pid)
+        lines = queries.log_page(request.pid, snapshot, request.first, self.log_page_bytes)
+        reached = request.first - 1 + len(lines)
+        is_last = reached >= queries.log_head(request.pid, snapshot).count
+        room = self.log_page_bytes - sum(map(len, lines)) if is_last else 0
+        releases = queries.release_page(request.pid, snapshot, request.first_release, room) if room > 0 else ()
+        room -= sum(map(len, releases))
+        state = self.engine.executor.state
+        newer = queries.log_page(request.pid, state, reached + 1, room) if room > 0 else ()
+        proof = tree.prove(snapshot.tree, key)
+        return api.LogReply(
+            request.id, request.pid, snapshot.height, lines, snapshot.get(key), proof, anchor, newer, releases
+        )
+
+    def _line(self, session: Session, request: api.GetLine) -> api.Reply:
+        self._demand_right(session, request.pid)
+        data = queries.log_line(request.pid, request.sequence, self.engine.executor.state)
+        if data is None:
+            raise Rejected(Code.E_NOT_FOUND, f"the log of pid {request.pid.hex()} has no line {request.sequence}")
+        line = decode_line(data)
+        if line.height < self.engine.executor.genesis:
+            raise Rejected(
+                Code.E_NOT_FOUND,
+                f"line {request.sequence} was written on the chain before this one, and only that has its receipt; the "
+                "whole log proves it here",
+            )
+        self.receipts.old_blocks.demand(line.height)
+        receipts = self.engine.executor.receipts_at(line.height) if line.height <= self.ledger.tip() else []
+        executed = next((one for one in receipts if one.receipt.transaction == line.transaction), None)
+        if executed is not None and executed.events is None:
+            raise Rejected(Code.E_NOT_FOUND, f"the events that prove line {request.sequence} were pruned")
+        evidence = None if executed is None else self.receipts.evidence(executed)
+        if evidence is None:
+            raise Unavailable(f"height {line.height} of line {request.sequence} is not sealed by a header yet")
+        return api.LineReply(request.id, data, evidence)
+
+    def _account(self, session: Session, request: api.GetAccount) -> api.Reply:
+        state = self.engine.executor.state
+        number = keys.account_number(session.account, state)
+        highest = 0 if number is None else keys.window_at(keys.nonces(number), state).highest
+        role, identity = queries.identity_of(session.account, state)
+        return api.AccountReply(request.id, role, Nonce(highest + 1), identity)
+
+    # Blocks
+
+    def _is_member(self, session: Session) -> bool:
+        """Member organisations validate everything anyway; everybody else sees what is their own."""
+        return self.role_of(session.account) == "organisation"
+
+    def _block(self, session: Session, request: api.GetBlock) -> api.Reply:
+        height = request.height or self.ledger.tip()
+        record = self.ledger.block(Height(height)) if height else None
+        if record is None:
+            raise Rejected(Code.E_NOT_FOUND, f"there is no block {height}; the tip is {self.ledger.tip()}")
+        executor = self.engine.executor
+        self.receipts.old_blocks.demand(record.header.height)
+        if not self._is_member(session):  # their number alone needs none of them
+            count = executor.count_receipts(Height(height))
+            return api.BlockReply(request.id, record.header, record.certificate, (), count)
+        receipts = tuple(executor.receipts_at(Height(height)))
+        return api.BlockReply(request.id, record.header, record.certificate, receipts, len(receipts))
+
+    def _passages(self, request: epoch_api.GetPassages) -> api.Reply:
+        page: list[Passage] = []
+        room = epoch_api.PAGE_BYTES_MAX
+        for passage in passages(self.ledger, request.first):
+            room -= len(encode(passage))
+            if page and room < 0:
+                break
+            page.append(passage)
+        return epoch_api.PassagesReply(request.id, tuple(page))

@@ -1,0 +1,43 @@
+"""How many connections a node takes, and how much over each: from its settings, as far as open files allow."""
+
+from p2pledger.network.budget import Rates
+from p2pledger.network.clients import ClientSettings
+from p2pledger.network.link import LinkSettings
+from p2pledger.node.config import Config
+from p2pledger.node.home.home import Home
+from p2pledger.node.process import connections_that_fit
+
+_CLIENT_HANDSHAKES_MAX = 256
+"""Connections to the client port that have not said who they are."""
+
+
+def seats_that_fit(home: Home) -> float:
+    """The share of all connections that others may open for which this process may have open files."""
+    wanted = home.config.client.connections_max + _CLIENT_HANDSHAKES_MAX + home.config.p2p.handshakes_max
+    links = 2 * home.founding.validators.n  # one may be about to take another's place
+    return connections_that_fit(wanted, links) / wanted
+
+
+def link_settings(config: Config, seats: float) -> LinkSettings:
+    """Of links to come; standing ones keep theirs."""
+    p2p = config.p2p
+    return LinkSettings(
+        rates=Rates(p2p.bytes_per_s_max, p2p.messages_per_s_max),
+        out_bytes_max=p2p.queue_bytes_max,
+        ping_s=min(10.0, p2p.idle_s_max / 3),  # a quiet peer that is well is heard three times before it is given up
+        silence_s=float(p2p.idle_s_max),
+        pre_auth_max=max(1, int(p2p.handshakes_max * seats)),
+    )
+
+
+def client_settings(config: Config, seats: float) -> ClientSettings:
+    """Of sessions to come."""
+    client = config.client
+    sessions_max = max(1, int(client.connections_max * seats))
+    return ClientSettings(
+        sessions_max=sessions_max,
+        strangers_max=max(1, sessions_max // 2),
+        pre_auth_max=max(1, int(_CLIENT_HANDSHAKES_MAX * seats)),
+        in_flight_max=client.requests_max,
+        out_bytes_max=client.pending_bytes_max,
+    )

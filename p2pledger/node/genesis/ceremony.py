@@ -1,0 +1,380 @@
+"""The founding of a consortium: every member makes its card, all sign one genesis, each installs it.
+
+Keys never leave the home that made them. `create_consortium` does all of it in one process for demonstrations, where
+one machine sees every key; that is not how a real consortium is founded.
+"""
+
+import json
+import os
+import re
+import secrets
+import socket
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, get_args
+
+import msgspec
+
+from p2pledger.chain.block import PROTOCOL_VERSION
+from p2pledger.chain.genesis import (
+    Card,
+    Founding,
+    Genesis,
+    OrganisationKind,
+    Parameters,
+    SignedCard,
+    SignedGenesis,
+    assemble,
+    combine,
+    sign_card,
+    sign_genesis,
+)
+from p2pledger.chain.member_names import check_names_differ
+from p2pledger.network.certificates import check_certificate, make_certificate
+from p2pledger.node.config import Address
+from p2pledger.node.genesis.files import (
+    CARD_FORMAT,
+    SIGNATURE_FORMAT,
+    MemberSignature,
+    card_from_json,
+    card_to_json,
+    checked_card,
+    signature_from_json,
+    signature_to_json,
+)
+from p2pledger.node.home.home import (
+    ORGANISATION_KEY_NAMES,
+    Layout,
+    MemberKeys,
+    check_founding,
+    existing_home,
+    load_node_keys,
+    load_organisation_keys,
+    load_seed,
+    write_keys,
+    write_new,
+    write_node_keys,
+)
+from p2pledger.primitives import limits
+from p2pledger.primitives.codec import encode
+from p2pledger.primitives.crypto import SigningKey
+from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.ids import AccountKey, Millis, NodeId, ValidatorId
+from p2pledger.storage.files import make_folder
+
+__all__ = [
+    "CARD_FORMAT",
+    "DEFAULT_MEMBERS",
+    "KINDS",
+    "PORTS_OF_ONES_OWN",
+    "PORTS_PER_MEMBER",
+    "PORT_DEFAULT",
+    "SIGNATURE_FORMAT",
+    "CreatedMember",
+    "MemberSignature",
+    "assemble_genesis",
+    "card_from_json",
+    "card_to_json",
+    "combine_signatures",
+    "create_consortium",
+    "default_members",
+    "init_machine",
+    "init_member",
+    "init_observer",
+    "install_genesis",
+    "parse_parameters",
+    "render_config",
+    "sign_as_member",
+    "signature_from_json",
+    "signature_to_json",
+]
+
+KINDS: tuple[str, ...] = get_args(OrganisationKind)
+DEFAULT_MEMBERS: tuple[tuple[str, str], ...] = (
+    ("City Hospital", "hospital"),
+    ("Lakeside Hospital", "hospital"),
+    ("Mutual Health Insurance", "insurer"),
+    ("Health Data Agency", "agency"),
+)
+PORT_DEFAULT = 7420
+PORTS_OF_ONES_OWN = (10_240, 32_768)
+"""Above what services usually have, below what Linux gives to outgoing connections."""
+PORTS_PER_MEMBER = 10
+
+
+def init_member(
+    root: Path, name: str, kind: str, organisation: bytes | None = None, organisation_keys: Path | None = None
+) -> SignedCard:
+    """A new home with fresh keys and the signed card that may leave it; `organisation_keys`: another folder for those.
+
+    Raises InvalidInput if a folder already holds keys, or a name, kind or organisation breaks its rule.
+    """
+    layout = Layout(root, organisation_keys)
+    if layout.keys.exists() or layout.keys.is_symlink():
+        raise InvalidInput(f"{root} already holds keys; a second member needs a second home")
+    if organisation_keys and any(os.path.lexists(layout.key(each)) for each in ORGANISATION_KEY_NAMES):
+        raise InvalidInput(f"{layout.office} already holds an organisation's keys")
+    keys = MemberKeys.generate()
+    signed = _signed_card(keys, name, kind, organisation)
+    make_folder(root)
+    write_keys(layout, keys)
+    write_new(layout.certificate, signed.card.certificate)
+    write_new(layout.card, card_to_json(signed).encode())
+    return signed
+
+
+def init_observer(root: Path, name: str, genesis: SignedGenesis) -> SignedCard:
+    """A new home for a node that follows a chain without a vote: fresh keys for the node, none for an organisation.
+
+    Raises InvalidInput if the folder already holds keys, or the genesis is not signed by its members.
+    """
+    layout = Layout(root)
+    check_founding(genesis)
+    if layout.keys.exists() or layout.keys.is_symlink():
+        raise InvalidInput(f"{root} already holds keys; an observer needs a home of its own")
+    keys = MemberKeys.generate()
+    signed = _signed_card(keys, name, "agency", None)
+    make_folder(root)
+    write_node_keys(layout, keys.consensus, keys.node)
+    write_new(layout.certificate, signed.card.certificate)
+    write_new(layout.card, card_to_json(signed).encode())
+    install_genesis(root, genesis, joins=True)
+    return signed
+
+
+def _signed_card(keys: MemberKeys, name: str, kind: str, organisation: bytes | None) -> SignedCard:
+    card = checked_card(
+        Card(
+            organisation=organisation if organisation is not None else secrets.token_bytes(16),
+            name=name,
+            kind=kind,  # type: ignore[arg-type]  # _checked judges it
+            account=AccountKey(keys.account.public),
+            box=keys.box.public,
+            validator=ValidatorId(keys.consensus.public),
+            node=NodeId(keys.node.public),
+            certificate=make_certificate(keys.node),
+        ),
+        f"member {name!r}",
+    )
+    return sign_card(card, keys.account)
+
+
+def init_machine(root: Path, member: Card, organisation_keys: Path) -> SignedCard:
+    """A new home for a member that keeps its organisation's keys: fresh keys for the node, and its signed card.
+
+    Raises InvalidInput if the folder already holds keys or the organisation's keys are not those on its card,
+    ConfigError where they cannot be read.
+    """
+    layout, own = Layout(root), load_organisation_keys(Layout(root, organisation_keys))
+    if layout.keys.exists() or layout.keys.is_symlink():
+        raise InvalidInput(f"{root} already holds keys; a new machine needs a new home")
+    if (own.account.public, own.box.public) != (member.account, member.box):
+        raise InvalidInput(f"{organisation_keys} does not hold the keys on the card of {member.name!r}")
+    consensus, node = (SigningKey(secrets.token_bytes(32)) for _ in range(2))
+    certificate = make_certificate(node)
+    card = msgspec.structs.replace(
+        member, validator=ValidatorId(consensus.public), node=NodeId(node.public), certificate=certificate
+    )
+    signed = sign_card(card, own.account)
+    make_folder(root)
+    write_node_keys(layout, consensus, node)
+    write_new(layout.certificate, certificate)
+    write_new(layout.card, card_to_json(signed).encode())
+    return signed
+
+
+def assemble_genesis(
+    name: str,
+    created_ms: int,
+    parameters: Mapping[str, str],
+    cards: Sequence[SignedCard],
+    rules: int = PROTOCOL_VERSION,
+) -> Genesis:
+    """The genesis for everybody to sign; raises InvalidInput."""
+    for signed in cards:
+        check_certificate(signed.card.certificate, signed.card.node)
+    check_names_differ([signed.card.name for signed in cards])
+    return assemble(name, Millis(created_ms), parse_parameters(parameters), cards, rules)
+
+
+def parse_parameters(given: Mapping[str, str]) -> Parameters:
+    """Defaults with `given` in place of some; raises InvalidInput naming the key, the value and the rule."""
+    fields = {field.name: field for field in msgspec.structs.fields(Parameters)}
+    changed: dict[str, Any] = {}
+    for key, text in given.items():
+        if key not in fields:
+            raise InvalidInput(f"parameter {key!r} is unknown, known are {', '.join(fields)}")
+        try:
+            changed[key] = msgspec.convert(text, fields[key].type, strict=False)
+        except msgspec.ValidationError as error:
+            raise InvalidInput(f"parameter {key} = {text!r}: {error}") from error
+    return msgspec.structs.replace(Parameters(), **changed)
+
+
+def sign_as_member(root: Path, genesis: Genesis, organisation_keys: Path | None = None) -> MemberSignature:
+    """Sign with the present account key; raises InvalidInput unless this member is in the genesis with these keys."""
+    layout = Layout(existing_home(root), organisation_keys)
+    keys, box = load_node_keys(layout), load_organisation_keys(layout).box
+    account = SigningKey(load_seed(layout.account_present))
+    card = next((card for card in genesis.cards if card.account == account.public), None)
+    if card is None:
+        raise InvalidInput(f"account key {account.public.hex()} is of no member of this genesis")
+    own = (keys.consensus.public, keys.node.public, box.public)
+    if (card.validator, card.node, card.box) != own:
+        raise InvalidInput(f"the genesis gives {card.name!r} other keys than this home holds; do not sign it")
+    check_names_differ([card.name for card in genesis.cards])
+    return MemberSignature(card.account, genesis.chain, sign_genesis(genesis, account))
+
+
+def combine_signatures(genesis: Genesis, signatures: Sequence[MemberSignature]) -> SignedGenesis:
+    """The signed genesis; raises InvalidInput naming who is missing, wrong or signed something else."""
+    names = {card.account: card.name for card in genesis.cards}
+    for signature in signatures:
+        if signature.account not in names:
+            raise InvalidInput(f"signature by {signature.account.hex()}, who is no member")
+        if signature.chain != genesis.chain:
+            raise InvalidInput(
+                f"{names[signature.account]!r} signed genesis {signature.chain.hex()}, this is {genesis.chain.hex()}"
+            )
+    return combine(genesis, {signature.account: signature.signature for signature in signatures})
+
+
+def install_genesis(root: Path, signed: SignedGenesis, *, joins: bool = False) -> Founding:
+    """Put the signed genesis into a home; raises InvalidInput if it is foreign or another one is installed.
+
+    `joins`: this home is of no founder, and its members are to admit it.
+    """
+    layout = Layout(existing_home(root))
+    founding = check_founding(signed)
+    keys = load_node_keys(layout)
+    is_founder = any(card.node == keys.node.public for card in founding.genesis.cards)
+    if joins and is_founder:
+        raise InvalidInput("this home is one of the founders': use 'genesis install'")
+    if not joins and not is_founder:
+        raise InvalidInput(
+            f"genesis is foreign: node key {keys.node.public.hex()} is not among its members. A new member uses "
+            "'member join'"
+        )
+    write_new(layout.genesis, encode(signed))
+    if joins:
+        write_new(layout.joins, f"{founding.chain.hex()}\n".encode())
+    return founding
+
+
+# All members at once, for demonstrations
+
+
+@dataclass(frozen=True)
+class CreatedMember:
+    """A member made on this machine."""
+
+    name: str
+    home: Path
+    p2p: Address
+    client: Address
+    ops: Address
+    organisation_keys: Path | None = None
+    """None: in the home."""
+
+
+def create_consortium(
+    folder: Path,
+    members: Sequence[tuple[str, str]],
+    *,
+    name: str,
+    created_ms: int,
+    base_port: int = PORT_DEFAULT,
+    parameters: Mapping[str, str] | None = None,
+    keys_apart: bool = False,
+    has_records: bool = True,
+    rules: int = PROTOCOL_VERSION,
+) -> list[CreatedMember]:
+    """Homes of all members with one genesis and loopback addresses. Demonstrations only: one machine sees all keys.
+
+    `keys_apart`: the organisations' keys lie in a folder `organisations` beside the homes. `has_records`: validators
+    make a joint key for records as soon as they run.
+
+    Ports are base, base+1, base+2 for the first member, ten further for each next; base 0 takes free ones.
+    Raises InvalidInput.
+    """
+    if not 1 <= len(members) <= limits.VALIDATORS_MAX:
+        raise InvalidInput(f"{len(members)} members, allowed are 1 to {limits.VALIDATORS_MAX}")
+    if folder.exists() and any(folder.iterdir()):
+        raise InvalidInput(f"{folder} is not empty; a consortium needs a new folder")
+    check_names_differ([member for member, _ in members])
+    settings = parse_parameters(parameters or {})
+    addresses = _addresses(len(members), base_port)
+    homes = _home_names([member for member, _ in members])
+    offices = [folder / "organisations" / home if keys_apart else None for home in homes]
+    cards = [
+        init_member(folder / home, member, kind, organisation_keys=office)
+        for home, (member, kind), office in zip(homes, members, offices, strict=True)
+    ]
+    genesis = assemble(name, Millis(created_ms), settings, cards, rules)
+    signatures = [sign_as_member(folder / home, genesis, office) for home, office in zip(homes, offices, strict=True)]
+    signed = combine_signatures(genesis, signatures)
+    created = []
+    for home, (member, _), own, office in zip(homes, members, addresses, offices, strict=True):
+        install_genesis(folder / home, signed)
+        others = {other: addresses[i][0] for i, (other, _) in enumerate(members) if other != member}
+        write_new(folder / home / "config.toml", render_config(own, others, has_records).encode())
+        created.append(CreatedMember(member, folder / home, *own, office))
+    return created
+
+
+def default_members(count: int) -> list[tuple[str, str]]:
+    """Two hospitals, an insurer and an agency; further ones are numbered hospitals."""
+    return [DEFAULT_MEMBERS[i] if i < 4 else (f"Hospital {i + 1}", "hospital") for i in range(count)]
+
+
+def render_config(own: tuple[Address, Address, Address], peers: Mapping[str, Address], has_records: bool = True) -> str:
+    """A config.toml with these addresses and defaults for everything else."""
+    p2p, client, ops = own
+    lines = ["[p2p]", f'listen = "{p2p}"', "", "[p2p.peers]"]
+    lines += [f'{json.dumps(name, ensure_ascii=False)} = "{address}"' for name, address in peers.items()]
+    lines += ["", "[client]", f'listen = "{client}"', "", "[ops]", f'listen = "{ops}"']
+    lines += [] if has_records else ["", "[release]", 'begin = "manual"']
+    return "\n".join(lines) + "\n"
+
+
+def _addresses(count: int, base: int) -> list[tuple[Address, Address, Address]]:
+    if base == 0:
+        ports = free_ports(3 * count)
+    else:
+        last = base + PORTS_PER_MEMBER * (count - 1) + 2
+        if not (base >= 1024 and last <= 65_535):
+            raise InvalidInput(f"ports {base} to {last}, allowed are 1024 to 65535 (0 = any free ones)")
+        ports = [base + PORTS_PER_MEMBER * member + port for member in range(count) for port in range(3)]
+    loopback = [Address("127.0.0.1", port) for port in ports]
+    return [(loopback[i], loopback[i + 1], loopback[i + 2]) for i in range(0, 3 * count, 3)]
+
+
+def free_ports(count: int) -> list[int]:
+    """Distinct ports that were free a moment ago, from a random one on.
+
+    Below those that the system gives to outgoing connections: one of these could take a port before its node does. And
+    others may be looking, too.
+    """
+    first, beyond = PORTS_OF_ONES_OWN
+    start, size = secrets.randbelow(beyond - first), beyond - first
+    found: list[int] = []
+    with ExitStack() as held:
+        for port in (first + (start + step) % size for step in range(size)):
+            probe = held.enter_context(socket.socket())
+            with suppress(OSError):
+                probe.bind(("127.0.0.1", port))
+                found.append(port)
+            if len(found) == count:
+                return found
+    raise InvalidInput(f"{count} free ports are wanted between {first} and {beyond}, there are {len(found)}")
+
+
+def _home_names(names: Sequence[str]) -> list[str]:
+    """A folder name for each member: its name in small letters, numbered where that is empty or taken."""
+    found: list[str] = []
+    for number, name in enumerate(names, 1):
+        slug = re.sub(r"[^a-z0-9]+", "-", name.lower()).strip("-")
+        found.append(slug if slug and slug not in found else f"member-{number}")
+    return found

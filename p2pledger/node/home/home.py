@@ -1,0 +1,484 @@
+"""A member's home: its keys, its genesis, its settings and its stores, in one folder that is nobody else's business.
+
+    keys/       consensus.key node.key account.key box.key    32-byte seeds in hexadecimal, 0600 in a 0700 folder
+    node.crt.der  card.json  genesis  config.toml  joins
+    data/       ledger  state  releases
+    shares/     seeds and shares of joint keys, 0600 in a 0700 folder
+    deposits/   the keys to which one-time secrets are sealed, the same
+    labels/     the organisation's own tables of sensitive codes, if it has any
+    sign_floor  sign_floor.first_start  lock  ports.json  charts
+
+Account and box key are the organisation's, and may lie elsewhere (`Layout.organisation_keys`): the node starts without
+them, so that who takes its home can neither act as the organisation nor open what it keeps.
+
+`Home.load` raises ConfigError for everything a node must not start with, and says which command repairs it (T33).
+"""
+
+import os
+import re
+import secrets
+import stat
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+
+from p2pledger.chain.genesis import (
+    GENESIS_BYTES_MAX,
+    Card,
+    Founding,
+    Genesis,
+    SignedGenesis,
+    check_genesis,
+    parse_genesis,
+)
+from p2pledger.chain.member_names import member_named
+from p2pledger.network.certificates import CERTIFICATE_BYTES_MAX, check_certificate
+from p2pledger.node.config import Address, Config, SignerSection, load_config
+from p2pledger.node.genesis.files import card_from_json
+from p2pledger.node.home.layout import KEY_NAMES, NODE_KEY_NAMES, ORGANISATION_KEY_NAMES, Layout
+from p2pledger.node.keys.hsm import token_key
+from p2pledger.primitives.codec import decode
+from p2pledger.primitives.crypto import BoxKey, Ed25519Signer, SigningKey
+from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
+from p2pledger.primitives.ids import NodeId, Signature, ValidatorId
+from p2pledger.primitives.text import text_of
+from p2pledger.storage.environment import address_space
+from p2pledger.storage.files import create_new, make_folder, read_private
+
+__all__ = [
+    "KEY_NAMES",
+    "NODE_KEY_NAMES",
+    "ORGANISATION_KEY_NAMES",
+    "TEXT_BYTES_MAX",
+    "Home",
+    "KeyElsewhere",
+    "Layout",
+    "MemberKeys",
+    "NodeKeys",
+    "OrganisationKeys",
+    "check_founding",
+    "existing_home",
+    "home_path",
+    "load_founding",
+    "load_node_keys",
+    "load_organisation_keys",
+    "load_seed",
+    "read_bounded",
+    "read_text",
+    "write_keys",
+    "write_new",
+]
+
+
+@dataclass(frozen=True, slots=True)
+class NodeKeys:
+    """What a running node needs."""
+
+    consensus: Ed25519Signer
+    node: SigningKey
+
+
+@dataclass(frozen=True, slots=True)
+class KeyElsewhere:
+    """A consensus key that its signer has (`signer.at`)."""
+
+    public: bytes = b""
+
+    def sign(self, message: bytes) -> Signature:
+        """Raises ConfigError."""
+        raise ConfigError("this home does not hold its consensus key: its signer does (signer.at)")
+
+
+@dataclass(frozen=True, slots=True)
+class OrganisationKeys:
+    """What an organisation acts and reads with."""
+
+    account: SigningKey
+    """Signs the organisation's transactions and the genesis: the card's key, even where another has replaced it."""
+    box: BoxKey
+
+
+@dataclass(frozen=True, slots=True)
+class MemberKeys:
+    """The four keys of a new member, one for each purpose."""
+
+    account: SigningKey
+    consensus: SigningKey
+    node: SigningKey
+    box: BoxKey
+
+    @staticmethod
+    def generate() -> "MemberKeys":
+        """Fresh keys from the system's randomness."""
+        account, consensus, node = (SigningKey(secrets.token_bytes(32)) for _ in range(3))
+        return MemberKeys(account, consensus, node, BoxKey(secrets.token_bytes(32)))
+
+    @property
+    def seeds(self) -> dict[str, bytes]:
+        """Name -> secret, for the one who stores them."""
+        return {
+            "account": self.account.seed,
+            "consensus": self.consensus.seed,
+            "node": self.node.seed,
+            "box": self.box.seed,
+        }
+
+
+@dataclass(frozen=True)
+class Home:
+    """A home that a node may start from: everything in it has been checked against everything else."""
+
+    layout: Layout
+    keys: NodeKeys
+    founding: Founding
+    card: Card
+    """This member's entry in the genesis, or what it has shown the others since."""
+    config: Config
+    organisation_keys: OrganisationKeys | None = None
+    """None: they lie elsewhere."""
+    spared: "Home | None" = None
+    """Of a spare's node in one of its roles: the home with all that its settings say (`node/standby/follower.py`)."""
+
+    @staticmethod
+    def load(
+        root: Path,
+        environ: Mapping[str, str],
+        flags: Mapping[str, Any] | None = None,
+        organisation_keys: Path | None = None,
+    ) -> "Home":
+        """The home in `root`; `organisation_keys`: where those lie if not in it. Raises ConfigError."""
+        layout = Layout(existing_home(root), organisation_keys)
+        config = load_config(_plain(layout.config), environ, flags)
+        keys = load_node_keys(layout, config.signer)
+        own = load_organisation_keys(layout) if organisation_keys or _has_organisation_keys(layout) else None
+        founding = load_founding(layout)
+        card = _own_card(layout, keys, own, founding)
+        if isinstance(keys.consensus, KeyElsewhere):
+            keys = NodeKeys(KeyElsewhere(card.validator), keys.node)
+        home = Home(layout, keys, founding, card, config, own)
+        home.peers()  # an unknown name must not wait for the first dial
+        home.vault_replicas()
+        home.sources()
+        home.admitted()
+        _plain(home.data)
+        return home
+
+    @property
+    def is_founder(self) -> bool:
+        """Whether the genesis names this very node."""
+        return any(card.node == self.node for card in self.founding.genesis.cards)
+
+    def office(self) -> OrganisationKeys:
+        """The organisation's keys; raises ConfigError where they lie elsewhere."""
+        if self.organisation_keys is None:
+            raise ConfigError(
+                f"the keys of {self.card.name!r} are not in {self.layout.keys}; say where account.key and box.key lie, "
+                "with --organisation-keys or P2PLEDGER_ORGANISATION_KEYS"
+            )
+        return self.organisation_keys
+
+    @property
+    def node(self) -> NodeId:
+        return self.card.node
+
+    @property
+    def validator(self) -> ValidatorId:
+        return self.card.validator
+
+    @property
+    def data(self) -> Path:
+        return self.layout.root / self.config.node.data
+
+    @cached_property
+    def map_size(self) -> int:
+        """Address space for each store."""
+        return address_space(self.data, self.config.node.map_gib << 30)
+
+    @property
+    def ledger(self) -> Path:
+        return self.data / "ledger"
+
+    @property
+    def state(self) -> Path:
+        return self.data / "state"
+
+    @property
+    def taken(self) -> Path:
+        """What was taken of others' state so far; only there while it is needed."""
+        return self.data / "taken"
+
+    @property
+    def archives(self) -> Path | None:
+        """Where old blocks go; None where nothing is kept of them."""
+        return self.layout.root / self.config.retention.archives if self.config.retention.archives else None
+
+    @property
+    def releases(self) -> Path:
+        return self.data / "releases"
+
+    def peers(self) -> dict[NodeId, Address]:
+        """Node id -> where to dial it; raises ConfigError for a name that the genesis does not know."""
+        return self._by_node("p2p.peers", self.config.p2p_peers)
+
+    def vault_replicas(self) -> dict[NodeId, Address]:
+        """Node id of who keeps copies for us -> where its vault is; raises ConfigError as `peers`."""
+        return self._by_node("vault.replicas", self.config.vault_replicas)
+
+    def sources(self) -> dict[NodeId, Address]:
+        """Whom this node follows as an observer -> where; none: it is no observer. Raises ConfigError as `peers`."""
+        return self._by_node("observers.sources", self.config.observer_sources)
+
+    def admitted(self) -> dict[NodeId, str]:
+        """Which observers this member lets follow the chain, and what it calls them; raises ConfigError."""
+        found: dict[NodeId, str] = {}
+        for name, text in self.config.observers.admitted.items():
+            if not re.fullmatch("[0-9a-fA-F]{64}", text):
+                raise ConfigError(
+                    f"observers.admitted.{name} = {text!r} is not the key of a node: 64 hexadecimal digits, which "
+                    "'p2pledger observer init' prints there"
+                )
+            found[NodeId(bytes.fromhex(text))] = name
+        return found
+
+    def _by_node(self, setting: str, addresses: Mapping[str, Address]) -> dict[NodeId, Address]:
+        cards = self.founding.genesis.cards
+        known = {card.node.hex(): card.node for card in cards}
+        found: dict[NodeId, Address] = {}
+        for name, address in addresses.items():
+            try:
+                node = known.get(name.lower()) or _node_of_id(name) or member_named(cards, name).node
+            except InvalidInput as error:
+                raise ConfigError(f"{setting}.{name}: {error}") from error
+            if node == self.node:
+                raise ConfigError(f"{setting}.{name}: that is this node itself")
+            if node in found:
+                raise ConfigError(f"{setting}.{name}: a second address of node {node.hex()}")
+            found[node] = address
+        return found
+
+
+def _node_of_id(text: str) -> NodeId | None:
+    """None for a name."""
+    return NodeId(bytes.fromhex(text)) if re.fullmatch("[0-9a-fA-F]{64}", text) else None
+
+
+def home_path(flag: str | None, environ: Mapping[str, str]) -> Path:
+    """--home > P2PLEDGER_HOME > XDG data folder."""
+    if flag:
+        return Path(flag)
+    if environ.get("P2PLEDGER_HOME"):
+        return Path(environ["P2PLEDGER_HOME"])
+    data = environ.get("XDG_DATA_HOME")  # the standard says: ignore it unless absolute
+    if not data or not Path(data).is_absolute():
+        data = str(Path(environ.get("HOME") or "~").expanduser() / ".local" / "share")
+    return Path(data) / "p2pledger"
+
+
+def existing_home(root: Path) -> Path:
+    """The folder; raises ConfigError where there is none."""
+    if not root.is_dir():
+        raise ConfigError(
+            f"there is no member's home at {root}; name yours with --home DIR, or make one with 'p2pledger member init'"
+        )
+    return root
+
+
+def load_node_keys(layout: Layout, signer: SignerSection = SignerSection()) -> NodeKeys:  # noqa: B008 - frozen
+    """What the node runs with; raises ConfigError for a missing, malformed, shared or linked key."""
+    _check_secret_folder(layout.keys)
+    return NodeKeys(_consensus_key(layout, signer), SigningKey(load_seed(layout.key("node"))))
+
+
+def _consensus_key(layout: Layout, signer: SignerSection) -> Ed25519Signer:
+    path = layout.key("consensus")
+    if layout.ended.exists():  # a node whose seat has ended signs nothing: any key will do
+        return SigningKey(secrets.token_bytes(32))
+    if not (signer.at or signer.module):
+        return SigningKey(load_seed(path))
+    if os.path.lexists(path):
+        where = "signer.at" if signer.at else "signer.module"
+        raise ConfigError(f"{path} lies here, though {where} says elsewhere: a key in two places may sign twice")
+    return KeyElsewhere() if signer.at else token_key(layout, signer)
+
+
+def load_organisation_keys(layout: Layout) -> OrganisationKeys:
+    """What the organisation acts and reads with; raises ConfigError as `load_node_keys`."""
+    _check_secret_folder(layout.office)
+    return OrganisationKeys(SigningKey(load_seed(layout.key("account"))), BoxKey(load_seed(layout.key("box"))))
+
+
+def _has_organisation_keys(layout: Layout) -> bool:
+    """Whether any is there: then both must be."""
+    return any(os.path.lexists(layout.key(name)) for name in ORGANISATION_KEY_NAMES)
+
+
+def load_seed(path: Path) -> bytes:
+    """The 32 bytes of a key file that only its owner may read; raises ConfigError."""
+    try:
+        text = read_private(path, 128)
+    except FileNotFoundError as error:
+        raise ConfigError(
+            f"key file {path} is missing; restore it from the backup ('p2pledger member init' makes new ones)"
+        ) from error
+    except ConfigError as error:
+        raise ConfigError(f"key file {error}") from error
+    try:
+        seed = bytes.fromhex(text.decode("ascii"))
+    except ValueError as error:
+        raise ConfigError(f"key file {path} does not hold hexadecimal digits") from error
+    if len(seed) != 32:
+        raise ConfigError(f"key file {path} holds {len(seed)} bytes, a key has 32")
+    return seed
+
+
+def _check_secret_folder(path: Path) -> None:
+    try:
+        status = path.lstat()
+    except FileNotFoundError as error:
+        raise ConfigError(
+            f"key folder {path} is missing; make a home with 'p2pledger member init' or restore it"
+        ) from error
+    if not stat.S_ISDIR(status.st_mode):
+        raise ConfigError(f"key folder {path} must be a folder, not a link or file")
+    if status.st_mode & 0o077:
+        raise ConfigError(
+            f"key folder {path} has mode {stat.S_IMODE(status.st_mode):04o}: others can look into it; "
+            f"run: chmod 700 {path}"
+        )
+
+
+def _plain(path: Path) -> Path:
+    if path.is_symlink():
+        raise ConfigError(f"{path} is a symbolic link; what a node trusts must lie in its home")
+    return path
+
+
+def load_founding(layout: Layout) -> Founding:
+    """The installed genesis; raises ConfigError if there is none or not everybody has signed it."""
+    path = _plain(layout.genesis)
+    try:
+        data = read_bounded(path, GENESIS_BYTES_MAX)
+    except FileNotFoundError as error:
+        raise ConfigError(
+            f"genesis {path} is missing; install the signed one with 'p2pledger genesis install'"
+        ) from error
+    except InvalidInput as error:
+        raise ConfigError(str(error)) from error
+    try:
+        return Founding(parse_genesis(data))
+    except InvalidInput as error:
+        if _is_unsigned(data):
+            raise ConfigError(
+                f"genesis {path} is not signed; every member signs it ('p2pledger genesis sign'), "
+                "then 'p2pledger genesis combine' joins the signatures"
+            ) from error
+        raise ConfigError(f"genesis {path}: {error}") from error
+
+
+def _is_unsigned(data: bytes) -> bool:
+    try:
+        decode(Genesis, data, GENESIS_BYTES_MAX)
+    except InvalidInput:
+        return False
+    return True
+
+
+def _own_card(layout: Layout, keys: NodeKeys, own: OrganisationKeys | None, founding: Founding) -> Card:
+    """This member's card in the genesis; a foreign genesis, a foreign key or a foreign certificate is a ConfigError."""
+    genesis = founding.genesis
+    cards = (*_later_card(layout, founding), *genesis.cards)
+    card = next((card for card in cards if card.node == keys.node.public), None)
+    if card is None:
+        members = ", ".join(card.name for card in genesis.cards)
+        raise ConfigError(
+            f"genesis {layout.genesis} is foreign: node key {keys.node.public.hex()} is not among its members "
+            f"({members}); chain {founding.chain.hex()}"
+        )
+    held: list[tuple[str, bytes, bytes]] = []
+    if not layout.ended.exists() and not isinstance(keys.consensus, KeyElsewhere):
+        held.append(("consensus", card.validator, keys.consensus.public))
+    if own is not None:
+        held += [("account", card.account, own.account.public), ("box", card.box, own.box.public)]
+    for what, wanted, public in held:
+        if wanted != public:
+            raise ConfigError(
+                f"key file {layout.key(what)} holds {public.hex()}, the members know {wanted.hex()} for {card.name!r}"
+            )
+    try:
+        certificate = read_bounded(_plain(layout.certificate), CERTIFICATE_BYTES_MAX)
+        check_certificate(certificate, card.node)
+    except FileNotFoundError as error:
+        raise ConfigError(f"certificate {layout.certificate} is missing; restore it from the backup") from error
+    except InvalidInput as error:
+        raise ConfigError(f"certificate {layout.certificate}: {error}") from error
+    if certificate != card.certificate:
+        raise ConfigError(f"certificate {layout.certificate} is not the one that the members know")
+    return card
+
+
+def _later_card(layout: Layout, founding: Founding) -> tuple[Card, ...]:
+    """The card of a home that has joined this chain later, or has another consensus key since; none of any other."""
+    if not layout.joins.exists() or read_text(layout.joins).strip() != founding.chain.hex():
+        return ()
+    return (card_from_json(read_text(layout.card), str(layout.card)).card,)
+
+
+def check_founding(signed: SignedGenesis) -> Founding:
+    """A genesis that everybody signed and whose certificates fit their nodes; raises InvalidInput."""
+    check_genesis(signed)
+    for card in signed.genesis.cards:
+        check_certificate(card.certificate, card.node)
+    return Founding(signed)
+
+
+def read_bounded(path: Path, bytes_max: int) -> bytes:
+    """The bytes of a file; raises InvalidInput if it is longer than `bytes_max` or unreadable, FileNotFoundError."""
+    try:
+        with path.open("rb") as file:
+            data = file.read(bytes_max + 1)
+    except FileNotFoundError:
+        raise
+    except OSError as error:
+        raise InvalidInput(f"{path} cannot be read: {error.strerror}") from error
+    if len(data) > bytes_max:
+        raise InvalidInput(f"{path} is longer than {bytes_max} bytes")
+    return data
+
+
+def write_new(path: Path, data: bytes, mode: int = 0o644) -> None:
+    """A new file, whole and durable, never over an existing one: keys and a genesis are not overwritten by accident.
+
+    Raises InvalidInput where something already lies there, or nothing can.
+    """
+    try:
+        create_new(path, data, mode)
+    except StoreError as error:
+        raise InvalidInput(str(error)) from error
+
+
+def write_keys(layout: Layout, keys: MemberKeys) -> None:
+    """The seeds, each in its own file; raises InvalidInput if a key is already there."""
+    make_folder(layout.keys)
+    make_folder(layout.office)
+    for name, seed in keys.seeds.items():
+        write_new(layout.key(name), seed.hex().encode() + b"\n", 0o600)
+
+
+def write_node_keys(layout: Layout, consensus: SigningKey, node: SigningKey) -> None:
+    """The seeds of a node whose organisation's keys lie elsewhere; raises InvalidInput if a key is already there."""
+    make_folder(layout.keys)
+    for name, key in (("consensus", consensus), ("node", node)):
+        write_new(layout.key(name), key.seed.hex().encode() + b"\n", 0o600)
+
+
+TEXT_BYTES_MAX = 64 * 1024
+
+
+def read_text(path: Path, bytes_max: int = TEXT_BYTES_MAX) -> str:
+    """A text that somebody hands in, in any form that `text_of` reads; raises InvalidInput that names the file."""
+    try:
+        return text_of(read_bounded(path, bytes_max), str(path), bytes_max)
+    except FileNotFoundError as error:
+        raise InvalidInput(f"{path} does not exist") from error

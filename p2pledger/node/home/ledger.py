@@ -1,0 +1,33 @@
+"""The ledger of a home: opened as its genesis says, for the node or for a command that works while it does not run."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from p2pledger.node.home.home import Home
+from p2pledger.primitives.errors import ConfigError
+from p2pledger.storage.home_lock import exclusive_lock
+from p2pledger.storage.ledger import LmdbLedgerStore
+
+
+def open_ledger(home: Home, may_create: bool = True) -> LmdbLedgerStore:
+    """For whoever holds the home's lock, or only reads. Raises ConfigError, UnusableStore."""
+    chain, genesis = home.founding.chain, home.founding.header
+    return LmdbLedgerStore(home.ledger, chain, home.node, genesis.hash, home.map_size, may_create, genesis.height)
+
+
+def is_new(home: Home, ledger: LmdbLedgerStore) -> bool:
+    """Whether it has no block yet."""
+    return ledger.tip() == home.founding.header.height
+
+
+@contextmanager
+def stopped_ledger(home: Home) -> Iterator[LmdbLedgerStore]:
+    """The ledger while the node does not run. Raises ConfigError where it does, or there is none."""
+    if not home.ledger.exists():
+        raise ConfigError(f"{home.ledger} is missing: this node has never taken part in its chain")
+    with exclusive_lock(home.layout.lock):
+        ledger = open_ledger(home, may_create=False)
+        try:
+            yield ledger
+        finally:
+            ledger.close()

@@ -1,0 +1,59 @@
+"""What takes how much disk in a home, by names that its operator knows."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+from p2pledger.execution import keys as ledger_keys
+from p2pledger.health import state_keys as health_keys
+from p2pledger.node.home.home import Home
+from p2pledger.storage.sizes import Size, sizes_by_kind, table_sizes
+from p2pledger.storage.state_store import STATE
+
+KINDS = {
+    value[0]: name.lower().replace("_", " ")
+    for module in (ledger_keys, health_keys)
+    for name, value in vars(module).items()
+    if name.isupper() and isinstance(value, bytes) and len(value) == 1
+}
+"""What the state holds, by the first byte of its keys."""
+WORDS = {
+    "bodies": "batches",
+    "loose": "batches without a block",
+    "journal": "votes",
+    "meta": "labels",
+    "index": "receipts by account",
+    "effects": "hashes of receipts",
+    "log": "latest changes",
+}
+"""For tables whose names say little outside of this program."""
+
+
+def home_sizes(home: Home) -> Iterator[tuple[str, Size]]:
+    """Where, and what takes how much there. Raises ConfigError, StoreError."""
+    for size in table_sizes(home.ledger):
+        yield "ledger", _named(size)
+    for size in table_sizes(home.state):
+        if size.part != STATE:
+            yield "state", _named(size)
+            continue
+        for kind, one in sizes_by_kind(home.state, size).items():
+            yield "state", one._replace(part=KINDS.get(kind, f"kind {kind:#04x}"))
+    for folder, left_out in ((home.data, {home.ledger, home.state}), (home.layout.root, {home.data})):
+        for path in sorted(folder.iterdir()):
+            if path.is_dir() and path not in left_out:
+                yield "home", Size(path.name, _disk_use(path))
+
+
+def _named(table: Size) -> Size:
+    return table._replace(part=WORDS.get(table.part, table.part))
+
+
+def _disk_use(folder: Path) -> int:
+    """Of all files below it; those that go meanwhile do not count."""
+    total = 0
+    for path in folder.rglob("*"):
+        try:
+            total += path.lstat().st_blocks * 512
+        except FileNotFoundError:
+            continue
+    return total

@@ -1,0 +1,199 @@
+"""The stores of a home: opened for the node that runs on it, or looked at without a change."""
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+
+from p2pledger.consensus.journal import ClosedRecord, ViewRecord
+from p2pledger.engine.executor import check_not_ahead
+from p2pledger.engine.ports import LedgerStore, StateStore
+from p2pledger.engine.statesync.install import take_in
+from p2pledger.node.chain_recovery.state_handover import first_flush
+from p2pledger.node.home.disk_space import require_room
+from p2pledger.node.home.home import Home
+from p2pledger.node.home.ledger import is_new, open_ledger
+from p2pledger.node.maintenance.resync import halt_mark, has_fork
+from p2pledger.primitives.errors import ConfigError, UnusableStore
+from p2pledger.primitives.ids import Height
+from p2pledger.rules import KNOWN
+from p2pledger.storage.deposit_files import DepositFiles
+from p2pledger.storage.environment import LOST_JOURNAL
+from p2pledger.storage.files import check_data_folder, make_folder
+from p2pledger.storage.home_lock import exclusive_lock
+from p2pledger.storage.ledger import LmdbLedgerStore
+from p2pledger.storage.release_entries import ReleaseEntries
+from p2pledger.storage.share_files import ShareFiles
+from p2pledger.storage.sign_floor import SignFloor
+from p2pledger.storage.staging import LmdbShelf
+from p2pledger.storage.state_store import LmdbStateStore, finish_replacing
+
+ELSEWHERE = bytes(16)
+"""In place of a journal's identity: the key signs with that of its signer."""
+
+
+@dataclass(frozen=True, slots=True)
+class Stores:
+    """What outlives the process."""
+
+    ledger: LedgerStore
+    state: StateStore
+    floor: SignFloor
+    releases: ReleaseEntries
+    shares: ShareFiles
+    deposits: DepositFiles
+    settle: Callable[[], None]
+    """The last thing of an orderly end: leaves the state as programs of 0.1.0 read it."""
+    shelf: LmdbShelf
+    has_promised: bool = False
+    """Whether programs of 0.1.0 refuse the ledger (A2)."""
+
+
+@contextmanager
+def opened_stores(home: Home, accept_resign_risk: bool = False) -> Iterator[Stores]:
+    """What a home keeps, under its exclusive lock: checked against its sign floor, or adopted by it.
+
+    Raises ConfigError and StoreError.
+    """
+    with ExitStack() as stack:
+        stack.enter_context(exclusive_lock(home.layout.lock))
+        check_data_folder(home.data)
+        try:
+            stores = _open_stores(home, accept_resign_risk, stack)
+        except OSError as error:
+            raise ConfigError(f"{error.filename or home.data}: {error.strerror or error}") from error
+        yield stores
+
+
+def _open_stores(home: Home, accept_resign_risk: bool, stack: ExitStack) -> Stores:
+    founding = home.founding
+    make_folder(home.data)
+    floor = SignFloor(home.layout.sign_floor)
+    _check_not_closed(floor.closed is not None)
+    require_room(home)
+    has_signer = bool(home.config.signer.at)
+    ledger = _ledger(home, may_create=not floor.exists or accept_resign_risk or has_signer)
+    stack.callback(ledger.close)
+    _check_not_closed(closing_mark(ledger) is not None)
+    _check_not_halted(home, ledger)
+    finish_replacing(home.state)
+    state = _state(home)
+    stack.callback(state.close)
+    if state.is_new:
+        state.flush(first_flush(KNOWN, home))
+    if has_signer:  # P25: whose journal counts; with this one alone the key never signs again
+        floor.adopt(ELSEWHERE, ledger.tip(), _standing(ledger))
+    elif (not floor.exists and is_new(home, ledger)) or accept_resign_risk:
+        floor.adopt(ledger.identity, ledger.tip(), _standing(ledger))
+    else:
+        floor.check(ledger.identity, ledger.tip(), _standing(ledger))
+    shelf = _shelf(home)
+    stack.callback(shelf.close)
+    take_in(shelf, ledger, state)
+    if state.is_torn:
+        raise UnusableStore(
+            f"a state from other members came only partly into {home.state}, and the rest is gone or damaged. "
+            f"{_ANOTHERS_STATE}"
+        )
+    releases = ReleaseEntries(home.releases, founding.chain, home.node, home.map_size)
+    stack.callback(releases.close)
+    shares = ShareFiles(home.layout.shares, founding.chain, home.node)
+    deposits = DepositFiles(home.layout.deposits, founding.chain, home.node)
+    return Stores(ledger, state, floor, releases, shares, deposits, state.settle, shelf, ledger.has_promised)
+
+
+def check_stores(home: Home) -> None:
+    """What `opened_stores` checks, without a change to anything, also while the node runs or starts.
+
+    What only grows is read before what may not be behind it. Raises ConfigError, StoreError.
+    """
+    check_data_folder(home.data)
+    require_room(home)
+    floor, executed = SignFloor(home.layout.sign_floor), Height(0)
+    _check_not_closed(floor.closed is not None)
+    if _is_there(home.state):
+        with closing(_state(home)) as state:
+            executed = state.height()
+    if floor.exists or _is_there(home.ledger):
+        with closing(_ledger(home, may_create=False)) as ledger:
+            _check_not_halted(home, ledger)
+            if (floor.exists or not is_new(home, ledger)) and not home.config.signer.at:
+                floor.check(ledger.identity, ledger.tip(), _standing(ledger))
+            check_not_ahead(executed, ledger.tip())
+    if _is_there(home.releases):
+        ReleaseEntries(home.releases, home.founding.chain, home.node, home.map_size).close()
+
+
+def promise(home: Home) -> None:
+    """Let no program of 0.1.0 vote for this stopped node again (A2). Raises ConfigError, StoreError."""
+    if not _is_there(home.ledger):
+        raise ConfigError(f"{home.ledger} is missing: start the node once, and let it catch up")
+    with ExitStack() as stack:
+        try:
+            stack.enter_context(exclusive_lock(home.layout.lock))
+        except ConfigError as error:
+            raise ConfigError(f"stop the node first: {error}") from error
+        stack.enter_context(closing(_ledger(home, may_create=False))).promise()
+
+
+def has_promised(home: Home) -> bool:
+    """Whether that was done; also while the node runs. Raises ConfigError, StoreError."""
+    if not _is_there(home.ledger):
+        return False
+    with closing(_ledger(home, may_create=False)) as ledger:
+        return ledger.has_promised
+
+
+_ANOTHERS_STATE = "Install another member's state with 'p2pledger snapshot install'"
+
+
+def _ledger(home: Home, may_create: bool) -> LmdbLedgerStore:
+    try:
+        return open_ledger(home, may_create)
+    except UnusableStore as error:
+        raise UnusableStore(f"{error}. Move {home.ledger} away: then its journal is lost. {LOST_JOURNAL}") from error
+
+
+def _state(home: Home) -> LmdbStateStore:
+    try:
+        return LmdbStateStore(home.state, home.founding.chain, home.map_size)
+    except UnusableStore as error:
+        raise UnusableStore(f"{error}. 'p2pledger resync --home {home.layout.root}' makes it anew") from error
+
+
+def _shelf(home: Home) -> LmdbShelf:
+    try:
+        return LmdbShelf(home.taken, home.founding.chain, home.map_size)
+    except UnusableStore as error:
+        raise UnusableStore(f"{error}. Remove {home.taken}: the node takes it from the others again") from error
+
+
+def _is_there(store: Path) -> bool:
+    return (store / "data.mdb").exists()
+
+
+def _standing(ledger: LmdbLedgerStore) -> ViewRecord | None:
+    return next((record for record in ledger.journal() if isinstance(record, ViewRecord)), None)
+
+
+def closing_mark(ledger: LedgerStore) -> ClosedRecord | None:
+    """What this validator said last on its chain, where it has closed."""
+    return next((record for record in ledger.journal() if isinstance(record, ClosedRecord)), None)
+
+
+def _check_not_closed(has_closed: bool) -> None:
+    if has_closed:
+        raise ConfigError(
+            "this member has closed its part in this chain for good, because too few members were left: its node never "
+            "runs on it again"
+        )
+
+
+def _check_not_halted(home: Home, ledger: LmdbLedgerStore) -> None:
+    """P22: a halt needs a person; starting again would only halt again."""
+    halt = halt_mark(ledger)
+    if halt is not None:
+        remedy = f"'p2pledger resync --home {home.layout.root}' finds out whether it may run again"
+        if has_fork(ledger):
+            remedy = "its journal proves that more than f validators have lied, and the members must decide what holds"
+        raise ConfigError(f"this node halted itself and stays halted: {halt.reason}; {remedy}")

@@ -1,0 +1,1 @@
+"""Maintain a node's stores: archives, compaction, snapshots and re-execution."""

@@ -1,0 +1,160 @@
+"""Puts the blocks that the engine lets go into archives, and then takes their receipts out of the state store.
+
+It works in small steps and rests for as long as each has taken: whoever waits for a block goes first.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+import structlog
+import trio
+
+from p2pledger.chain.genesis import Founding
+from p2pledger.engine.archive import StoredOutcomes, archive_head, archived, keys_of
+from p2pledger.engine.events import Archive, Archived
+from p2pledger.engine.ports import LedgerStore, StateStore
+from p2pledger.engine.retention import Retention
+from p2pledger.node.config import Config
+from p2pledger.node.driver import Driver
+from p2pledger.node.maintenance.part_files import write_part
+from p2pledger.primitives.errors import StoreError
+from p2pledger.primitives.ids import Height
+from p2pledger.storage.archives import NewArchive
+
+DAY_MS = 24 * 3600 * 1000
+
+log = structlog.get_logger()
+
+
+def retention_of(config: Config) -> Retention:
+    """What the settings say."""
+    kept = config.retention
+    return Retention(kept.days * DAY_MS or None, kept.mib_max << 20 or None)
+
+
+class Step:
+    """One archive on its way; without a folder only what the state store has to know of it."""
+
+    def __init__(self, founding: Founding, ledger: LedgerStore, state: StateStore, asked: Archive) -> None:
+        self.upto: Height | None = None
+        """The last block that it has."""
+        self.is_over = False
+        """There are no more."""
+        self.keys: list[tuple[int, int]] = []
+        self._founding = founding
+        self._ledger = ledger
+        self.first = asked.first
+        self._snapshot = state.snapshot()
+        outcomes = StoredOutcomes(founding.header.height, self._snapshot)
+        self._parts = archived(ledger, outcomes, asked.first, asked.last)
+        self._file: NewArchive | None = None
+
+    def begin(self, folder: Path | None) -> None:
+        """Unless it cannot be proven from the genesis yet. Raises OSError."""
+        head = archive_head(self._founding, self._ledger, self.first)
+        self.is_over = head is None
+        if head is not None and folder is not None:
+            self._file = NewArchive(folder, self.first)
+            write_part(self._file.stream, head)
+
+    def more(self) -> None:
+        """Take in some more blocks, if there are any. Raises OSError."""
+        part = next(self._parts, None)
+        if part is None:
+            self.is_over = True
+            return
+        self.keys += keys_of(part, self._snapshot)
+        self.upto = part.blocks[-1].header.height
+        if self._file is not None:
+            write_part(self._file.stream, part)
+
+    def keep(self) -> None:
+        """Make it durable. Raises OSError, StoreError."""
+        if self._file is not None and self.upto is not None:
+            self._file.keep(self.upto)
+
+    def close(self) -> None:
+        """Leave nothing behind but what was kept."""
+        self._snapshot.close()
+        if self._file is not None:
+            self._file.drop()
+
+
+def archive_at_once(
+    founding: Founding, ledger: LedgerStore, state: StateStore, asked: Archive, folder: Path | None
+) -> Height | None:
+    """A whole step for who has nothing else to do: up to where it went. Raises OSError, StoreError."""
+    step = Step(founding, ledger, state, asked)
+    try:
+        step.begin(folder)
+        while not step.is_over:
+            step.more()
+        step.keep()
+        if step.upto is not None:
+            state.let_go(step.upto, step.keys)
+    finally:
+        step.close()
+    return step.upto
+
+
+class Archiving:
+    """One step after the other, as the engine asks for them."""
+
+    def __init__(
+        self,
+        founding: Founding,
+        ledger: LedgerStore,
+        state: StateStore,
+        folder: Callable[[], Path | None],
+        driver: Driver,
+    ) -> None:
+        """`folder`: None where the settings want no archives."""
+        self.failure = ""
+        """Why old blocks stay, where they should go."""
+        self._founding, self._ledger, self._state = founding, ledger, state
+        self._folder, self._driver = folder, driver
+        self._disk = driver.surroundings.disk
+        self._send, self._receive = trio.open_memory_channel[Archive](1)
+
+    def ask(self, step: Archive) -> None:
+        """The engine asks for one step at a time."""
+        self._send.send_nowait(step)
+
+    async def run(self) -> None:
+        """Until cancelled. Raises StoreError where the state store fails."""
+        async for asked in self._receive:
+            upto = await self._perform(asked)
+            self._driver.post(Archived(upto))
+
+    async def _perform(self, asked: Archive) -> Height | None:
+        step = Step(self._founding, self._ledger, self._state, asked)
+        try:
+            await self._write(step)
+            if step.upto is None or self.failure:
+                return None
+            async with self._driver.state_writes:
+                await self._disk(partial(self._state.let_go, step.upto, step.keys))
+        finally:
+            with trio.CancelScope(shield=True):
+                await self._disk(step.close)
+        log.info("blocks_let_go", first=asked.first, last=step.upto)
+        return step.upto
+
+    async def _write(self, step: Step) -> None:
+        """What stands in its way is no reason to stop a node."""
+        try:
+            await self._disk(partial(step.begin, self._folder()))
+            while not step.is_over:
+                began_s = trio.current_time()
+                await self._disk(step.more)
+                await trio.sleep(trio.current_time() - began_s)
+            await self._disk(step.keep)
+            self._notes("" if step.upto is not None else f"no certificate here proves block {step.first} yet")
+        except (OSError, StoreError) as error:
+            self._notes(str(error))
+
+    def _notes(self, failure: str) -> None:
+        if failure and failure != self.failure:
+            log.warning("archive_failed", reason=failure)
+        self.failure = failure

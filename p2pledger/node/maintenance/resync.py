@@ -1,0 +1,253 @@
+"""Execute the whole ledger of a stopped node afresh, and let it run again if that agrees with the chain (P22).
+
+Blocks are what a quorum decided and votes are what this key has signed: neither is touched, so the key can never sign
+against itself through this. Only the state store is derived, and only it is replaced: the new one grows beside the old
+one and takes its place when every root that any header lists, the disputed one too, has come out the same.
+A process that dies on the way leaves a home that can be resynchronised again.
+
+Nobody can execute what the members have pruned. Then the node's own last checkpoint is where execution begins, once it
+has been proven against the chain as another member's snapshot would be.
+"""
+
+import shutil
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from tempfile import TemporaryFile
+
+from p2pledger.chain.block import Header
+from p2pledger.chain.epoch_config import Charters
+from p2pledger.consensus.certificates import check_certificate
+from p2pledger.consensus.journal import ForkRecord, HaltRecord
+from p2pledger.consensus.messages import Certificate
+from p2pledger.engine.epochs import charters_of
+from p2pledger.engine.executor import Executor, RootMismatch
+from p2pledger.engine.ports import LiftHalt, PutJournal
+from p2pledger.execution.contract import Rulebook
+from p2pledger.node.chain_recovery.state_handover import first_flush
+from p2pledger.node.home.home import Home
+from p2pledger.node.home.ledger import open_ledger
+from p2pledger.node.maintenance import snapshot as snapshots
+from p2pledger.primitives.errors import ConfigError, InvalidInput, ProofError, StoreError, Unavailable, UnusableStore
+from p2pledger.primitives.ids import BlockHash, Height
+from p2pledger.state.tree import root
+from p2pledger.storage.audit import audit_state
+from p2pledger.storage.home_lock import exclusive_lock
+from p2pledger.storage.ledger import LmdbLedgerStore
+from p2pledger.storage.state_store import LmdbStateStore, finish_replacing, replace_store
+
+Progress = Callable[[str, int, int], None]
+"""(what is done, heights done, heights in all)"""
+
+
+@dataclass(frozen=True, slots=True)
+class Rebuilt:
+    """A state store that agrees with the chain, and took the place of the old one."""
+
+    height: Height
+    """The last height executed: the ledger's tip."""
+    checkpoint: Height
+    """The height that the state store shows; `start` executes what is above it."""
+    proven: Height
+    """Up to here every block is under a commit certificate that was checked."""
+    keys: int
+
+
+def halt_mark(ledger: LmdbLedgerStore) -> HaltRecord | None:
+    """What the journal says about a halt."""
+    return next((record for record in ledger.journal() if isinstance(record, HaltRecord)), None)
+
+
+def has_fork(ledger: LmdbLedgerStore) -> bool:
+    """Whether the journal proves that more than f validators have lied (P7).
+
+    Release 0.1.0 halted over less and kept no proof: if there was a fork, this version finds it again.
+    """
+    return any(isinstance(record, ForkRecord) for record in ledger.journal())
+
+
+class StoppedNode:
+    """The stores of a node that does not run, under its home's lock."""
+
+    def __init__(self, home: Home, ledger: LmdbLedgerStore, rules: Rulebook) -> None:
+        self._home = home
+        self._ledger = ledger
+        self._rules = rules
+        self._map_size = home.map_size
+        self._fresh = home.state.with_name(home.state.name + ".resync")
+        self.tip = ledger.tip()
+        self.halt = halt_mark(ledger)
+
+    def damage(self) -> str | None:
+        """What is wrong with the state store by its own tree, or None. Reads all of it."""
+        if not self._home.state.exists():
+            return "there is no state store"
+        try:
+            state = LmdbStateStore(self._home.state, self._home.founding.chain, self._map_size)
+        except (StoreError, ConfigError) as error:
+            return str(error)
+        try:
+            if state.is_new:
+                return "the state store is empty"
+            _audit(state)
+        except StoreError as error:
+            return str(error)
+        finally:
+            state.close()
+        return None
+
+    def prove(self, progress: Progress) -> Rebuilt:
+        """That a node can go on from these stores as they are; the state comes up to the ledger's tip.
+
+        Raises RootMismatch and UnusableStore.
+        """
+        proven = self._check_ledger(progress)
+        with ExitStack() as stack:
+            state = LmdbStateStore(self._home.state, self._home.founding.chain, self._map_size)
+            stack.callback(state.close)
+            keys = _audit(state)
+            executor = Executor(charters_of(self._home.founding, self._ledger), self._rules, self._ledger, state)
+            stack.callback(executor.close)
+            for header in executor.replay(self.tip):
+                progress("executing", header.height, self.tip)
+            return Rebuilt(self.tip, state.height(), proven, keys)
+
+    def rebuild(self, progress: Progress) -> Rebuilt:
+        """Execute everything afresh, put the result in the state store's place, and lift the halt.
+
+        Raises WrongRoot where the chain has another root than this program comes to: the old state store stays and the
+        node stays, or is now, halted. Raises UnusableStore for a ledger that is damaged, or a halt of another
+        kind, ConfigError where blocks were pruned and our own state does not stand in for them.
+        """
+        self._check_halt()
+        shutil.rmtree(self._fresh, ignore_errors=True)
+        proven = self._check_ledger(progress)
+        try:
+            rebuilt = self._execute(proven, progress)
+            replace_store(self._home.state, self._fresh)
+        except RootMismatch as error:
+            self._ledger.apply([PutJournal(HaltRecord(str(error), error.header))])
+            raise
+        finally:
+            shutil.rmtree(self._fresh, ignore_errors=True)
+        self._ledger.apply([LiftHalt()])
+        return rebuilt
+
+    def _check_halt(self) -> None:
+        halt = self.halt
+        if halt is None:
+            return
+        if has_fork(self._ledger):
+            raise UnusableStore(
+                f"this node did not halt over a root, but because of: {halt.reason}. More than f validators have lied; "
+                "no execution repairs that, the members have to"
+            )
+        if halt.disputed is not None and halt.disputed.height > self.tip + 1:
+            raise UnusableStore(
+                f"the halt disputes header {halt.disputed.height}, but the ledger ends at {self.tip}: the blocks "
+                "between them are missing"
+            )
+
+    def _check_ledger(self, progress: Progress) -> Height:
+        """The last height under a checked commit certificate; raises UnusableStore where the ledger is not a chain."""
+        parent = self._home.founding.header
+        proven, charters = parent.height, charters_of(self._home.founding, self._ledger)
+        for height in range(parent.height + 1, self.tip + 1):
+            record = self._ledger.block(Height(height))
+            if record is None:
+                raise UnusableStore(f"block {height} is missing below the tip {self.tip}")
+            _follows(record.header, parent.hash)
+            if record.certificate is not None:
+                _check_decided(record.certificate, record.header, charters)
+                proven = Height(height)
+            parent = record.header
+            progress("checking certificates", height, self.tip)
+        return proven
+
+    def _execute(self, proven: Height, progress: Progress) -> Rebuilt:
+        founding = self._home.founding
+        with ExitStack() as stack:
+            fresh = LmdbStateStore(self._fresh, founding.chain, self._map_size)
+            stack.callback(fresh.close)
+            if self._is_pruned():
+                own = self._own_checkpoint()
+                fresh.install([own.flush], own.gone)
+            else:
+                fresh.flush(first_flush(self._rules, self._home))
+            executor = Executor(charters_of(founding, self._ledger), self._rules, self._ledger, fresh)
+            stack.callback(executor.close)
+            for header in executor.replay(self.tip):
+                progress("executing", header.height, self.tip)
+            if self.halt is not None and self.halt.disputed is not None:
+                self._compare_disputed(executor, self.halt.disputed)
+            return Rebuilt(self.tip, fresh.height(), proven, _audit(fresh))
+
+    def _is_pruned(self) -> bool:
+        """Whether the members have taken operations out of a block, or this node has let some go."""
+        first = self._home.founding.header.height + 1
+        if self._ledger.gone() >= first:
+            return True
+        headers = (
+            record.header for height in range(first, self.tip + 1) if (record := self._ledger.block(Height(height)))
+        )
+        return any(self._ledger.pruned(key) is not None for header in headers for key in header.batches)
+
+    def _own_checkpoint(self) -> snapshots.Checked:
+        """All that the state store holds, after it was proven; raises ConfigError where it does not hold."""
+        founding = self._home.founding
+        try:
+            if not self._home.state.exists():
+                raise ConfigError("there is no state store")
+            with TemporaryFile(dir=self._home.data) as file, ExitStack() as stack:
+                state = LmdbStateStore(self._home.state, founding.chain, self._map_size)
+                stack.callback(state.close)
+                snapshots.write(founding, self._ledger, stack.enter_context(state.snapshot()), file)
+                file.seek(0)
+                return snapshots.check(founding, file)
+        except (ConfigError, ProofError, StoreError, Unavailable) as error:
+            raise ConfigError(
+                "the members have pruned blocks, so nobody can execute the whole ledger, and this node's own state "
+                f"does not stand in for them: {error}. Install another member's state with 'p2pledger snapshot install'"
+            ) from error
+
+    def _compare_disputed(self, executor: Executor, disputed: Header) -> None:
+        """The header that halted the node is the next one, or stands in the ledger and was compared there."""
+        if disputed.height == self.tip + 1:
+            _follows(disputed, executor.last.hash)
+            executor.compare(disputed)
+        elif self._ledger.committed_hash(disputed.height) != disputed.hash:
+            raise UnusableStore(f"the halt disputes another header {disputed.height} than the ledger has")
+
+
+@contextmanager
+def stopped(home: Home, rules: Rulebook) -> Iterator[StoppedNode]:
+    """The node's stores while it does not run. Raises ConfigError where it runs or has no ledger, StoreError."""
+    if not home.ledger.exists():
+        raise ConfigError(f"{home.ledger} is missing: there is nothing to execute; 'p2pledger start' begins it")
+    with ExitStack() as stack:
+        stack.enter_context(exclusive_lock(home.layout.lock))
+        finish_replacing(home.state)
+        ledger = open_ledger(home, may_create=False)
+        stack.callback(ledger.close)
+        yield StoppedNode(home, ledger, rules)
+
+
+def _follows(header: Header, parent: BlockHash) -> None:
+    if header.parent != parent:
+        raise UnusableStore(f"header {header.height} has parent {header.parent.hex()}, not {parent.hex()}")
+
+
+def _check_decided(certificate: Certificate, header: Header, charters: Charters) -> None:
+    decided = (certificate.kind, certificate.height, certificate.block_hash)
+    try:
+        if decided != ("commit", header.height, header.hash):
+            raise InvalidInput(f"its {certificate.kind} certificate is of {certificate.height}, another block")
+        check_certificate(certificate, charters.chain, charters.of(certificate.epoch).validators)
+    except InvalidInput as error:
+        raise UnusableStore(f"block {header.height} of the ledger is not what a quorum decided: {error}") from error
+
+
+def _audit(state: LmdbStateStore) -> int:
+    """The number of keys in a state store, each of them under its tree."""
+    with state.snapshot() as snapshot:
+        return audit_state(snapshot, root(snapshot.tree))

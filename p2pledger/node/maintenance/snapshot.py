@@ -1,0 +1,479 @@
+"""A snapshot: what a member's stores hold up to a checkpoint, in one file that proves itself.
+
+For nodes that cannot execute the chain themselves because blocks below were pruned, or whose state store is lost.
+Nothing in the file is believed: headers link from the genesis to a commit certificate, batches or what is left of them
+belong to their blocks, receipts are the leaves of the effects roots in headers, and the state has the root that a
+header lists for the checkpoint. The one thing that is not proven is which receipt a used nonce is looked up by; it is
+checked for form.
+
+While it is checked and installed the state and all receipts are in memory.
+"""
+
+import shutil
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import BinaryIO, TypeAlias
+
+from p2pledger.chain.block import Header
+from p2pledger.chain.epoch_config import Charters, NextCharter
+from p2pledger.chain.genesis import Founding
+from p2pledger.chain.pruned import AnyBatch, PrunedBatch, check_batches, prunable
+from p2pledger.chain.receipt import Executed, effects_leaves, effects_root
+from p2pledger.chain.transaction import Body
+from p2pledger.consensus.certificates import check_certificate
+from p2pledger.consensus.epoch_change import Passage, follow
+from p2pledger.consensus.journal import CommittedRecord, HaltRecord, ViewRecord
+from p2pledger.consensus.recovery import restore
+from p2pledger.consensus.replica import Replica
+from p2pledger.engine.epochs import charters_of, entering
+from p2pledger.engine.ports import (
+    AppendBlock,
+    KeepCertificate,
+    LedgerStore,
+    LedgerWrite,
+    LetGo,
+    LiftHalt,
+    StateFlush,
+)
+from p2pledger.engine.statesync.install import batch_writes
+from p2pledger.execution import keys
+from p2pledger.node.home.home import Home
+from p2pledger.node.home.ledger import is_new, open_ledger
+from p2pledger.node.maintenance.part_files import read_parts, write_part
+from p2pledger.primitives import limits
+from p2pledger.primitives.codec import Record, Shape, decode, encode
+from p2pledger.primitives.crypto import sha256
+from p2pledger.primitives.errors import ConfigError, InvalidInput, ProofError, Unavailable, UnusableStore
+from p2pledger.primitives.ids import U64, AccountKey, ChainId, Height
+from p2pledger.state import tree
+from p2pledger.storage.files import make_folder
+from p2pledger.storage.home_lock import exclusive_lock
+from p2pledger.storage.ledger import LmdbLedgerStore
+from p2pledger.storage.sign_floor import SignFloor
+from p2pledger.storage.state_store import LmdbStateSnapshot, LmdbStateStore, finish_replacing, replace_store
+
+FORMAT = 3
+LATER_FORMAT = 4
+"""With the charters of later epochs, where there are any."""
+BARE_FORMAT = 5
+"""Whose first blocks have headers only, since their sender has let go the rest."""
+ROWS_EACH = 1_000
+
+
+class Head(Record, frozen=True, tag=1):
+    """What the file is."""
+
+    format: int
+    chain: ChainId
+    checkpoint: Height
+    """The state is of this height."""
+    tip: Height
+    """The last block in the file; it has a commit certificate."""
+
+
+class KeptBlock(Record, frozen=True, tag=2):
+    """A block with each batch whole, or what is left of it; with none where they were let go."""
+
+    record: CommittedRecord
+    whole: tuple[bytes | None, ...]
+    pruned: tuple[PrunedBatch | None, ...]
+
+
+class HeightOutcome(Record, frozen=True, tag=3):
+    """What a height came to."""
+
+    height: Height
+    receipts: tuple[Executed, ...]
+    receipt_keys: tuple[tuple[U64, U64], ...]
+    leaves: bytes
+
+
+class Rows(Record, frozen=True, tag=4):
+    """Keys and values of the state."""
+
+    rows: tuple[tuple[bytes, bytes], ...]
+
+
+class LastBlock(Record, frozen=True, tag=5):
+    """The block that ends an epoch, which has a certificate of its own, and the charter that it names."""
+
+    block: KeptBlock
+    charter: NextCharter
+
+
+Part: TypeAlias = Head | KeptBlock | HeightOutcome | Rows | LastBlock
+_PART: Shape[Part] = Shape(Part)
+
+
+@dataclass(frozen=True, slots=True)
+class Saved:
+    """What a file holds."""
+
+    chain: ChainId
+    checkpoint: Height
+    tip: Height
+    keys: int
+
+
+# Saving
+
+
+def save(home: Home, target: BinaryIO) -> Saved:
+    """Write a stopped node's stores. Raises Unavailable where its last checkpoint is in no certified header yet."""
+    founding = home.founding
+    with exclusive_lock(home.layout.lock):
+        ledger = open_ledger(home, may_create=False)
+        try:
+            state = LmdbStateStore(home.state, founding.chain, home.map_size)
+            try:
+                with state.snapshot() as snapshot:
+                    return write(founding, ledger, snapshot, target)
+            finally:
+                state.close()
+        finally:
+            ledger.close()
+
+
+def write(founding: Founding, ledger: LmdbLedgerStore, snapshot: LmdbStateSnapshot, target: BinaryIO) -> Saved:
+    """As `save`, of open stores."""
+    base = founding.header.height
+    tip = next((h for h in range(ledger.tip(), base, -1) if _record(ledger, h).certificate is not None), base)
+    checkpoint = snapshot.height
+    sealed = {root.height for h in range(checkpoint + 1, tip + 1) for root in _record(ledger, h).header.state_roots}
+    if checkpoint not in sealed:
+        raise Unavailable(
+            f"no certified header lists the state root of checkpoint {checkpoint} yet: let the node go on"
+        )
+    charters = {charter.first - 1: charter for charter in ledger.charters() if charter.first <= tip + 1}
+    gone = max(base, ledger.gone(), snapshot.gone())
+    form = BARE_FORMAT if gone > base else LATER_FORMAT if charters else FORMAT
+    write_part(target, Head(form, founding.chain, checkpoint, Height(tip)))
+    for height in range(base + 1, tip + 1):
+        record = _record(ledger, height)
+        whole = tuple(ledger.body(key) for key in record.header.batches)
+        pruned = tuple(ledger.pruned(key) for key in record.header.batches)
+        is_bare = height <= gone and not all(map(ledger.has_body, record.header.batches))
+        kept = KeptBlock(record, () if is_bare else whole, () if is_bare else pruned)
+        if height in charters and record.certificate is None:
+            raise Unavailable(f"block {height} ends an epoch, and its certificate is not here yet: let the node go on")
+        write_part(target, LastBlock(kept, charters[height]) if height in charters else kept)
+        if gone < height <= checkpoint:
+            write_part(target, _outcome(Height(height), whole, pruned, snapshot))
+    rows: list[tuple[bytes, bytes]] = []
+    count = 0
+    for row in snapshot.scan(b""):
+        rows.append(row)
+        count += 1
+        if len(rows) == ROWS_EACH:
+            write_part(target, Rows(tuple(rows)))
+            rows = []
+    write_part(target, Rows(tuple(rows)))
+    return Saved(founding.chain, checkpoint, Height(tip), count)
+
+
+def _outcome(
+    height: Height, whole: tuple[bytes | None, ...], pruned: tuple[PrunedBatch | None, ...], snapshot: LmdbStateSnapshot
+) -> HeightOutcome:
+    senders: dict[bytes, Body] = {}
+    for data, left in zip(whole, pruned, strict=True):
+        batch = left if data is None else prunable(data)
+        assert batch is not None, "a committed block has all its batches, whole or pruned"
+        senders |= {one.id: decode(Body, one.body, limits.TRANSACTION_BYTES_MAX) for one in batch.transactions}
+    receipts = tuple(snapshot.receipts_at(height))
+    indexed = tuple(_receipt_key(executed, senders[executed.receipt.transaction], snapshot) for executed in receipts)
+    return HeightOutcome(height, receipts, indexed, b"".join(snapshot.effects_leaves(height)))
+
+
+def _receipt_key(executed: Executed, body: Body, snapshot: LmdbStateSnapshot) -> tuple[int, int]:
+    number = keys.account_number(body.sender, snapshot)
+    if number is None or snapshot.receipt(number, body.nonce) != executed:
+        return (0, 0)
+    return (number, body.nonce)
+
+
+def _record(ledger: LedgerStore, height: int) -> CommittedRecord:
+    record = ledger.block(Height(height))
+    if record is None:
+        raise UnusableStore(f"ledger has no block {height} below its tip {ledger.tip()}")
+    return record
+
+
+# Checking
+
+
+@dataclass(slots=True)
+class Checked:
+    """A file that holds: everything that is to be written, but for the blocks, of which only the hashes are here."""
+
+    saved: Saved
+    hashes: Mapping[int, bytes]
+    """Of the headers, by height."""
+    parts: list[bytes]
+    """SHA-256 of every part, in order: the second reading must find the same."""
+    flush: StateFlush
+    gone: Height
+    """Up to here there are only headers."""
+
+
+def parts(source: BinaryIO) -> Iterator[tuple[bytes, Part]]:
+    """(bytes, value) of the parts of a file; raises ProofError where it is none, or is cut short."""
+    return read_parts(source, _PART)
+
+
+def check(founding: Founding, source: BinaryIO) -> Checked:
+    """Everything that a snapshot of this chain claims; raises ProofError naming what does not hold."""
+    reading = _Reading(Charters(founding))
+    for data, part in parts(source):
+        reading.digests.append(sha256(data))
+        try:
+            reading.take(part)
+        except InvalidInput as error:
+            raise ProofError(f"the snapshot does not hold: {error}") from error
+    return reading.finish()
+
+
+@dataclass(slots=True)
+class _Reading:
+    charters: Charters
+    head: Head | None = None
+    digests: list[bytes] = field(default_factory=list)
+    headers: list[Header] = field(default_factory=list)
+    is_certified: bool = False
+    effects: dict[int, bytes] = field(default_factory=dict)
+    """Roots as headers list them."""
+    states: dict[int, bytes] = field(default_factory=dict)
+    outcomes: list[HeightOutcome] = field(default_factory=list)
+    bodies: dict[bytes, Body] = field(default_factory=dict)
+    """Of the block before, by transaction."""
+    decided: set[tuple[AccountKey, int]] = field(default_factory=set)
+    senders: list[tuple[AccountKey, int]] = field(default_factory=list)
+    """Of each receipt, in order."""
+    gone: Height = Height(0)  # noqa: RUF009 - a NewType of int
+    """Below the first outcome."""
+    rows: dict[bytes, bytes] = field(default_factory=dict)
+
+    def take(self, part: Part) -> None:
+        if (self.head is None) != isinstance(part, Head):
+            raise ProofError("a snapshot begins with its head, and has one")
+        match part:
+            case Head():
+                if part.format not in (FORMAT, LATER_FORMAT, BARE_FORMAT) or part.chain != self.charters.chain:
+                    raise ProofError(f"a snapshot of format {part.format} and chain {part.chain.hex()}")
+                self.head = part
+                self.headers.append(self.charters.founding.header)
+            case KeptBlock():
+                self._block(part)
+            case LastBlock():
+                self._block(part.block)
+                self._next_epoch(part)
+            case HeightOutcome():
+                self._outcome(part)
+            case Rows():
+                self.rows.update(part.rows)
+
+    def _block(self, block: KeptBlock) -> None:
+        header, parent = block.record.header, self.headers[-1]
+        if header.height != parent.height + 1 or header.parent != parent.hash:
+            raise ProofError(f"block {header.height} does not follow block {parent.height}")
+        charter = self.charters.at(header.height)
+        if (header.epoch, header.validators_hash) != (charter.epoch, charter.validators.hash):
+            raise ProofError(f"block {header.height} is not of epoch {charter.epoch}")
+        certificate = block.record.certificate
+        if certificate is not None:
+            decided = (certificate.kind, certificate.epoch, certificate.height, certificate.block_hash)
+            if decided != ("commit", header.epoch, header.height, header.hash):
+                raise ProofError(f"the certificate of block {header.height} is of another one")
+            check_certificate(certificate, self.charters.chain, charter.validators)
+        self.is_certified = certificate is not None
+        kept: list[AnyBatch] = []
+        for whole, pruned in zip(block.whole, block.pruned, strict=False):
+            if (whole is None) == (pruned is None):
+                raise ProofError(f"a batch of block {header.height} is there twice, or not at all")
+            kept.append(whole if pruned is None else pruned)  # type: ignore[arg-type]
+        assert self.head is not None, "it comes first"
+        is_bare = self.head.format == BARE_FORMAT and not self.outcomes and not kept
+        found = [] if is_bare else check_batches(self.charters.chain, header, kept)
+        self.bodies = {one.id: decode(Body, one.body, limits.TRANSACTION_BYTES_MAX) for one in found}
+        first = parent.executed_height + 1
+        self.effects |= {first + place: root for place, root in enumerate(header.effects_roots)}
+        self.states |= {listed.height: listed.root for listed in header.state_roots}
+        self.headers.append(header)
+
+    def _next_epoch(self, last: LastBlock) -> None:
+        record = last.block.record
+        if record.certificate is None:
+            raise ProofError(f"block {record.header.height} ends epoch {record.header.epoch} without a certificate")
+        follow([Passage(record.header, record.certificate, last.charter)], self.charters)
+
+    def _outcome(self, outcome: HeightOutcome) -> None:
+        height = outcome.height
+        assert self.head is not None, "it comes first"
+        if self.head.format == BARE_FORMAT and not self.outcomes:
+            self.gone = Height(height - 1)
+        following = max(self.gone, self.headers[0].height) + len(self.outcomes) + 1
+        if height != self.headers[-1].height or height != following or len(outcome.leaves) % 32:
+            raise ProofError(f"what height {height} came to stands in the wrong place")
+        leaves = [outcome.leaves[i : i + 32] for i in range(0, len(outcome.leaves), 32)]
+        receipts = [executed.receipt for executed in outcome.receipts]
+        if effects_leaves(receipts, {}) != leaves[: len(receipts)] or len(receipts) != len(outcome.receipt_keys):
+            raise ProofError(f"the receipts of height {height} are not the leaves of its effects")
+        for place, executed in enumerate(outcome.receipts):
+            receipt = executed.receipt
+            if (receipt.height, receipt.index) != (height, place) or not executed.is_whole:
+                raise ProofError(f"receipt {place} of height {height} has another place or other events")
+            body = self.bodies.get(receipt.transaction)
+            if body is None:
+                raise ProofError(f"receipt {place} of height {height} is of no transaction of its block")
+            self.senders.append((body.sender, body.nonce))
+        self.decided.update(self.senders[len(self.senders) - len(receipts) :])
+        missing = [key.hex() for key, body in self.bodies.items() if (body.sender, body.nonce) not in self.decided]
+        if self.gone:  # a nonce may have been used before; but nothing is a leaf beside receipts and one for the writes
+            missing = missing if len(leaves) > len(receipts) + 1 else []
+        if missing:
+            raise ProofError(f"block {height} lacks the receipt of transaction {missing[0]}")
+        self.outcomes.append(outcome)
+
+    def finish(self) -> Checked:
+        head, tip = self.head, self.headers[-1].height if self.headers else Height(0)
+        first = self.headers[0].height if self.headers else 0
+        done = max(self.gone, first) + len(self.outcomes)
+        if head is None or head.tip != tip or not self.is_certified or done != head.checkpoint:
+            raise ProofError("the snapshot is not whole: its last block must be certified, its checkpoint below it")
+        if self.gone and self.gone + 2 * limits.WINDOW_MAX >= head.checkpoint:
+            raise ProofError("the snapshot lacks what its last blocks came to: a node cannot go on from it")
+        for outcome in self.outcomes:
+            leaves = [outcome.leaves[i : i + 32] for i in range(0, len(outcome.leaves), 32)]
+            if self.effects.get(outcome.height) != effects_root(self.headers[outcome.height - first], leaves):
+                raise ProofError(f"no header lists these effects of height {outcome.height}")
+        root, records = tree.update(lambda key: None, dict(self.rows))
+        if self.states.get(head.checkpoint) != root:
+            raise ProofError(f"the state has root {root.hex()}, which no header lists for checkpoint {head.checkpoint}")
+        records |= {_root_key(height): listed for height, listed in self.states.items() if height <= head.checkpoint}
+        saved = Saved(head.chain, head.checkpoint, tip, len(self.rows))
+        hashes: dict[int, bytes] = {header.height: header.hash for header in self.headers}
+        return Checked(saved, hashes, self.digests, self._flush(head, records), self.gone)
+
+    def _flush(self, head: Head, records: Mapping[bytes, bytes | None]) -> StateFlush:
+        receipts = [executed for outcome in self.outcomes for executed in outcome.receipts]
+        named = [key for outcome in self.outcomes for key in outcome.receipt_keys]
+        for (account, nonce), (sender, used) in zip(named, self.senders, strict=True):
+            number = self.rows.get(keys.account(sender))
+            if (account, nonce) != (0, 0) and (number != encode(account) or nonce != used):
+                raise ProofError(f"a receipt is indexed as nonce {nonce} of account {account}, which it is not")
+        effects = [(outcome.height, outcome.leaves) for outcome in self.outcomes]
+        return StateFlush(head.checkpoint, dict(self.rows), receipts, named, records, effects)
+
+
+def _root_key(height: int) -> bytes:
+    return b"r" + height.to_bytes(8, "big")
+
+
+# Installing
+
+
+def install(home: Home, source: BinaryIO) -> Saved:
+    """Take a snapshot into the home of a stopped node, whose own blocks, votes and sign floor stay.
+
+    Blocks that it lacks are appended, its state store is replaced; a halt over a header of the file is lifted. What the
+    members have pruned and this node still holds goes as soon as it runs. Raises ProofError for a file that does not
+    hold, with nothing changed, ConfigError for a node that runs or has signed with another journal, UnusableStore for a
+    ledger of other blocks.
+    """
+    founding, layout = home.founding, home.layout
+    make_folder(home.data)
+    with exclusive_lock(layout.lock):
+        checked = check(founding, source)
+        floor = SignFloor(layout.sign_floor)
+        if floor.exists and not home.ledger.exists():
+            raise ConfigError(
+                f"this key has signed before and its journal {home.ledger} is gone: start once with "
+                "--accept-resign-risk, stop the node, and install then"
+            )
+        ledger = open_ledger(home)
+        try:
+            if not floor.exists and is_new(home, ledger):
+                floor.adopt(ledger.identity, ledger.tip())
+            else:
+                standing = next((record for record in ledger.journal() if isinstance(record, ViewRecord)), None)
+                floor.check(ledger.identity, ledger.tip(), standing)
+            source.seek(0)
+            _note_start(home, ledger, floor)
+            _append(ledger, checked, source)
+            _replace_state(home, checked)
+            _lift(ledger, checked)
+        finally:
+            ledger.close()
+    return checked.saved
+
+
+def _note_start(home: Home, ledger: LmdbLedgerStore, floor: SignFloor) -> None:
+    """P20: the blocks of others say nothing of what this key has signed, so this counts as a start without answers."""
+    tip = ledger.tip()
+    replica = Replica(charters_of(home.founding, ledger).at(Height(tip + 1)), home.validator)
+    restore(replica, ledger.journal(), ledger.block(tip) if tip > 0 else None)
+    replica.recovery.first_start = floor.first_start
+    replica.recovery.begin(replica)
+    floor.note_first_start(replica.recovery.first_start)
+
+
+def _append(ledger: LmdbLedgerStore, checked: Checked, source: BinaryIO) -> None:
+    common = min(ledger.tip(), checked.saved.tip)
+    if ledger.committed_hash(common) != checked.hashes[common]:
+        raise UnusableStore(f"block {common} of this node's ledger is not that of the snapshot: the chain has forked")
+    if checked.gone > ledger.gone():
+        ledger.apply([LetGo(checked.gone, range(ledger.tip() + 1))])  # what is here already stays
+    for digest, (data, part) in zip(checked.parts, parts(source), strict=False):
+        if sha256(data) != digest:
+            raise ProofError("the snapshot has changed while it was read")
+        block = part.block if isinstance(part, LastBlock) else part
+        if not isinstance(block, KeptBlock):
+            continue
+        record = block.record
+        if record.header.height > ledger.tip():
+            charters = entering(part.charter, record.header) if isinstance(part, LastBlock) else []
+            ledger.apply([*_writes(ledger, block), *charters])
+        elif record.certificate is not None and _record(ledger, record.header.height).certificate is None:
+            ledger.apply([KeepCertificate(record.certificate)])
+
+
+def _writes(ledger: LedgerStore, block: KeptBlock) -> list[LedgerWrite]:
+    writes: list[LedgerWrite] = []
+    for key, whole, left in zip(block.record.header.batches, block.whole, block.pruned, strict=False):
+        batch = left if whole is None else whole
+        assert batch is not None, "the file was checked"
+        writes += batch_writes(ledger, key, batch)
+    return [*writes, AppendBlock(block.record)]
+
+
+def _replace_state(home: Home, checked: Checked) -> None:
+    fresh = home.state.with_name("state.install")
+    shutil.rmtree(fresh, ignore_errors=True)
+    finish_replacing(home.state)
+    store = LmdbStateStore(fresh, home.founding.chain, home.map_size)
+    try:
+        store.install([checked.flush], checked.gone)
+    finally:
+        store.close()
+    replace_store(home.state, fresh)
+
+
+def _lift(ledger: LmdbLedgerStore, checked: Checked) -> None:
+    """Only a halt over a header that the certified chain has: then it was our own execution that was wrong."""
+    for record in ledger.journal():
+        if isinstance(record, HaltRecord) and record.disputed is not None:
+            height = record.disputed.height
+            if checked.hashes.get(height) == record.disputed.hash:
+                ledger.apply([LiftHalt()])
+
+
+def saved_to(home: Home, path: Path) -> Saved:
+    """Write a new file; raises InvalidInput where there is one, and leaves none behind when it fails."""
+    try:
+        with path.open("xb") as target:
+            return save(home, target)
+    except FileExistsError as error:
+        raise InvalidInput(f"{path} exists") from error
+    except BaseException:
+        path.unlink(missing_ok=True)
+        raise

@@ -1,0 +1,1 @@
+"""What a node reports about itself: logs, metrics, health checks and usage."""

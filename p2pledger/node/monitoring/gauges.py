@@ -1,0 +1,134 @@
+"""What the node shows of itself on the ops port: gauges, counters and the checks behind /readyz."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from prometheus_client import Counter
+
+from p2pledger import __version__
+from p2pledger.chain.block import PROTOCOL_VERSION
+from p2pledger.engine.diagnosis import Check, failed
+from p2pledger.engine.engine import Engine
+from p2pledger.health.records import erasure
+from p2pledger.network.clients import ClientServer
+from p2pledger.network.peers import PeerLinks
+from p2pledger.node.home.disk_space import free_bytes, used_bytes
+from p2pledger.node.home.home import Home
+from p2pledger.node.monitoring.health_check import Watch
+from p2pledger.node.monitoring.metrics import Metrics
+from p2pledger.node.monitoring.ops_server import Facts
+from p2pledger.node.verifier import Verifier
+from p2pledger.state.view import StateView
+
+ERASURES_EVERY = 60
+"""Takes between two looks at the erasures: they have weeks, and the look takes time of the node's thread."""
+ERASURES_MAX = 1_000
+"""Counted at most, the first due first."""
+
+
+@dataclass
+class Readings:
+    """Reads the parts of a node, on the node's own thread; the parts know nothing of it."""
+
+    home: Home
+    engine: Engine
+    links: PeerLinks
+    clients: ClientServer
+    verifier: Verifier
+    watch: Watch
+    metrics: Metrics
+    driver_cpu_s: Mapping[str, float]
+    """Of the driver, by phase."""
+    _counted: dict[Counter, float] = field(default_factory=dict)
+
+    _takes: int = 0
+
+    def __post_init__(self) -> None:
+        self.metrics.node_info.labels(__version__, str(PROTOCOL_VERSION), self.engine.chain.hex()).set(1)
+
+    def take(self) -> Facts:
+        """Bring all metrics up to date; the facts for the board."""
+        self.watch.look()
+        self._read_watch()
+        self._read_engine()
+        self._read_network()
+        self._read_stores()
+        self._read_work()
+        if self._takes % ERASURES_EVERY == 0:
+            last = self.engine.executor.last
+            read_erasures(self.metrics, self.home.card.organisation, last.time_ms, self.engine.executor.state)
+        self._takes += 1
+        engine, troubles = self.engine, self.watch.troubles
+        return Facts(
+            {str(check): check not in failed(troubles) for check in Check},
+            {"version": __version__, "chain": engine.chain.hex(), "node": engine.me.hex()},
+            [f"{trouble.reason}. To do: {trouble.remedy}" for trouble in troubles],
+        )
+
+    def _read_watch(self) -> None:
+        metrics, condition = self.metrics, self.watch.condition
+        metrics.node_ready.set(1 if self.watch.is_ready else 0)
+        for kind, gauge in metrics.node_troubles.items():
+            gauge.set(sum(trouble.kind == kind for trouble in self.watch.troubles))
+        metrics.consensus_missing_validators.set(sum(not one.is_linked for one in condition.seen))
+        metrics.consensus_nonvoting_validators.set(sum(not one.votes for one in condition.seen))
+        metrics.consensus_stalled_seconds.set(condition.still_ms / 1000)
+        metrics.consensus_time_ahead_seconds.set(condition.ahead_ms / 1000)
+        metrics.clock_offset_seconds.set(-condition.common_ms / 1000)
+
+    def _read_engine(self) -> None:
+        engine, metrics = self.engine, self.metrics
+        replica = engine.replica
+        validators = engine.replica.validators
+        metrics.consensus_epoch.set(replica.epoch)
+        metrics.consensus_view.set(replica.view)
+        metrics.consensus_height.set(replica.committed)
+        metrics.consensus_validators.set(validators.n)
+        metrics.consensus_is_primary.set(1 if replica.is_primary else 0)
+        metrics.consensus_block_time_seconds.set(engine.executor.last.time_ms / 1000)
+        metrics.execution_height.set(engine.executor.executed)
+        metrics.execution_unflushed_transactions.set(engine.executor.unflushed)
+        metrics.mempool_transactions.set(len(engine.admission.mempool))
+        metrics.mempool_bytes.set(engine.admission.mempool.bytes_waiting)
+        metrics.mempool_batches.set(len(engine.pool))
+
+    def _read_network(self) -> None:
+        metrics, links, clients = self.metrics, self.links.counters, self.clients.counters
+        metrics.p2p_links.set(len(self.engine.router.links))
+        metrics.p2p_observers.set(len(self.engine.router.served))
+        metrics.client_connections.set(len(self.clients.sessions))
+        self._count(metrics.p2p_received_bytes, links.bytes_in)
+        self._count(metrics.p2p_sent_bytes, links.bytes_out)
+        self._count(metrics.p2p_dropped, links.out_queue_full)
+        self._count(metrics.p2p_handshakes_refused, links.refused)
+        self._count(metrics.client_requests, clients.requests)
+        self._count(metrics.client_malformed, clients.malformed)
+        self._count(metrics.client_refused, clients.refused)
+        self._count(metrics.client_throttled, clients.throttled)
+        self._count(metrics.verify_bad_signatures, self.verifier.bad)
+
+    def _read_work(self) -> None:
+        metrics = self.metrics
+        for kind, counter in metrics.verify_signatures.items():
+            self._count(counter, self.verifier.checked[kind])  # type: ignore[index]  # the same kinds
+        for kind, spent_s in self.verifier.cpu_s.items():
+            self._count(metrics.node_cpu_seconds[f"verify_{kind}"], spent_s)
+        for phase, spent_s in self.driver_cpu_s.items():
+            self._count(metrics.node_cpu_seconds[phase], spent_s)
+
+    def _read_stores(self) -> None:
+        self.metrics.store_free_bytes.set(free_bytes(self.home.data))
+        self.metrics.store_used_bytes.set(used_bytes(self.home))
+
+    def _count(self, counter: Counter, total: float) -> None:
+        """Carry a plain number that only grows into its metric."""
+        counter.inc(total - self._counted.get(counter, 0))
+        self._counted[counter] = total
+
+
+def read_erasures(metrics: Metrics, organisation: bytes, time_ms: int, state: StateView) -> None:
+    """What this house owes the patients who asked for erasure."""
+    owed = erasure.owed(organisation, time_ms, state, ERASURES_MAX)
+    metrics.erasure_unfinished.set(owed.unfinished)
+    metrics.erasure_overdue.set(owed.overdue)
+    metrics.erasure_uncertified.set(owed.uncertified)

@@ -1,0 +1,63 @@
+"""Why the node of a home does not answer, as far as its own machine shows it. Nothing is changed or signalled."""
+
+import socket
+from pathlib import Path
+
+from p2pledger.node.config import Address
+from p2pledger.node.home.home import Home
+from p2pledger.node.home.stores import check_stores
+from p2pledger.primitives.errors import ConfigError, StoreError
+from p2pledger.storage.home_lock import holder_of
+
+
+def why_absent(home: Home, failure: str) -> tuple[str, str]:
+    """(what is wrong, what to do); `failure`: what came of asking the node."""
+    process = holder_of(home.layout.lock)
+    if process is not None and _is_stopped(process):
+        return f"its process {process} was stopped by a signal", f"let it go on: kill -CONT {process}"
+    try:
+        check_stores(home)
+        if process is None:
+            _check_ports(home)
+    except (ConfigError, StoreError) as error:
+        verb = "cannot start" if process is None else "cannot go on"
+        return f"its node {verb}: {error}", "repair that, then run 'p2pledger start'"
+    if process is not None:
+        return (
+            f"its node runs as process {process}, but does not answer: {failure}",
+            f"read the end of its log; 'kill -USR1 {process}' adds what it is busy with. Start it again if it hangs",
+        )
+    return "its node does not run, though its home passes all checks", "run 'p2pledger start'"
+
+
+def _is_stopped(process: int) -> bool:
+    try:
+        return Path(f"/proc/{process}/stat").read_text().rpartition(")")[2].split()[0] in "Tt"
+    except (OSError, IndexError):
+        return False
+
+
+def _check_ports(home: Home) -> None:
+    """Raises ConfigError for an address on which the node could not listen now."""
+    config = home.config
+    addresses = {
+        "p2p.listen": config.p2p_listen,
+        "client.listen": config.client_listen,
+        "ops.listen": config.ops_listen,
+    }
+    for what, address in addresses.items():
+        if address.port:
+            _check_free(what, address)
+
+
+def _check_free(what: str, address: Address) -> None:
+    try:
+        family, kind, _, _, place = socket.getaddrinfo(
+            address.host, address.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+        )[0]
+        with socket.socket(family, kind) as trial:
+            trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            trial.bind(place)
+            trial.listen(1)
+    except OSError as error:
+        raise ConfigError(f"{what} = {str(address)!r} cannot be listened on: {error.strerror or error}") from error

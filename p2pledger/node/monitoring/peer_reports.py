@@ -1,0 +1,192 @@
+"""How the members' nodes are, each in its own words: this one's, and the others' over the links.
+
+An operator who reaches one node so hears all of them, whichever client ports are open. Nothing here is proven, and a
+member can only lie about itself.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+
+import trio
+
+from p2pledger import __version__
+from p2pledger.chain.block import PROTOCOL_VERSION
+from p2pledger.engine.engine import Engine
+from p2pledger.engine.events import HandOver
+from p2pledger.engine.ports import LedgerStore
+from p2pledger.messages import ConditionAnswer, ConditionRequest
+from p2pledger.network.peers import PeerLinks
+from p2pledger.network.status_api import (
+    ConditionReply,
+    Equivocation,
+    GetMember,
+    MachineFacts,
+    MemberReply,
+    ObservingFacts,
+    Report,
+    StatusReply,
+    ValidatorStatus,
+)
+from p2pledger.node.home.disk_space import free_bytes, used_bytes
+from p2pledger.node.home.home import Home
+from p2pledger.node.monitoring.health_check import Watch
+from p2pledger.primitives import limits
+from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.ids import Height, NodeId
+
+ANSWER_S_MAX = 2.0
+"""For another node to say how it is. One that stands still has its link for half a minute more."""
+KNOWN_S = 0.5
+"""For so long an answer is good for all who ask, so that clients cannot make their node flood the others."""
+ANSWER_EVERY_S = 0.1
+"""To one node; who asks more often gets nothing."""
+
+
+@dataclass
+class OwnReport:
+    """What this node says of itself to whoever asks."""
+
+    engine: Engine
+    ledger: LedgerStore
+    watch: Watch
+    home: Home | None = None
+    """None: of a node without one, as in tests of its port."""
+    observing: Callable[[], ObservingFacts] | None = None
+
+    def status(self, number: int = 0) -> StatusReply:
+        """Where it is on the chain, and whom it is linked with."""
+        engine = self.engine
+        replica, charters = engine.replica, engine.charters
+        validators = replica.validators
+        return StatusReply(
+            id=number,
+            chain=engine.chain,
+            version=__version__,
+            node=engine.me,
+            is_ready=self.watch.is_ready,
+            epoch=replica.epoch,
+            view=replica.view,
+            is_active=replica.is_active,
+            height=self.ledger.tip(),
+            executed=engine.executor.executed,
+            block_time_ms=engine.executor.last.time_ms,
+            primary=charters.name_of(replica.primary),
+            n=validators.n,
+            f=validators.tolerated_faults,
+            q=validators.q,
+            pending_transactions=len(engine.admission.mempool) + engine.pool.transactions,
+            view_changes=engine.view_changes,
+            equivocations=tuple(
+                Equivocation(charters.name_of(one.author), one.author, *one.place, one.recorded)
+                for one in engine.evidence.known()
+            ),
+            peers=self._peers(),
+        )
+
+    def _peers(self) -> tuple[ValidatorStatus, ...]:
+        engine, name, shown = self.engine, self.engine.charters.name, self.engine.syncer.shown
+        return tuple(
+            ValidatorStatus(
+                name(node), node, node in engine.router.links, signs.committed or shown.get(node, Height(0))
+            )
+            for node, signs in sorted(engine.pulse.members.items(), key=lambda item: name(item[0]))
+            if node != engine.me
+        )
+
+    def condition(self, number: int = 0) -> ConditionReply:
+        """What is wrong as it sees it, and what it runs on."""
+        machine = None if self.home is None else _machine(self.home)
+        observing = None if self.observing is None else self.observing()
+        return ConditionReply(number, self.watch.condition.seen, tuple(self.watch.troubles), machine, observing)
+
+
+def _machine(home: Home) -> MachineFacts:
+    free_mib, used_mib = free_bytes(home.data) >> 20, used_bytes(home) >> 20
+    return MachineFacts(free_mib, used_mib, PROTOCOL_VERSION, tuple(home.config.comparable.items()))
+
+
+@dataclass
+class _Question:
+    """To one node, for all who want to know the same."""
+
+    serial: int
+    asked_s: float
+    answered: trio.Event = field(default_factory=trio.Event)
+    report: Report | None = None
+
+
+@dataclass
+class Reports:
+    """Asks the others, and answers them."""
+
+    own: OwnReport
+    links: PeerLinks
+    _asked: dict[NodeId, _Question] = field(default_factory=dict)
+    _known: dict[NodeId, tuple[float, Report]] = field(default_factory=dict)
+    """The last answer of each node, and when it came."""
+    _answered_s: dict[NodeId, float] = field(default_factory=dict)
+    """When each node last got an answer."""
+    _serial: int = 0
+
+    # For others
+
+    def take(self, event: HandOver) -> None:
+        """What another node asks or answers about its condition."""
+        match event.message:
+            case ConditionRequest():
+                self._answer(event.node, event.message.serial)
+            case ConditionAnswer():
+                self._hear(event.node, event.message)
+            case _:
+                pass
+
+    def _answer(self, node: NodeId, serial: int) -> None:
+        now_s = trio.current_time()
+        if now_s - self._answered_s.get(node, -ANSWER_EVERY_S) >= ANSWER_EVERY_S:
+            self._answered_s[node] = now_s
+            report = Report(self.own.status(), self.own.condition())
+            self.links.send(node, encode(ConditionAnswer(serial, encode(report))))
+
+    def _hear(self, node: NodeId, answer: ConditionAnswer) -> None:
+        question = self._asked.get(node)
+        if question is None or question.serial != answer.serial or question.answered.is_set():
+            return
+        try:
+            report = decode(Report, answer.data, limits.CLIENT_FRAME_BYTES_MAX // 2)
+        except InvalidInput:  # of a later version, perhaps
+            report = None
+        if report is not None and report.status.node == node:
+            question.report = report
+            self._known[node] = trio.current_time(), report
+        question.answered.set()
+
+    # For clients
+
+    async def member(self, request: GetMember) -> MemberReply:
+        """What another node says, or why it says nothing."""
+        node, signs = NodeId(request.node), self.own.engine.pulse.members.get(NodeId(request.node))
+        if node == self.own.engine.me:
+            return MemberReply(request.id, Report(self.own.status(), self.own.condition()))
+        if node not in self.own.engine.router.links:
+            return MemberReply(request.id, None, self.links.failures.get(node, "there is no link to it"))
+        if signs is None or signs.promised is None:
+            return MemberReply(request.id, None, "its program does not tell other nodes how it is")
+        since_s, known = self._known.get(node, (0.0, None))
+        if known is not None and trio.current_time() - since_s < KNOWN_S:
+            return MemberReply(request.id, known)
+        question = await self._ask(node)
+        if not question.answered.is_set():
+            return MemberReply(request.id, None, f"it has a link, and says nothing for {ANSWER_S_MAX:g} s", True)
+        failure = "" if question.report else "its answer cannot be read"
+        return MemberReply(request.id, question.report, failure)
+
+    async def _ask(self, node: NodeId) -> _Question:
+        question, now_s = self._asked.get(node), trio.current_time()
+        if question is None or question.answered.is_set() or now_s - question.asked_s >= ANSWER_S_MAX:
+            self._serial += 1
+            question = self._asked[node] = _Question(self._serial, now_s)
+            self.links.send(node, encode(ConditionRequest(self._serial)))
+        with trio.move_on_after(ANSWER_S_MAX):
+            await question.answered.wait()
+        return question

@@ -1,0 +1,76 @@
+"""Settings that change while the node runs: what `config.toml` says now, compared with what holds.
+
+SIGHUP (received in `node.py`) and `p2pledger reload` both lead here.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import Any
+
+from msgspec import structs
+
+from p2pledger.node.config import Config
+from p2pledger.node.home.home import Home
+from p2pledger.primitives.errors import ConfigError, P2PLedgerError
+
+LIVE = frozenset(
+    {
+        "node.free_mib_min",
+        "node.log_level",
+        "p2p.advertise",
+        "p2p.bytes_per_s_max",
+        "p2p.idle_s_max",
+        "p2p.messages_per_s_max",
+        "p2p.peers",
+        "p2p.queue_bytes_max",
+        "client.connections_max",
+        "client.pending_bytes_max",
+        "client.requests_max",
+        "mempool.bytes_max",
+        "mempool.transactions_max",
+        "retention.archives",
+        "retention.days",
+        "retention.mib_max",
+        "observers.admitted",
+        "observers.advertise",
+        "observers.places",
+    }
+)
+"""All others need a restart, those of the vault one of its service. Limits of connections are for new ones."""
+
+
+@dataclass(frozen=True, slots=True)
+class Reloaded:
+    """What has changed in the settings, by their dotted names."""
+
+    home: Home
+    """With the settings that hold from now on."""
+    changed: tuple[str, ...]
+    pending: tuple[str, ...]
+    """These need a restart."""
+
+
+def read_again(home: Home, environ: Mapping[str, str], flags: Mapping[str, Any]) -> Reloaded:
+    """Make every check that a start makes. Raises ConfigError, whatever is wrong: the node goes on as it is."""
+    try:
+        wanted = Home.load(home.layout.root, environ, flags).config
+    except (P2PLedgerError, OSError) as error:
+        raise ConfigError(str(error)) from error
+    unlike = _unlike(home.config, wanted)
+    changed = tuple(name for name in unlike if name in LIVE)
+    sections = {}
+    for section in Config.__struct_fields__:
+        mine = [name.partition(".")[2] for name in changed if name.startswith(f"{section}.")]
+        new = getattr(wanted, section)
+        sections[section] = structs.replace(getattr(home.config, section), **{key: getattr(new, key) for key in mine})
+    pending = tuple(name for name in unlike if name not in LIVE)
+    return Reloaded(replace(home, config=structs.replace(home.config, **sections)), changed, pending)
+
+
+def _unlike(old: Config, new: Config) -> list[str]:
+    return [
+        f"{section}.{key}"
+        for section in Config.__struct_fields__
+        for key in getattr(old, section).__struct_fields__
+        if getattr(getattr(old, section), key) != getattr(getattr(new, section), key)
+    ]

@@ -1,0 +1,1 @@
+"""Run standby copies of a validator behind a remote signer, and fail over between them."""

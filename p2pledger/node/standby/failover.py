@@ -1,0 +1,149 @@
+"""This node's part of a key that it shares with its copies (P25): it stands by, speaks, and notices when another does.
+
+Only the signer's word counts for who speaks. While it cannot be reached the node follows the chain and serves its
+clients, but its votes are missing; what it wanted to say is said again by P16.
+"""
+
+from dataclasses import dataclass, field
+from functools import partial
+
+import structlog
+import trio
+
+from p2pledger.consensus.journal import KeyJournal
+from p2pledger.consensus.messages import Message, Signed
+from p2pledger.engine.engine import Engine
+from p2pledger.engine.events import FromPeer, OwnSigned
+from p2pledger.engine.ports import LedgerStore, TakeJournal
+from p2pledger.messages import Certified
+from p2pledger.network.peers import PeerLinks
+from p2pledger.node.config import Address
+from p2pledger.node.driver import Driver
+from p2pledger.primitives.codec import encode
+from p2pledger.primitives.crypto import SigningKey
+from p2pledger.primitives.errors import Code, PeerFault, Rejected, Superseded, Unavailable
+from p2pledger.primitives.ids import Bytes16
+from p2pledger.signer.connection import SignerConnection, open_signer
+from p2pledger.signer.journal_updates import JournalNews
+from p2pledger.signer.port import SILENCE_S
+from p2pledger.signer.wire import MESSAGES_MAX, SignedReply, SpeakFor, VoiceGiven
+
+BEAT_S = 1.0
+"""Without anything to sign the signer hears of us so often."""
+RETRY_S = 0.2
+
+log = structlog.get_logger()
+
+
+@dataclass
+class Voice:
+    """Of one life of one node."""
+
+    at: Address
+    node_key: SigningKey
+    engine: Engine
+    ledger: LedgerStore
+    links: PeerLinks
+    life: Bytes16
+    waits_elsewhere: bool = False
+    """Whether this node follows the chain while another copy speaks, and so begins anew for that
+    (`node/standby/follower.py`).
+    """
+    driver: Driver = field(init=False)
+    is_speaking: bool = False
+    """Whether this node has been let speak, and no other since, as far as it knows."""
+    is_heard: bool = False
+    """Whether the signer answers."""
+    _wanted: list[Message] = field(default_factory=list)
+    _wake: trio.Event = field(default_factory=trio.Event)
+    _news: JournalNews = field(init=False)
+    _lost_s: float = 0.0
+    """When the signer was heard no longer."""
+    _asked: int = 0
+    _reason: str = ""
+
+    def failure(self) -> str:
+        """Why the signer does not answer; empty while it does."""
+        return "" if self.is_heard else self._reason or "it has not answered yet"
+
+    def sign(self, message: Message) -> None:
+        """Have it signed; the driver gets it back as an event."""
+        if self.is_heard:
+            self._wanted.append(message)
+            self._wake.set()
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Stand by until this node may speak, then report that, and speak. Raises Superseded once another copy does."""
+        while True:
+            try:
+                async with open_signer(self.at.host, self.at.port, self.node_key, self.engine.chain) as signer:
+                    await self._converse(signer, task_status)
+            except (Unavailable, PeerFault) as error:
+                self._note(str(error))
+            except Rejected as error:
+                if (self.is_speaking or self.waits_elsewhere) and error.code == Code.E_STATE:
+                    raise _superseded() from error
+                self._note(error.detail)
+            if self.is_heard:
+                self._lost_s = trio.current_time()
+            self.is_heard = self.links.is_calling = False
+            if self.waits_elsewhere and self.is_speaking and trio.current_time() - self._lost_s > SILENCE_S:
+                # Members who dialed us would keep those links, and never hear the copy that may speak now
+                raise Superseded("the signer cannot be reached: this copy makes way for another")
+            await trio.sleep(RETRY_S)
+
+    def _note(self, reason: str) -> None:
+        if reason != self._reason:
+            self._reason = reason
+            log.warning("signer_away" if self.is_speaking else "standing_by", reason=reason)
+
+    async def _converse(self, signer: SignerConnection, task_status: trio.TaskStatus[None]) -> None:
+        await self._ask_for_turn(signer)
+        self._news, self._wanted, self._reason = JournalNews(self.life, self.ledger), [], ""
+        self.is_heard = self.links.is_calling = True
+        if not self.is_speaking:
+            self.is_speaking = True
+            log.info("speaks_for_its_key", height=self.ledger.tip())
+            task_status.started()
+        while True:
+            with trio.move_on_after(BEAT_S):
+                await self._wake.wait()
+            self._wake = trio.Event()
+            if self._wanted:
+                await self._have_signed(signer)
+            else:
+                await self._ask_for_turn(signer)
+
+    async def _ask_for_turn(self, signer: SignerConnection) -> None:
+        given = await signer.ask(SpeakFor(self._next(), self.life), VoiceGiven)
+        if self.is_speaking and given.journal is not None:
+            raise _superseded()
+        if not self.is_speaking:
+            self.engine.replica.recovery.recall(self.engine.replica, given.lost, None)
+        if given.journal is not None:
+            await self._inherit(given.journal)
+
+    async def _inherit(self, journal: KeyJournal) -> None:
+        """Go on where the key has stopped, as after a crash; the engine has not started yet."""
+        await trio.to_thread.run_sync(partial(self.ledger.apply, [TakeJournal(journal.records)]))
+        self.engine.replica.recovery.settled = journal.settled
+        if journal.certificate is not None:  # perhaps nobody else has it
+            self.driver.post(FromPeer(self.engine.me, encode(Certified(journal.certificate))))
+
+    async def _have_signed(self, signer: SignerConnection) -> None:
+        messages, self._wanted = self._wanted[:MESSAGES_MAX], self._wanted[MESSAGES_MAX:]
+        if self._wanted:
+            self._wake.set()
+        answer = await signer.ask(self._news.about(self._next(), messages), SignedReply)
+        for message, signature in zip(messages, answer.signatures, strict=True):
+            if signature is not None:
+                self.driver.post(OwnSigned(Signed(message, signature)))
+
+    def _next(self) -> int:
+        self._asked += 1
+        return self._asked
+
+
+def _superseded() -> Superseded:
+    log.warning("another_copy_speaks")
+    return Superseded("another copy of this node speaks for its key now")

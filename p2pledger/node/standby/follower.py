@@ -1,0 +1,84 @@
+"""A spare that stands by follows the chain meanwhile, as an observer with a key of its own (P25).
+
+So it is where the others are when its signer lets it speak. Its key follows from the node's, whose word lets it in
+everywhere: nobody has to list it.
+"""
+
+from dataclasses import dataclass, replace
+
+import msgspec
+import trio
+
+from p2pledger.network.certificates import make_certificate
+from p2pledger.node.config import SignerSection
+from p2pledger.node.home.home import Home, NodeKeys
+from p2pledger.observers import ObserverPass, issue_pass
+from p2pledger.primitives.crypto import Domain, SigningKey, tagged_hash
+from p2pledger.primitives.errors import PeerFault, Rejected, Superseded, Unavailable
+from p2pledger.primitives.ids import NodeId, ValidatorId
+from p2pledger.signer.connection import open_signer
+from p2pledger.signer.wire import AwaitTurn, TurnFree
+
+RETRY_S = 0.2
+
+
+def role_of(home: Home) -> Home:
+    """The home as its node is to run now: a spare's is that of an observer while another copy speaks."""
+    if not (home.config.signer.at and home.config.observers.sources):
+        return home
+    return _as_member(home) if trio.run(_is_free, home) else _as_observer(home)
+
+
+def _as_member(home: Home) -> Home:
+    observers = msgspec.structs.replace(home.config.observers, sources={})
+    return replace(home, config=msgspec.structs.replace(home.config, observers=observers), spared=home)
+
+
+def _as_observer(home: Home) -> Home:
+    key = SigningKey(tagged_hash(Domain.SPARE, home.keys.node.seed))
+    node, certificate = NodeId(key.public), make_certificate(key)
+    card = msgspec.structs.replace(home.card, node=node, validator=ValidatorId(node), certificate=certificate)
+    config = msgspec.structs.replace(home.config, signer=SignerSection())
+    return replace(home, keys=NodeKeys(key, key), card=card, config=config, spared=home)
+
+
+def own_pass(home: Home, observer: NodeId, now_ms: int) -> ObserverPass:
+    """The member's word that its spare may follow the chain."""
+    return issue_pass(home.founding.chain, home.keys.node, observer, now_ms)
+
+
+async def _await_turn(home: Home) -> None:
+    at = home.config.signer_at
+    assert at is not None
+    async with open_signer(at.host, at.port, home.keys.node, home.founding.chain) as signer:
+        await signer.ask(AwaitTurn(1), TurnFree)
+
+
+async def _is_free(home: Home) -> bool:
+    try:
+        await _await_turn(home)
+    except (Unavailable, PeerFault, Rejected):
+        return False
+    return True
+
+
+@dataclass
+class StandingBy:
+    """What a copy waits for that stands by."""
+
+    home: Home
+    failure: str = ""
+    """Why the signer does not answer; empty while it does."""
+
+    async def wait(self) -> None:
+        """Raise Superseded as soon as no copy speaks, so that this one begins anew, and does."""
+        while True:
+            try:
+                await _await_turn(self.home)
+            except Rejected:
+                self.failure = ""
+            except (Unavailable, PeerFault) as error:
+                self.failure = str(error)
+            else:
+                raise Superseded("no copy of this node speaks for its key: this one begins to")
+            await trio.sleep(RETRY_S)

@@ -1,0 +1,52 @@
+"""The process that has a validator's key and signs for the copies of its node, one at a time (P25)."""
+
+import signal
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+
+import structlog
+import trio
+
+from p2pledger import __version__
+from p2pledger.node.home.home import Home
+from p2pledger.node.systemd import keep_telling, tell
+from p2pledger.primitives.errors import ConfigError
+from p2pledger.signer.journal_store import KeyRegister
+from p2pledger.signer.port import SignerPort
+from p2pledger.storage.files import check_data_folder
+from p2pledger.storage.home_lock import exclusive_lock
+
+log = structlog.get_logger()
+
+
+@contextmanager
+def opened_register(home: Home, accept_resign_risk: bool) -> Iterator[KeyRegister]:
+    """What the key has said, under the home's lock. Raises ConfigError, UnusableStore."""
+    with exclusive_lock(home.layout.lock):
+        check_data_folder(home.data)
+        path, floor, chain = home.data / "register", home.layout.sign_floor, home.founding.chain
+        with closing(KeyRegister(path, floor, chain, home.validator, accept_resign_risk)) as register:
+            yield register
+
+
+async def serve_signer(home: Home, register: KeyRegister) -> None:
+    """Sign until SIGTERM or SIGINT. Raises ConfigError, StoreError."""
+    listen = home.config.signer_listen
+    if listen is None:
+        raise ConfigError("signer.listen is not set: say where the copies of the node find their signer")
+    port = SignerPort(home.keys.node, home.card.certificate, home.keys.consensus, register)
+    with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
+        async with trio.open_nursery() as nursery:
+            try:
+                bound = await nursery.start(port.server.serve, listen.host, listen.port)
+            except OSError as error:
+                raise ConfigError(
+                    f"signer.listen = {home.config.signer.listen!r} cannot be listened on: {error.strerror or error}"
+                ) from error
+            log.info("signer_started", version=__version__, port=bound, height=register.notary.facts.tip)
+            nursery.start_soon(keep_telling)
+            async for number in signals:
+                log.info("signer_stopping", signal=int(number))
+                tell("STOPPING=1")
+                nursery.cancel_scope.cancel()
+                return

@@ -1,0 +1,105 @@
+"""Serves the pages, and carries their frames to nodes. The pages believe neither this nor the nodes, only proofs."""
+
+from collections.abc import Callable, Iterable, Sequence
+
+import trio
+from anycorn.config import Config as ServerConfig
+from starlette.applications import Starlette
+from starlette.middleware import Middleware
+from starlette.requests import Request
+from starlette.responses import JSONResponse, Response
+from starlette.routing import BaseRoute, Mount, Route
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
+from starlette.websockets import WebSocket
+
+from p2pledger.chain.genesis import Founding
+from p2pledger.client.links import Node
+from p2pledger.gateway.http.server import serve_at
+from p2pledger.gateway.http.websocket import BrowserRelay
+from p2pledger.portal.assets_path import ASSETS
+from p2pledger.portal.compressed import CompressedFiles
+from p2pledger.portal.console import OperatorConsole
+from p2pledger.portal.names import StaffName
+from p2pledger.portal.servers import PagesReach
+from p2pledger.primitives.codec import encode
+
+POLICY = (
+    "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; font-src 'self'; connect-src 'self'; "
+    "worker-src 'self'; manifest-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
+    "require-trusted-types-for 'script'; trusted-types svelte-trusted-html own-worker"
+)
+HEADERS = {
+    b"content-security-policy": POLICY.encode(),
+    b"referrer-policy": b"no-referrer",
+    b"x-content-type-options": b"nosniff",
+    b"cross-origin-opener-policy": b"same-origin",
+    b"cache-control": b"no-cache",
+}
+FOR_ANY_PAGE = {"access-control-allow-origin": "*"}
+"""Of answers that the pages of other members may read. No cookie says who asks."""
+_CONNECT = "connect-src 'self'"
+
+
+class Guarded:
+    """Nothing from elsewhere runs in a page, and a page sends only to its server and to `sources`."""
+
+    def __init__(self, app: ASGIApp, sources: Iterable[str] = ()) -> None:
+        self._app = app
+        policy = POLICY.replace(_CONNECT, " ".join([_CONNECT, *sources]))
+        self._headers = HEADERS | {b"content-security-policy": policy.encode()}
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """As ASGI has it."""
+
+        async def guarded(message: Message) -> None:
+            if message["type"] == "http.response.start":
+                message["headers"] = [*message["headers"], *self._headers.items()]
+            await send(message)
+
+        await self._app(scope, receive, guarded)
+
+
+def pages_app(
+    founding: Founding,
+    nodes: Sequence[Node],
+    names: Sequence[StaffName] = (),
+    console: OperatorConsole | None = None,
+    visitor: Callable[[WebSocket], str] | None = None,
+    *,
+    further: Sequence[BaseRoute] = (),
+    reach: PagesReach | None = None,
+) -> Starlette:
+    """Needs the built pages (`built.require_pages`). `further` routes come before the files, under the same policy."""
+    reach = reach or PagesReach()
+    named = {f"{one.organisation.hex()}-{one.did.hex()}": one for one in names}
+
+    async def name(request: Request) -> Response:
+        found = named.get(request.path_params["person"])
+        told = None if found is None else {"name": found.name, "signature": found.signature.hex()}
+        return JSONResponse(told, headers=FOR_ANY_PAGE)
+
+    ledger = {
+        "chain": founding.chain.hex(),
+        "genesis": encode(founding.signed).hex(),
+        "nodes": [node.key.hex() for node in nodes],
+        **reach.described(),
+    }
+    routes = [
+        Route("/ledger.json", lambda _: JSONResponse(ledger)),
+        Route("/names/{person}", name),
+        *([] if console is None else [console.route()]),
+        *further,
+        BrowserRelay(nodes, visitor=visitor).route(),
+        reach.vault_route(visitor),
+        Mount("/", CompressedFiles(directory=ASSETS, html=True)),
+    ]
+    return Starlette(routes=routes, middleware=[Middleware(Guarded, tuple(reach.sources()))])
+
+
+async def serve_pages(
+    app: Starlette, listen: str, task_status: trio.TaskStatus[list[str]] = trio.TASK_STATUS_IGNORED
+) -> None:
+    """Until it is cancelled; the task's value is where it listens."""
+    config = ServerConfig()
+    config.bind, config.accesslog, config.errorlog = [listen], None, None
+    await serve_at(app, config, task_status=task_status)

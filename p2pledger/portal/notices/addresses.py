@@ -1,0 +1,91 @@
+"""Who wants notices, and up to which line of their log they have had them. Only confirmed addresses are here."""
+
+import sqlite3
+from collections.abc import Iterator
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass, field
+from hashlib import blake2b
+from pathlib import Path
+from typing import Any
+
+from p2pledger.client.encryption import decrypt, encrypt
+from p2pledger.primitives.errors import InvalidInput, StoreError
+from p2pledger.storage.files import make_private_folder
+from p2pledger.wallet.keyring import Custodian
+
+_TABLE = """CREATE TABLE IF NOT EXISTS patients (
+    pid BLOB PRIMARY KEY, nonce BLOB, address BLOB, language TEXT, told INTEGER, mailed_s REAL
+) WITHOUT ROWID"""
+
+
+@dataclass(frozen=True, slots=True)
+class Addressee:
+    """A patient who wants notices."""
+
+    address: str = field(repr=False)
+    language: str
+    told: int
+    """The last line of the log that needs no notice any more."""
+    mailed_s: float
+    """When the last notice left, by the wall clock."""
+
+
+class AddressBook:
+    """Addresses are encrypted with a key that follows from the house's box key. Every call may raise StoreError."""
+
+    def __init__(self, store: sqlite3.Connection, custodian: Custodian) -> None:
+        self._store = store
+        self._key = blake2b(b"addresses", key=custodian.handle_key, digest_size=32, person=b"p2pl/notices/1").digest()
+
+    def get(self, pid: bytes) -> Addressee | None:
+        """None for a patient who wants none."""
+        rows = self._run("SELECT nonce, address, language, told, mailed_s FROM patients WHERE pid = ?", pid)
+        if not rows:
+            return None
+        nonce, sealed, language, told, mailed_s = rows[0]
+        try:
+            return Addressee(decrypt(self._key, nonce, sealed, pid).decode(), language, told, mailed_s)
+        except InvalidInput as error:
+            raise StoreError("the addresses for notices were changed, or belong to another house's key") from error
+
+    def progress(self) -> dict[bytes, int]:
+        """`told` of every patient."""
+        return dict(self._run("SELECT pid, told FROM patients"))
+
+    def add(self, pid: bytes, address: str, language: str, told: int) -> None:
+        """A patient who had another address is still owed what was owed."""
+        self._run(
+            "INSERT INTO patients VALUES (?, ?, ?, ?, ?, 0) ON CONFLICT (pid) DO UPDATE "
+            "SET nonce = excluded.nonce, address = excluded.address, language = excluded.language",
+            *(pid, *encrypt(self._key, address.encode(), pid), language, told),
+        )
+
+    def advance(self, pid: bytes, told: int, mailed_s: float) -> None:
+        """It brings nobody back who was removed meanwhile."""
+        self._run("UPDATE patients SET told = max(told, ?), mailed_s = ? WHERE pid = ?", told, mailed_s, pid)
+
+    def remove(self, pid: bytes) -> None:
+        """Its place in the file is overwritten."""
+        self._run("DELETE FROM patients WHERE pid = ?", pid)
+
+    def _run(self, statement: str, *values: object) -> list[Any]:
+        try:
+            return self._store.execute(statement, values).fetchall()
+        except sqlite3.Error as error:
+            raise StoreError(f"addresses for notices: {error}") from error
+
+
+@contextmanager
+def open_addresses(folder: Path, custodian: Custodian) -> Iterator[AddressBook]:
+    """Several processes may have them open; each change is durable at once. Raises ConfigError, StoreError."""
+    make_private_folder(folder)
+    path = folder / "addresses.db"
+    with ExitStack() as stack:
+        try:
+            store = stack.enter_context(closing(sqlite3.connect(path, isolation_level=None)))
+            path.chmod(0o600)
+            store.execute("PRAGMA secure_delete = ON")
+            store.execute(_TABLE)
+        except (sqlite3.Error, OSError) as error:
+            raise StoreError(f"{path}: {error}") from error
+        yield AddressBook(store, custodian)

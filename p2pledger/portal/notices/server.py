@@ -1,0 +1,38 @@
+"""The wishes over HTTP, for the server of the pages. GET gives a challenge, POST takes a signed wish."""
+
+from dataclasses import asdict
+
+import structlog
+from starlette.applications import Starlette
+from starlette.requests import Request
+from starlette.responses import JSONResponse, Response
+from starlette.routing import Route
+
+from p2pledger.client.requests import FAULTS
+from p2pledger.portal.notices.preferences import WishDesk
+from p2pledger.portal.notices.relay import PATH, PRIVATE, short_body
+from p2pledger.primitives.errors import InvalidInput, Refused, Rejected
+
+_log = structlog.get_logger()
+
+
+def notices_app(desk: WishDesk) -> Starlette:
+    """It limits patients and addresses. Visitors are limited where they are told apart, in `forwarding`."""
+
+    async def offer(_: Request) -> Response:
+        told = {"organisation": desk.organisation.hex(), "challenge": desk.challenge().hex()}
+        return JSONResponse(told, headers=PRIVATE)
+
+    async def take(request: Request) -> Response:
+        body = await short_body(request)
+        try:
+            return JSONResponse(asdict(await desk.answer(body)), headers=PRIVATE)
+        except Refused as error:
+            return JSONResponse({"code": int(error.code)}, 403)
+        except FAULTS as error:
+            if isinstance(error, InvalidInput) and not isinstance(error, Rejected):
+                return Response(status_code=400)
+            _log.warning("wish_unanswered", cause=str(error))
+            return Response(status_code=503)
+
+    return Starlette(routes=[Route(PATH, offer), Route(PATH, take, methods=["POST"])])

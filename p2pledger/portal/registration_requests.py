@@ -1,0 +1,37 @@
+"""What a browser shows at the desk to be registered. A stranger made it, so the desk signs nothing else with it."""
+
+from p2pledger.client.drafts import Draft
+from p2pledger.health.identity.directory import IdentityRegister
+from p2pledger.health.vocabulary import IdentityKind
+from p2pledger.primitives.codec import Record, decode
+from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.ids import ChainId, Signature
+
+SLIP_CHARACTERS_MAX = 2_048
+
+
+class DeskSlip(Record, frozen=True):
+    """A transaction with its sender's signature. In hexadecimal digits it fits a QR code, and scanners can type it."""
+
+    signature: Signature
+    body: bytes
+    operations: bytes
+
+
+def read_slip(text: str, chain: ChainId, organisation: bytes, kind: IdentityKind) -> tuple[Draft, IdentityRegister]:
+    """The draft, if all it does is register somebody of this kind here; raises InvalidInput, Rejected(E_SIG)."""
+    try:
+        slip = decode(DeskSlip, bytes.fromhex(text), SLIP_CHARACTERS_MAX // 2)
+    except (ValueError, InvalidInput) as error:
+        raise InvalidInput("this is not the whole code of a registration; scan it again") from error
+    sender = Draft(slip.body, slip.operations, {}).body.sender
+    draft = Draft.load(Draft(slip.body, slip.operations, {sender: slip.signature}).dump())  # which checks it
+    match draft.operations:
+        case [IdentityRegister() as entry]:
+            if (draft.body.chain, entry.organisation) != (chain, organisation):
+                raise InvalidInput("this registration is for another organisation or another chain")
+            if entry.kind != kind:
+                raise InvalidInput(f"this would register an identity of kind {entry.kind}, not {kind}")
+            return draft, entry
+        case _:
+            raise InvalidInput("this code asks for something else than one registration")

@@ -1,0 +1,50 @@
+"""Where else a page may ask: at the other members' servers of pages, and through its own at a vault."""
+
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from starlette.routing import WebSocketRoute
+from starlette.websockets import WebSocket
+
+from p2pledger.client.links import Node
+from p2pledger.gateway.http.websocket import BrowserRelay, RelayLimits
+from p2pledger.network.budget import Rates
+from p2pledger.network.transport import TLS_TO_VAULTS
+from p2pledger.primitives.errors import InvalidInput
+
+VAULT_LIMITS = RelayLimits(connections=16, of_visitor=2, rates=Rates(bytes_per_s=64 * 1024, frames_per_s=2, burst_s=10))
+"""A vault has 48 seats for readers, and answers each frame with megabytes."""
+_HOST = r"[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?"
+_ORIGIN = re.compile(rf"(https://{_HOST}|http://(localhost|127\.0\.0\.1))(:[0-9]{{1,5}})?")
+
+
+@dataclass(frozen=True, slots=True)
+class PagesReach:
+    """What a server of pages knows beside its nodes."""
+
+    vaults: Sequence[Node] = ()
+    servers: Mapping[bytes, str] = field(default_factory=dict)
+    """Origins from `origin_of`, by the ids of their organisations."""
+
+    def described(self) -> dict[str, object]:
+        """For `ledger.json`."""
+        servers = {organisation.hex(): origin for organisation, origin in self.servers.items()}
+        return {"vaults": [vault.key.hex() for vault in self.vaults], "servers": servers}
+
+    def sources(self) -> Iterable[str]:
+        """For `connect-src`."""
+        for origin in sorted(set(self.servers.values())):
+            yield from (origin, origin.replace("http", "ws", 1))
+
+    def vault_route(self, visitor: Callable[[WebSocket], str] | None) -> WebSocketRoute:
+        """The vault judges who asks; this limits how much one visitor does."""
+        return BrowserRelay(self.vaults, VAULT_LIMITS, visitor, TLS_TO_VAULTS).route("/vault")
+
+
+def origin_of(address: str) -> str:
+    """An address as the content policy can carry it; raises InvalidInput."""
+    origin = address.lower().removesuffix("/")
+    if not _ORIGIN.fullmatch(origin):
+        raise InvalidInput(f"server {address[:100]!r} is not https://HOST or https://HOST:PORT, without a path")
+    return origin

@@ -1,0 +1,181 @@
+"""Devices of staff: one asks, an operator approves it, and the operator or the staff list ends it.
+
+Each device is an identity of its own on the chain, because giving an identity another key needs a second organisation
+as a witness (F-22). They have a table of their own: a person's key at the gateways is yet another identity.
+"""
+
+from contextlib import suppress
+from typing import Literal
+
+import structlog
+import trio
+from msgspec.structs import replace
+
+from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
+from p2pledger.custodian.service.staff import CHECK_EVERY_S
+from p2pledger.custodian.service.staff_credentials import StaffCredentials
+from p2pledger.custodian.service.staff_list import ListedPerson
+from p2pledger.health import state_keys
+from p2pledger.health.identity.stolen_keys import KeyRevoke
+from p2pledger.health.vocabulary import IdentityKind, Role
+from p2pledger.portal.registration_requests import read_slip
+from p2pledger.portal.staff.organisation import Employer
+from p2pledger.portal.staff.sign_in import SignedIn
+from p2pledger.primitives.codec import Record, decode, encode
+from p2pledger.primitives.errors import Code, P2PLedgerError, Refused, Rejected
+from p2pledger.primitives.ids import AccountKey, Bytes16
+
+TABLE = "devices"
+APPROVED_MAX = 8
+"""Of one person at a time."""
+
+log = structlog.get_logger()
+
+
+class StaffDevice(Record, frozen=True):
+    """One browser of one person."""
+
+    subject: str
+    name: str
+    role: Role
+    did: Bytes16
+    account: AccountKey
+    asked_ms: int
+    slip: str
+    """Its registration, for the house to cosign."""
+    state: Literal["waiting", "approved", "ended"] = "waiting"
+    decided_by: str = ""
+    """The operator who did so last; empty: nobody, or the staff list."""
+
+
+def kind_of(role: Role) -> IdentityKind:
+    """What the chain calls somebody with this role."""
+    return "auditor" if role == "auditor" else "practitioner"
+
+
+def all_devices(tables: Tables) -> list[StaffDevice]:
+    """Ended ones too, the newest first. It blocks; raises StoreError."""
+    found = [one for _, row in tables.all(TABLE) for one in decode(tuple[StaffDevice, ...], row, ROW_BYTES_MAX)]
+    return sorted(found, key=lambda one: -one.asked_ms)
+
+
+class StaffDevices:
+    """Those of one house. Its calls raise Rejected, Refused, Unavailable and StoreError."""
+
+    def __init__(self, house: Employer) -> None:
+        self._house = house
+        self._changing = trio.Lock()
+
+    async def all(self) -> list[StaffDevice]:
+        """As `all_devices`."""
+        return await trio.to_thread.run_sync(all_devices, self._house.tables)
+
+    async def of(self, subject: str) -> tuple[StaffDevice, ...]:
+        """One person's."""
+        row = await trio.to_thread.run_sync(self._house.tables.get, TABLE, subject.encode())
+        return () if row is None else decode(tuple[StaffDevice, ...], row, ROW_BYTES_MAX)
+
+    async def require_approved(self, subject: str, account: bytes, role: Role) -> StaffDevice:
+        """The person's device with this key, if it was approved for this role."""
+        for one in await self.of(subject):
+            if (one.account, one.state, one.role) == (account, "approved", role):
+                return one
+        raise Rejected(Code.E_ROLE, "this device is not approved")
+
+    async def ask(self, person: SignedIn, role: Role, slip: str) -> None:
+        """A device waits for approval from now on, in place of the person's last one that waited."""
+        ledger, organisation = self._house.ledger(), self._house.wallet().organisation
+        _, entry = read_slip(slip, ledger.founding.chain, organisation, kind_of(role))
+        async with self._changing:
+            decided = [one for one in await self.of(person.subject) if one.state != "waiting"]
+            # Registrations are public once they are sent: nobody may claim another's.
+            is_known = await ledger.current(state_keys.key_owner(entry.key)) is not None
+            if is_known or any(one.account == entry.key for one in decided):
+                raise Rejected(Code.E_DUP, "this key was used before; the device needs a new one")
+            new = StaffDevice(person.subject, person.name, role, entry.did, entry.key, ledger.time.now_ms(), slip)
+            await self._keep(person.subject, (*decided, new))
+
+    async def approve(self, subject: str, account: bytes, operator: str) -> None:
+        """Register the device, with the role that the staff list gives its owner."""
+        if operator == subject:
+            raise Rejected(Code.E_ROLE, "another operator must approve your own device")
+        async with self._changing:
+            own, employee = await self.of(subject), await self._house.employee(subject)
+            device = next((one for one in own if one.account == account and one.state == "waiting"), None)
+            if device is None:
+                raise Rejected(Code.E_STATE, "this device does not wait any more")
+            if employee is None or employee.role != device.role:
+                raise Rejected(Code.E_ROLE, f"the staff list no longer has this person as {device.role}")
+            if sum(one.state == "approved" for one in own) >= APPROVED_MAX:
+                raise Rejected(Code.E_TOO_LARGE, f"this person has {APPROVED_MAX} devices; end one first")
+            await self._register(device)
+            await self._change(replace(device, state="approved", decided_by=operator, slip=""))
+            await self._see_to(device, employee)
+        log.info("device_approved")
+
+    async def end(self, subject: str, account: bytes, operator: str) -> None:
+        """Its key signs for nobody from the next block on; one that only waits is turned down."""
+        async with self._changing:
+            device = next((one for one in await self.of(subject) if one.account == account), None)
+            if device is None:
+                raise Rejected(Code.E_NOT_FOUND, "this person has no such device")
+            if device.state == "approved":
+                try:
+                    await self._house.ledger().submit(KeyRevoke(device.did, device.account))
+                except Refused as error:
+                    if error.code is not Code.E_STATE:  # somebody has done it by hand
+                        raise
+            await self._change(replace(device, state="ended", decided_by=operator, slip=""))
+        log.info("device_ended")
+
+    async def check_always(self) -> None:
+        """Follow the staff list, soon after it changes."""
+        while True:
+            try:
+                await self.check()
+            except P2PLedgerError as error:
+                log.warning("devices_not_checked", reason=str(error))
+            await trio.sleep(CHECK_EVERY_S)
+
+    async def check(self) -> None:
+        """End the devices of whoever has left or has another role, and renew the others' credentials.
+
+        As in `custodian/service/staff.py`, a list without anybody is an export that has failed, and a role that the
+        chain does
+        not know ends nothing.
+        """
+        staff, now_ms = await self._house.staff(), self._house.ledger().time.now_ms()
+        if not any(staff.values()):
+            return
+        for device in await self.all():
+            employee = staff.get(device.subject)
+            if device.state != "approved" or (employee is None and device.subject in staff):
+                continue
+            try:
+                if employee is not None and employee.works_at(now_ms) and employee.role == device.role:
+                    await self._see_to(device, employee)
+                else:
+                    await self.end(device.subject, device.account, "")
+            except (Refused, Rejected) as error:
+                log.warning("device_change_refused", code=error.code.name)
+
+    async def _register(self, device: StaffDevice) -> None:
+        ledger, wallet = self._house.ledger(), self._house.wallet()
+        draft, _ = read_slip(device.slip, ledger.founding.chain, wallet.organisation, kind_of(device.role))
+        with suppress(Rejected):  # it may have arrived at an earlier try
+            if (await ledger.send(draft.signed(wallet.account).transaction().data)).code == Code.OK:
+                return
+        known = await self._house.identity(device.did)
+        if known is None or known.key != device.account:
+            raise Rejected(Code.E_STATE, "the ledger does not take this request; have the person open the page again")
+
+    async def _see_to(self, device: StaffDevice, employee: ListedPerson) -> None:
+        credentials = StaffCredentials(self._house.ledger, self._house.wallet().custodian)
+        await credentials.see_to(device.did, employee, self._house.ledger().time.now_ms())
+
+    async def _change(self, device: StaffDevice) -> None:
+        own = await self.of(device.subject)
+        await self._keep(device.subject, tuple(device if one.account == device.account else one for one in own))
+
+    async def _keep(self, subject: str, devices: tuple[StaffDevice, ...]) -> None:
+        await trio.to_thread.run_sync(self._house.tables.put, TABLE, {subject.encode(): encode(devices)})

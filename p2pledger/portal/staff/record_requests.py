@@ -1,0 +1,221 @@
+"""A practitioner asks for records: one conversation between the browser, this server and the custodian's vault.
+
+1. The browser says which patient, what and why, and answers the vault's challenge.
+2. The vault says what the chain would allow. For each part the server drafts a request; the browser puts in a key of
+   its own for the shares, and signs. For broken glass the house keeps the reason, then cosigns.
+3. The server passes on the sealed records of what was allowed. The browser gets the shares from the validators, so
+   nothing is open here.
+"""
+
+import time
+from collections.abc import Mapping
+from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass
+from secrets import token_bytes
+from typing import Annotated, Literal, Protocol, TypeVar
+
+import structlog
+import trio
+from msgspec import Meta
+from msgspec.structs import replace
+
+from p2pledger.audit import words
+from p2pledger.audit.disclosures import Slip
+from p2pledger.client.drafts import Draft
+from p2pledger.custodian.client import Askable
+from p2pledger.custodian.service.emergency_reasons import Slips
+from p2pledger.fhir.compartments import ResourceClass
+from p2pledger.gateway.backends.vault_sessions import SESSION_MS, unknown_record
+from p2pledger.health.consent.contracts import AccessRequest
+from p2pledger.health.consent.purposes import Purpose
+from p2pledger.health.identity.directory import Identity
+from p2pledger.network.api import Hello
+from p2pledger.portal.registration_requests import DeskSlip
+from p2pledger.portal.staff.devices import StaffDevice, StaffDevices
+from p2pledger.portal.staff.organisation import Employer, console_key
+from p2pledger.portal.staff.sign_in import SignedIn
+from p2pledger.portal.staff.vault_client import VaultLine, open_line
+from p2pledger.primitives import limits
+from p2pledger.primitives.codec import Record
+from p2pledger.primitives.crypto import BoxKey, SigningKey
+from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected, Unavailable
+from p2pledger.primitives.ids import AccountKey, Bytes16, Signature
+from p2pledger.records.reader import ask_for
+from p2pledger.records.tickets import Ticket
+from p2pledger.vault.connection import VaultAddress
+from p2pledger.vault.custodian_wire import IDENTIFIER_MAX, AllowedPart, AllowedReply, KeepSlip, ListAllowed
+from p2pledger.vault.wire import Answer, Done, FetchRecords, Question, RecordsReply
+from p2pledger.wallet.consents import decision_of
+from p2pledger.wallet.keyring import Persona
+
+T = TypeVar("T")
+R = TypeVar("R", bound=Answer)
+RECORDS_MAX = 1_024
+"""In one answer: a browser opens some dozens per second."""
+REASON_CHARACTERS_MAX = 1_000
+_PAUSES_S = (0.1, 0.2, 0.4, 0.8, 1.6, 3.2)
+"""The custodian's node may be a block behind ours."""
+
+log = structlog.get_logger()
+
+
+class FilledForm(Record, frozen=True):
+    """What a practitioner has filled in."""
+
+    account: AccountKey
+    patient: Annotated[str, Meta(min_length=1, max_length=2 * IDENTIFIER_MAX)]
+    classes: Annotated[tuple[ResourceClass, ...], Meta(max_length=32)]
+    """Empty: all."""
+    purpose: Purpose
+    reason: Annotated[str, Meta(max_length=REASON_CHARACTERS_MAX)] | None
+
+
+class BrowserTalk(Protocol):
+    """The other end."""
+
+    async def tell(self, kind: Literal["hello", "sign", "decided", "sealed"], *fields: object) -> None:
+        """Send one message."""
+
+    async def hear(self, kind: type[T]) -> T:
+        """The next message; raises InvalidInput."""
+
+
+@dataclass(frozen=True, slots=True)
+class AskingDesk:
+    """Of one house."""
+
+    house: Employer
+    devices: StaffDevices
+    vaults: Mapping[bytes, VaultAddress]
+    """By custodian."""
+
+    async def serve(self, person: SignedIn, browser: BrowserTalk) -> None:
+        """One conversation. Raises InvalidInput, Refused, Unavailable, PeerFault and StoreError."""
+        wish = await browser.hear(FilledForm)
+        device = await self._entitled(person, wish)
+        patient = await self.house.patient(wish.patient)
+        async with self._line_to(patient.organisation) as line:
+            speaker = line.speaker
+            await browser.tell("hello", speaker.server, speaker.challenge.nonce, speaker.nonce)
+            hello = Hello(device.account, speaker.nonce, await browser.hear(Signature))
+            await _Asking(self.house, browser, line, hello, wish, patient).run()
+
+    def _line_to(self, custodian: bytes) -> AbstractAsyncContextManager[VaultLine]:
+        if custodian not in self.vaults:
+            raise Unavailable("this server knows no vault of the patient's hospital; your operator names it in --vault")
+        key, chain = console_key(self.house.wallet().custodian), self.house.ledger().founding.chain
+        return open_line(self.vaults[custodian], key, chain)
+
+    async def _entitled(self, person: SignedIn, wish: FilledForm) -> StaffDevice:
+        employee = await self.house.employee(person.subject)
+        if employee is None or employee.role == "auditor":
+            raise Rejected(Code.E_ROLE, "the staff list does not let you ask for records")
+        if wish.purpose == "BTG":
+            if employee.emergency is None:
+                raise Rejected(Code.E_ROLE, "the staff list does not let you open records in an emergency")
+            if not (wish.reason or "").strip():
+                raise InvalidInput("an emergency needs a written reason")
+            if not person.has_fresh_factor(time.time()):
+                raise Rejected(Code.E_COSIGNERS, "sign in again with your second factor first")
+        elif wish.reason is not None:
+            raise InvalidInput("only an emergency has a written reason")
+        return await self.devices.require_approved(person.subject, wish.account, employee.role)
+
+
+@dataclass(frozen=True, slots=True)
+class _Asking:
+    house: Employer
+    browser: BrowserTalk
+    line: VaultLine
+    reader: Hello
+    wish: FilledForm
+    patient: Identity
+
+    async def run(self) -> None:
+        question = ListAllowed(Bytes16(self.house.wallet().organisation), self.patient.did, self.wish.purpose)
+        allowed = await self.line.ask(question, AllowedReply, self.reader)
+        parts = [part for part in map(self._wanted, allowed.parts) if part.records]
+        count = sum(len(part.records) for part in parts)
+        if count > RECORDS_MAX:
+            raise InvalidInput(f"these are {count} records, and the limit is {RECORDS_MAX}; ask for one kind")
+        for part in parts or [self._nothing()]:
+            ticket = await self._decided(part)
+            if ticket is not None and parts:
+                await self._pass_on(ticket)
+
+    def _wanted(self, part: AllowedPart) -> Askable:
+        records = tuple(one for one in part.records if not self.wish.classes or one.resource_class in self.wish.classes)
+        return Askable.of(self.patient.did, self.patient.organisation, replace(part, records=records))
+
+    def _nothing(self) -> Askable:
+        """A record that nobody knows: the patient's log has every question, also one that opens nothing."""
+        return Askable(unknown_record(self.patient.did, self.patient.organisation), None, False, False, ())
+
+    async def _decided(self, part: Askable) -> Ticket | None:
+        """Have the chain decide; None for a denial."""
+        ledger, wallet, wish = self.house.ledger(), self.house.wallet(), self.wish
+        stand_in = Persona(wallet.organisation, bytes(16), SigningKey(token_bytes(32)), BoxKey(token_bytes(32)))
+        request, ticket = ask_for(
+            stand_in,
+            ledger.founding.chain,
+            part.index,
+            wish.purpose,
+            ledger.time.now_ms() + SESSION_MS,
+            card=part.card,
+            reason=None if wish.reason is None else wish.reason.encode(),
+            declared=part.declared,
+            by_name=part.by_name,
+        )
+        slip = None if wish.reason is None else Slip(ticket.access_id, ticket.salt, ticket.scope, wish.reason).dump()
+        cosigners = () if slip is None else (wallet.account.public,)
+        await self.browser.tell("sign", request, cosigners, ticket.salt, ticket.scope, ticket.custodian)
+        draft = signed_request(await self.browser.hear(DeskSlip), request, self.reader.account)
+        if slip is not None:
+            await Slips(self.house.tables).keep(slip, request)
+            draft = draft.signed(wallet.account)
+        receipt = await ledger.send(draft.transaction().data)
+        if receipt.code != Code.OK:
+            raise Refused(Code(receipt.code))
+        decided = decision_of(receipt.executed)
+        why = words.decision(decided.decision).rpartition(": ")[2]
+        await self.browser.tell("decided", decided.decision, why)
+        if slip is not None and self.patient.organisation != wallet.organisation:
+            await self._hand_over(KeepSlip(ticket.access_id, slip))
+        return ticket if decided.is_allowed else None
+
+    async def _hand_over(self, slip: KeepSlip) -> None:
+        """To the custodian, for its patient and its officer. An emergency does not fail by that."""
+        try:
+            await self._once_final(slip, Done)
+        except Rejected as error:
+            log.warning("reason_not_handed_over", code=error.code.name)
+
+    async def _pass_on(self, ticket: Ticket) -> None:
+        left = ticket.scope
+        while left:
+            question = FetchRecords(ticket.access_id, ticket.salt, ticket.scope, left[: limits.RELEASE_RECORDS_MAX])
+            sealed = (await self._once_final(question, RecordsReply)).records
+            if not sealed:
+                raise Unavailable(f"{self.line.address} gives no record")
+            await self.browser.tell("sealed", sealed)
+            left = left[len(sealed) :]
+
+    async def _once_final(self, question: Question, kind: type[R]) -> R:
+        for pause_s in _PAUSES_S:
+            try:
+                return await self.line.ask(question, kind, self.reader)
+            except Rejected as error:
+                if error.code is not Code.E_NOT_FOUND:
+                    raise
+            await trio.sleep(pause_s)
+        return await self.line.ask(question, kind, self.reader)
+
+
+def signed_request(slip: DeskSlip, drafted: AccessRequest, reader: AccountKey) -> Draft:
+    """The reader's transaction, if it is the drafted request with another key for the shares. Raises InvalidInput."""
+    draft = Draft.load(Draft(slip.body, slip.operations, {reader: slip.signature}).dump())  # which checks it
+    match draft.operations:
+        case [AccessRequest() as signed] if draft.body.sender == reader:
+            if replace(signed, reader_eph_x25519=drafted.reader_eph_x25519, pop=drafted.pop) == drafted:
+                return draft
+    raise InvalidInput("the browser has signed something else than this request")

@@ -1,0 +1,187 @@
+"""Signing in at the house's identity provider: OpenID Connect's authorization code flow, with PKCE.
+
+The server does all of it, so a page talks to nobody else and never sees a token. State, nonce and verifier follow from
+one cookie: a sign-in that was only begun costs no memory.
+"""
+
+import hmac
+import json
+import secrets
+import time
+from base64 import b64encode, urlsafe_b64encode
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from hashlib import sha256
+from urllib.parse import quote_plus, urlencode, urlsplit
+
+import httpx2
+from joserfc import jws
+
+from p2pledger.gateway.access.break_glass import FRESH_S
+from p2pledger.gateway.auth.staff_keys import GATEWAY
+from p2pledger.gateway.auth.tokens import Provider
+from p2pledger.gateway.config import TokensSection
+from p2pledger.gateway.http import client as http
+from p2pledger.gateway.http.errors import BAD_TOKEN, NO_PROVIDER, Ended
+from p2pledger.portal.names import NAME_CHARACTERS_MAX
+from p2pledger.primitives.errors import ConfigError
+
+SESSION_S = 8 * 3600
+SESSIONS_OF_ONE_MAX = 8
+RETURN_PATH = "/staff/signed-in"
+
+
+@dataclass(frozen=True, slots=True)
+class RelyingParty:
+    """The consoles as the provider knows them."""
+
+    base: str
+    """Scheme and host by which browsers know the server."""
+    issuer: str
+    client_id: str
+    client_secret: str = field(default="", repr=False)
+    """Empty: a public client."""
+
+    def __post_init__(self) -> None:
+        """Raises ConfigError."""
+        for name, url in (("--base", self.base), ("--issuer", self.issuer)):
+            if not is_safe(url):
+                raise ConfigError(f"{name} {url!r} is neither an https address nor one of this machine")
+        parts = urlsplit(self.base)
+        if self.base != f"{parts.scheme}://{parts.netloc}".lower().removesuffix(":443"):
+            raise ConfigError(f"--base {self.base!r} is no origin like https://staff.example.org, without a path")
+
+
+@dataclass(frozen=True, slots=True, repr=False)
+class SignedIn:
+    """Somebody for whom the provider has vouched."""
+
+    subject: str
+    name: str
+    ends_s: float
+    second_factor_s: float | None
+
+    def has_fresh_factor(self, now_s: float) -> bool:
+        """As gateways demand it before the house cosigns broken glass."""
+        return self.second_factor_s is not None and now_s - self.second_factor_s <= FRESH_S
+
+
+class CodeFlow:
+    """With one provider. Its calls raise Ended: NO_PROVIDER, or BAD_TOKEN for what the provider does not confirm."""
+
+    def __init__(self, party: RelyingParty, client: httpx2.AsyncClient) -> None:
+        self.party, self._client = party, client
+        self._provider = Provider(TokensSection(issuer=party.issuer, audience=party.client_id), self._fetch, time.time)
+        self._key = secrets.token_bytes(32)
+
+    async def address(self, cookie: str, hint: str = "", *, again: bool = False) -> str:
+        """Where the browser with this cookie goes; with `again` the provider asks even whom it knows."""
+        query = {
+            "response_type": "code",
+            "scope": "openid profile",
+            "client_id": self.party.client_id,
+            "redirect_uri": self.party.base + RETURN_PATH,
+            "state": self._derived("state", cookie),
+            "nonce": self._derived("nonce", cookie),
+            "code_challenge": challenge_of(self._derived("verifier", cookie)),
+            "code_challenge_method": "S256",
+            "max_age": str(FRESH_S if again else SESSION_S),
+            **({"prompt": "login"} if again else {}),
+            **({"login_hint": hint} if hint else {}),
+        }
+        endpoint = await self._endpoint("authorization_endpoint")
+        return endpoint + ("&" if "?" in endpoint else "?") + urlencode(query)
+
+    async def finish(self, cookie: str, state: str, code: str) -> SignedIn:
+        """Who has come back with this code."""
+        if not (cookie and code and hmac.compare_digest(state.encode(), self._derived("state", cookie).encode())):
+            raise Ended(BAD_TOKEN)
+        token = await self._id_token(cookie, code)
+        caller = await self._provider.caller(f"Bearer {token}")
+        claims = json.loads(jws.extract_compact(token.strip().encode()).payload)
+        is_ours = claims.get("azp", self.party.client_id) == self.party.client_id
+        is_staff = not caller.is_patient and caller.subject != GATEWAY
+        if not (is_ours and is_staff and claims.get("nonce") == self._derived("nonce", cookie)):
+            raise Ended(BAD_TOKEN)
+        name = claims.get("name")
+        name = name if isinstance(name, str) and name.strip() and name.isprintable() else caller.subject
+        return SignedIn(caller.subject, name[:NAME_CHARACTERS_MAX], time.time() + SESSION_S, caller.second_factor_s)
+
+    async def _id_token(self, cookie: str, code: str) -> str:
+        party, headers = self.party, {"content-type": "application/x-www-form-urlencoded"}
+        if party.client_secret:
+            pair = f"{quote_plus(party.client_id)}:{quote_plus(party.client_secret)}"
+            headers["authorization"] = f"Basic {b64encode(pair.encode()).decode()}"
+        form = {
+            "grant_type": "authorization_code",
+            "code": code,
+            "client_id": party.client_id,
+            "redirect_uri": party.base + RETURN_PATH,
+            "code_verifier": self._derived("verifier", cookie),
+        }
+        endpoint = await self._endpoint("token_endpoint")
+        _, body = await http.post(self._client, endpoint, headers, urlencode(form).encode(), NO_PROVIDER)
+        try:
+            return str(json.loads(body)["id_token"])
+        except (ValueError, KeyError, TypeError, RecursionError) as error:
+            raise Ended(BAD_TOKEN) from error
+
+    async def _endpoint(self, name: str) -> str:
+        found = str((await self._provider.described()).get(name))
+        if not found.startswith(("https://", self.party.issuer.rstrip("/") + "/")):
+            raise Ended(NO_PROVIDER)
+        return found
+
+    async def _fetch(self, url: str) -> bytes:
+        status, body = await http.get(self._client, url, {}, NO_PROVIDER)
+        if status != httpx2.codes.OK:
+            raise Ended(NO_PROVIDER)
+        return body
+
+    def _derived(self, purpose: str, cookie: str) -> str:
+        return hmac.new(self._key, f"{purpose} {cookie}".encode(), "sha256").hexdigest()
+
+
+class SignIns:
+    """Who is signed in, by cookie. A restart signs everybody out."""
+
+    def __init__(self, now_s: Callable[[], float] = time.time) -> None:
+        self._now_s = now_s
+        self._people: dict[str, SignedIn] = {}
+
+    def begin(self, person: SignedIn) -> str:
+        """The new cookie."""
+        own = [cookie for cookie, one in self._people.items() if one.subject == person.subject]
+        dropped = own[: 1 - SESSIONS_OF_ONE_MAX]
+        self._people = {key: one for key, one in self._people.items() if key not in dropped and self.find(key)}
+        cookie = secrets.token_urlsafe(32)
+        self._people[cookie] = person
+        return cookie
+
+    def find(self, cookie: str) -> SignedIn | None:
+        """None once its time is over."""
+        found = self._people.get(cookie)
+        return found if found is not None and self._now_s() < found.ends_s else None
+
+    def end(self, cookie: str) -> None:
+        """Sign one browser out."""
+        self._people.pop(cookie, None)
+
+    def end_all(self, subject: str) -> None:
+        """Sign somebody out everywhere."""
+        self._people = {cookie: one for cookie, one in self._people.items() if one.subject != subject}
+
+
+def challenge_of(verifier: str) -> str:
+    """S256 of RFC 7636."""
+    return urlsafe_b64encode(sha256(verifier.encode()).digest()).rstrip(b"=").decode()
+
+
+def is_safe(url: str) -> bool:
+    """Whether nobody on the way reads along."""
+    try:
+        parts = urlsplit(url)
+    except ValueError:
+        return False
+    is_near = parts.hostname in ("localhost", "127.0.0.1", "::1")
+    return bool(parts.hostname) and (parts.scheme == "https" or (is_near and parts.scheme == "http"))

@@ -1,0 +1,259 @@
+"""A FHIR Consent as a grant on the chain: references become commitments and handles, or the consent is refused.
+
+The names file (`names`) says who and what a reference means. One without a name is refused with its element: a consent
+is never granted with a part left out.
+"""
+
+import secrets
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, TypeVar, get_args
+
+from p2pledger.fhir.clinical_dates import MONTH_FIRST
+from p2pledger.fhir.origins import IN_THE_NAME_OF, UNKNOWN
+from p2pledger.fhir.pcf import BYTES_MAX, NamedReference, PcfConsent, Provision, read_consent
+from p2pledger.health.consent.contracts import ActorOpening, ConsentGrant, PolicyException, actor_commit
+from p2pledger.health.consent.purposes import Purpose
+from p2pledger.health.records.commitments import FHIR_JSON, SALT_BYTES, commit
+from p2pledger.primitives.errors import InvalidInput
+from p2pledger.primitives.ids import Bytes16, Millis
+from p2pledger.primitives.text import text_of
+from p2pledger.records.consent_names import SEVERAL, Names, unenforceable
+from p2pledger.records.manifest import LASTING, copies_name, encounter_name
+from p2pledger.records.multi_month import lasting_mark
+from p2pledger.records.uncovered_labels import unopened
+from p2pledger.wallet.consent_replacement import mark_of
+from p2pledger.wallet.consents import ConsentCard
+
+_RECORDS_MAX, _NAMED_MAX, _EXCEPTIONS_MAX = 256, 64, 16
+"""What a consent holds: records; authors or encounters, and anything in an exception; exceptions."""
+_LASTING_MAX = _NAMED_MAX * (_EXCEPTIONS_MAX - 2)
+"""Beside the time itself and the mark of later ones."""
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class Granted:
+    """A consent that is ready to be submitted, and the cards for those whom it means."""
+
+    operation: ConsentGrant
+    cards: tuple[ConsentCard, ...]
+    name: str | None = None
+    """What the versions of the document have in common."""
+    unopened: tuple[str, ...] = ()
+    """Which sensitive records it names by their labels and does not open, in sentences."""
+
+
+@dataclass(frozen=True, slots=True)
+class ConsentingPatient:
+    """Whom a consent document is about on this chain."""
+
+    reference: str
+    """As the resource names the patient."""
+    pid: bytes
+    custodian: bytes
+
+
+def grant_of_document(
+    data: bytes,
+    patient: ConsentingPatient,
+    names: Names,
+    default_policy: str,
+    *,
+    is_guardian: bool = False,
+    secret: bytes | None = None,
+) -> Granted:
+    """The grant that says what the Consent resource says, to be sent by whoever performed it (F-05, F-07).
+
+    With a `secret` of the author's, `succession.versions_of` finds it when the next version of the resource comes.
+
+    Raises InvalidInput for what is no Consent or about another patient, Rejected(E_CONSENT_INCOMPLETE) and
+    Rejected(E_UNENFORCEABLE) naming the element.
+    """
+    read = read_consent(data)
+    document = text_of(data, "the consent", BYTES_MAX)
+    if read.patient != patient.reference:
+        raise InvalidInput(f"the consent is about {read.patient}, not about {patient.reference}")
+    if read.default_policy not in (None, default_policy):
+        raise unenforceable(
+            "Consent.policy[0].uri", f"it is given under {read.default_policy}, the chain's policy is {default_policy}"
+        )
+    openings = _openings(read, names)
+    salt = secrets.token_bytes(SALT_BYTES)
+    whole = _scope(read.whole, names, "Consent.provision")
+    operation = ConsentGrant(
+        consent_id=Bytes16(_new_id(read.name, secret)),
+        pid=Bytes16(patient.pid),
+        capacity="patient" if read.is_own else "guardian" if is_guardian else "proxy",
+        base=read.base,
+        actor_commits=_commits(read.whole.actors, openings),
+        purposes=_purposes(read.whole, "Consent.provision"),
+        compartments=None,
+        valid_from_ms=Millis(read.valid_from_ms),
+        valid_to_ms=Millis(read.valid_to_ms),
+        max_uses=0,
+        exceptions=_exceptions(read, names, openings),
+        btg=read.btg,
+        doc_commit=commit(salt, FHIR_JSON, document.encode()),
+        evidence_commit=commit(salt, "text/plain", f"performed by {read.performer}".encode()),
+        btg_commits=_commits(read.btg_actors, openings),
+        **whole,
+    )
+    cards = tuple(
+        _card(operation, patient.custodian, opening, salt, document) for opening in openings.values() or [None]
+    )
+    return Granted(operation, cards, read.name, tuple(unopened(read, names.handles)))
+
+
+def _card(
+    operation: ConsentGrant, custodian: bytes, opening: ActorOpening | None, salt: bytes, document: str
+) -> ConsentCard:
+    """For one of those whom the consent means."""
+    return ConsentCard(
+        consent_id=operation.consent_id,
+        pid=operation.pid,
+        custodian=custodian,
+        actor=opening,
+        purposes=operation.purposes,
+        compartments=(),
+        valid_from_ms=operation.valid_from_ms,
+        valid_to_ms=operation.valid_to_ms,
+        salt=salt,
+        document=document,
+    )
+
+
+def _exceptions(read: PcfConsent, names: Names, openings: Mapping[str, ActorOpening]) -> tuple[PolicyException, ...]:
+    element, is_denied, found = "Consent.provision.provision", read.base == "permit", list[PolicyException]()
+    for one in read.exceptions:
+        scope = _scope(one, names, element, is_denied=is_denied)
+        actors, purposes = _commits(one.actors, openings), _purposes(one, element)
+        if not is_denied:
+            _at_most(_NAMED_MAX, scope["records"], element)
+        for part in [*_parts(scope, _copies(one, names)), *_lasting(scope, names, element)] if is_denied else [scope]:
+            found.append(PolicyException(actor_commits=actors, purposes=purposes, **part))
+    return _at_most(_EXCEPTIONS_MAX, tuple(found), element)
+
+
+def _copies(one: Provision, names: Names) -> tuple[bytes, ...]:
+    """The handles that later copies of the named records get, where the custodian has names for them."""
+    keys = [copies_name(datum.reference) for datum in one.data if datum.kind == "record"]
+    return tuple(sorted({names.handles[key] for key in keys if key in names.handles}))
+
+
+def _parts(scope: dict[str, Any], copies: tuple[bytes, ...]) -> list[dict[str, Any]]:
+    """A denial as several that deny the same together.
+
+    One exception holds so many records, authors and encounters, and denies what lies in its compartments *and* in them.
+    """
+    named = ("records", "authors", "encounters")
+    nothing: dict[str, Any] = dict.fromkeys(named, ())
+    later = [{**scope, **nothing, "compartments": copies}] if copies else []
+    if all(len(scope[name]) <= _NAMED_MAX for name in named):
+        return [scope, *later]
+    portions = [(name, at) for name in named for at in range(0, len(scope[name]), _NAMED_MAX)]
+    return [{**scope, **nothing, name: scope[name][at : at + _NAMED_MAX]} for name, at in portions] + later
+
+
+def _lasting(scope: dict[str, Any], names: Names, element: str) -> Iterator[dict[str, Any]]:
+    """What a denial of a time denies beside the records that began in it: those that lasted into it."""
+    if scope["months"] is None:
+        return
+    first, last = scope["months"]
+    found = sorted((one.months[0], one.record) for one in names.lasting if one.needs_naming(scope))
+    if len(found) > _LASTING_MAX:
+        raise unenforceable(
+            element,
+            f"{len(found)} records that had begun before lasted into this time, a consent can name {_LASTING_MAX}. "
+            "Exclude their authors, encounters or classes instead. On chains of rules 2 their custodian can prepare "
+            "the time: 'p2pledger record reseal --excluding MONTHS', and then a new names file",
+        )
+    for at in range(0, len(found), _NAMED_MAX):
+        some = found[at : at + _NAMED_MAX]
+        records = tuple(sorted(record for _, record in some))
+        months = (some[0][0], some[-1][0])
+        yield {**scope, "months": months, "records": records, "authors": (), "encounters": ()}
+    if LASTING in names.handles:
+        key = names.handles[LASTING]
+        later = {"months": (MONTH_FIRST, last), "compartments": tuple(sorted((key, lasting_mark(key, first))))}
+        yield from ({**part, **later} for part in _parts(scope, ()))
+
+
+def _at_most(most: int, parts: tuple[T, ...], element: str) -> tuple[T, ...]:
+    if len(parts) > most:
+        raise unenforceable(element, f"with all copies it has {len(parts)} parts, the chain takes {most}")
+    return parts
+
+
+def _new_id(name: str | None, secret: bytes | None) -> bytes:
+    mark = b"" if name is None or secret is None else mark_of(name, secret)
+    return mark + secrets.token_bytes(16 - len(mark))
+
+
+def _openings(read: PcfConsent, names: Names) -> dict[str, ActorOpening]:
+    """One for each actor that the consent names anywhere, so that one card serves all its parts."""
+    parts = (read.whole.actors, read.btg_actors, *(one.actors for one in read.exceptions))
+    found: dict[str, ActorOpening] = {}
+    for named in (one for actors in parts for one in actors):
+        if named.reference not in found:
+            opened: Any = named.kind
+            found[named.reference] = ActorOpening(secrets.token_bytes(SALT_BYTES), opened, names.actor(named))
+    return found
+
+
+def _commits(actors: Sequence[NamedReference], openings: Mapping[str, ActorOpening]) -> tuple[bytes, ...]:
+    return tuple(sorted({actor_commit(openings[named.reference]) for named in actors}))
+
+
+def _purposes(one: Provision, element: str) -> tuple[Purpose, ...]:
+    known: dict[str, Purpose] = {purpose: purpose for purpose in get_args(Purpose)}
+    for purpose in one.purposes:
+        if purpose not in known:
+            raise unenforceable(f"{element}.purpose", f"{purpose!r} is no purpose of use")
+    return tuple(known[purpose] for purpose in dict.fromkeys(one.purposes))
+
+
+def _scope(one: Provision, names: Names, element: str, *, is_denied: bool = False) -> dict[str, Any]:
+    def named(kind: str) -> tuple[bytes, ...]:
+        data = [datum for datum in one.data if datum.kind == kind]
+        for datum in data:
+            if not is_denied and f"{SEVERAL}{kind}/{datum.reference}" in names.handles:
+                raise unenforceable(datum.element, f"the chart has a {datum.reference} from each of several servers")
+        found = {handle for datum in data for handle in names.every(kind, datum.reference, datum.element)}
+        if data:
+            found |= _meant_too(kind, [datum.reference for datum in data], names, is_denied=is_denied)
+        if is_denied:
+            return tuple(sorted(found))
+        return _at_most(_RECORDS_MAX if kind == "record" else _NAMED_MAX, tuple(sorted(found)), element)
+
+    def handles(kind: str, of: Sequence[str] | None, where: str) -> tuple[bytes, ...] | None:
+        if of is None:
+            return None
+        if kind == "label":
+            return names.labels(of, f"{element}.{where}", is_denied=is_denied)
+        return tuple(sorted(names.handle(kind, name, f"{element}.{where}") for name in of))
+
+    return {
+        "labels": handles("label", one.labels, "securityLabel"),
+        "classes": handles("class", one.classes, "class"),
+        "months": one.months,
+        "records": named("record"),
+        "authors": named("author"),
+        "encounters": named("encounter"),
+    }
+
+
+def _meant_too(kind: str, references: Sequence[str], names: Names, *, is_denied: bool) -> set[bytes]:
+    """What goes with authors and encounters, where the custodian has names for it (`fhir.origins`).
+
+    A denial extends to what nobody can tell, and to those who wrote in an organisation's name. A permission for
+    somebody holds in whoever's name that person wrote.
+    """
+    of_roles = f"{kind}/{IN_THE_NAME_OF}"
+    if is_denied:
+        meant = {f"{kind}/{UNKNOWN}", f"{kind}/{encounter_name(UNKNOWN)}", *(of_roles + one for one in references)}
+    else:
+        meant = {name for name in names.handles if name.startswith(of_roles)}
+    return {
+        one for name in meant if name in names.handles for one in (names.handles[name], *names.others.get(name, ()))
+    }

@@ -1,0 +1,81 @@
+"""A vault's answer to a patient who asks for its own records. They stay sealed, and no validator is asked for a key."""
+
+from collections.abc import Awaitable, Callable, Iterator
+
+import trio
+
+from p2pledger.health import state_keys
+from p2pledger.health.identity.directory import Identity, KeyOwner
+from p2pledger.health.identity.guardian_state import Guardianship
+from p2pledger.primitives.codec import decode, encode
+from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.ids import AccountKey, Bytes16
+from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
+from p2pledger.records.vault import Vault
+from p2pledger.records.version_history import Lineage
+from p2pledger.vault.patient_wire import OWN_REPLY_BYTES_MAX, FetchOwn, OwnReply, PieceMark
+
+Current = Callable[[bytes], Awaitable[bytes | None]]
+"""A state value, as the custodian's own node has it now."""
+_FIRST = PieceMark(Bytes16(bytes(16)), 0, 0)
+
+
+class OwnRecords:
+    """One custodian's records, for their patients."""
+
+    def __init__(self, vault: Vault, current: Current, now_ms: Callable[[], int]) -> None:
+        self._vault = vault
+        self._current = current
+        self._now_ms = now_ms
+
+    async def answer(self, caller: AccountKey, question: FetchOwn) -> OwnReply:
+        """Raises Rejected: E_ROLE, E_SUSPENDED, E_DECEASED, E_FROZEN; and what the vault raises."""
+        pid = await self._patient_of(caller)
+        return await trio.to_thread.run_sync(own_parts, self._vault, pid, question.start or _FIRST)
+
+    async def _patient_of(self, caller: AccountKey) -> bytes:
+        owner = await self._current(state_keys.key_owner(caller))
+        found = owner and await self._current(state_keys.identity(decode(KeyOwner, owner, STATE_VALUE_BYTES_MAX).id))
+        identity = decode(Identity, found, STATE_VALUE_BYTES_MAX) if found else None
+        if identity is None or identity.kind != "patient" or identity.key != caller:
+            raise Rejected(Code.E_ROLE, "this is not the current key of a patient")
+        if identity.is_suspended:
+            raise Rejected(Code.E_SUSPENDED, "this patient is suspended")
+        if await self._current(state_keys.deceased(identity.did)) is not None:
+            raise Rejected(Code.E_DECEASED, "this patient has died")
+        held = await self._current(state_keys.guardianship(identity.did))
+        if held and decode(Guardianship, held, STATE_VALUE_BYTES_MAX).frozen_at(self._now_ms()):  # F-25
+            raise Rejected(Code.E_FROZEN, "guardians have frozen this key")
+        return identity.did
+
+
+def own_parts(vault: Vault, pid: bytes, start: PieceMark, room: int = OWN_REPLY_BYTES_MAX) -> OwnReply:
+    """So many bytes of a chart from a mark on. It blocks."""
+    parts = []
+    for mark, data in _pieces(vault, pid, start):
+        parts.append((mark, data[:room]))
+        if len(data) > room:
+            return OwnReply(tuple(parts), PieceMark(mark.batch_id, mark.piece, mark.offset + room))
+        room -= len(data)
+    return OwnReply(tuple(parts), None)
+
+
+def _pieces(vault: Vault, pid: bytes, start: PieceMark) -> Iterator[tuple[PieceMark, bytes]]:
+    def rest_of(batch_id: Bytes16, piece: int, data: bytes) -> tuple[PieceMark, bytes]:
+        offset = start.offset if (batch_id, piece) == (start.batch_id, start.piece) else 0
+        return PieceMark(batch_id, piece, offset), data[offset:]
+
+    manifests = sorted(vault.chart(pid), key=lambda one: one.batch_id)
+    lineage = Lineage(manifests)
+    for manifest in manifests:
+        batch_id = manifest.batch_id
+        entries = [entry for entry in manifest.entries if lineage.later(manifest.ref(entry.index)) is None]
+        if batch_id < start.batch_id or not entries:
+            continue
+        first = start.piece if batch_id == start.batch_id else 0
+        if first == 0:
+            yield rest_of(batch_id, 0, vault.sealed_manifest(batch_id))
+        prove = manifest.proofs()
+        for entry in entries:
+            if entry.index + 1 >= first:
+                yield rest_of(batch_id, entry.index + 1, encode((prove(entry.index), vault.store.get(entry.object))))

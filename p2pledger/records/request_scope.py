@@ -1,0 +1,91 @@
+"""What a request has to say of the records that it is for, so that a consent can cover it.
+
+Whatever it does not say may be anything to the evaluator. But all members see what it says, if only as handles: so it
+says what the consent on the reader's card is about, and no more.
+"""
+
+from typing import Literal, TypeAlias
+
+from p2pledger.fhir.pcf import PcfConsent, read_consent
+from p2pledger.health.records.commitments import record_handle
+from p2pledger.health.vocabulary import Months
+from p2pledger.primitives.errors import InvalidInput, Rejected
+from p2pledger.records.chart_index import ChartIndex, IndexEntry
+from p2pledger.wallet.consents import EVERYTHING, ConsentCard, Scope
+
+Said: TypeAlias = Literal["classes", "months", "authors", "encounters", "records"]
+DECLARED: frozenset[Said] = frozenset({"classes", "months", "authors", "encounters"})
+RECORDS: frozenset[Said] = frozenset({"records"})
+_NAMED_MAX, _RECORDS_MAX = 64, 256
+"""Authors and encounters that a request can name, each; and records."""
+
+
+def needed(card: ConsentCard | None, index: ChartIndex) -> frozenset[Said]:
+    """What the FHIR Consent of a card is limited by, as far as a request has room; nothing for a card without one.
+
+    What has none may be about other readers or purposes: the chain decides.
+    """
+    document = None if card is None or card.document is None else _read(card.document)
+    if document is None:
+        return frozenset()
+    found = set[Said]()
+    for part in (document.whole, *document.exceptions):
+        limits: dict[Said, object] = {"classes": part.classes, "months": part.months}
+        kinds: dict[str, Said] = {"record": "records", "author": "authors", "encounter": "encounters"}
+        found |= {said for said, limit in limits.items() if limit is not None}
+        found |= {said for kind, said in kinds.items() if any(datum.kind == kind for datum in part.data)}
+    if _may_last(document, index.entries):
+        found.add("records")
+    return frozenset(one for one in found if _has_room(one, index.entries))
+
+
+def _has_room(said: Said, entries: tuple[IndexEntry, ...]) -> bool:
+    match said:
+        case "records":
+            return len(entries) <= _RECORDS_MAX
+        case "authors":
+            return len({author for entry in entries for author in entry.authors}) <= _NAMED_MAX
+        case "encounters":
+            return len({entry.encounter for entry in entries}) <= _NAMED_MAX
+        case "classes" | "months":
+            return True
+
+
+def _read(document: str) -> PcfConsent | None:
+    try:
+        return read_consent(document.encode())
+    except (InvalidInput, Rejected):  # release 0.1.0 granted documents that are refused today
+        return None
+
+
+def _may_last(document: PcfConsent, entries: tuple[IndexEntry, ...]) -> bool:
+    """Whether it excludes a time into which one of these may have lasted, and names those that did."""
+    excluded = [one.months for one in document.exceptions if one.months is not None and document.base == "permit"]
+    return any(entry.month < first for first, _ in excluded for entry in entries)
+
+
+def months_of(index: ChartIndex) -> Months:
+    """From the first to the last in which one of the records began."""
+    months = [entry.month for entry in index.entries]
+    return min(months), max(months)
+
+
+def declaration(index: ChartIndex, said: frozenset[Said]) -> Scope:
+    """The handles that a request names; raises InvalidInput for more than it holds."""
+    entries = index.entries
+    authors = {author for entry in entries for author in entry.authors} if "authors" in said else set[bytes]()
+    encounters = {entry.encounter for entry in entries} if "encounters" in said else set[bytes | None]()
+    records = {record_handle(ref.batch_id, ref.index) for ref in index.refs} if "records" in said else set[bytes]()
+    if len(authors) > _NAMED_MAX or len(encounters) > _NAMED_MAX:
+        raise InvalidInput(
+            f"{len(authors)} authors and {len(encounters)} encounters to declare, the limit is {_NAMED_MAX} each: "
+            "ask for fewer records at a time"
+        )
+    if len(records) > _RECORDS_MAX:
+        raise InvalidInput(f"{len(records)} records to name, the limit is {_RECORDS_MAX}: ask for fewer at a time")
+    return Scope(
+        classes=tuple({entry.class_handle for entry in entries}) if "classes" in said else EVERYTHING.classes,
+        records=tuple(records),
+        authors=tuple(authors),
+        encounters=EVERYTHING.encounters if None in encounters else tuple(one for one in encounters if one is not None),
+    )

@@ -1,0 +1,57 @@
+"""Which records of a chart are versions of one another, as its manifests say."""
+
+from collections.abc import Collection, Iterable
+
+from p2pledger.health.records.commitments import RecordRef
+from p2pledger.records.manifest import Manifest, ManifestEntry
+
+
+class Lineage:
+    """Of one patient's records at one custodian."""
+
+    def __init__(self, chart: Iterable[Manifest]) -> None:
+        self._earlier: dict[tuple[bytes, int], RecordRef] = {}
+        self._later: dict[tuple[bytes, int], RecordRef] = {}
+        for manifest in chart:
+            for index, earlier in manifest.revisions.items():
+                self._earlier[manifest.batch_id, index] = earlier
+                self._later[earlier.batch_id, earlier.index] = manifest.ref(index)
+
+    def later(self, ref: RecordRef) -> RecordRef | None:
+        """The next version, or None for the last one."""
+        return self._later.get((ref.batch_id, ref.index))
+
+    def number(self, ref: RecordRef) -> int:
+        """Which version it is, from 1."""
+        return len(self._up_to(ref))
+
+    def first(self, ref: RecordRef) -> RecordRef:
+        """By which the chain knows the record."""
+        return self._up_to(ref)[0]
+
+    def all_of(self, ref: RecordRef) -> list[RecordRef]:
+        """Every version of the same record, the first one first."""
+        found = self._up_to(ref)
+        while (later := self.later(found[-1])) is not None:
+            found.append(later)
+        return found
+
+    def others(self, refs: Collection[RecordRef]) -> list[RecordRef]:
+        """All other versions of these records."""
+        found = {(ref.batch_id, ref.index): ref for named in refs for ref in self.all_of(named)}
+        return [found[place] for place in sorted(found.keys() - {(ref.batch_id, ref.index) for ref in refs})]
+
+    def _up_to(self, ref: RecordRef) -> list[RecordRef]:
+        found = [ref]
+        while (earlier := self._earlier.get((found[0].batch_id, found[0].index))) is not None:
+            found.insert(0, earlier)
+        return found
+
+
+def last_versions(chart: Iterable[Manifest]) -> list[tuple[Manifest, ManifestEntry]]:
+    """The records of a chart that no other supersedes, each with its batch."""
+    found, gone = dict[tuple[bytes, int], tuple[Manifest, ManifestEntry]](), set[tuple[bytes, int]]()
+    for manifest in chart:
+        gone |= {(ref.batch_id, ref.index) for ref in manifest.revisions.values()}
+        found |= {(manifest.batch_id, entry.index): (manifest, entry) for entry in manifest.entries}
+    return [one for place, one in found.items() if place not in gone]

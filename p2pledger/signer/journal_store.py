@@ -1,0 +1,89 @@
+"""What a notary has heard, durable before its signer signs; a sign floor tells an old copy of it (P19)."""
+
+from collections.abc import Mapping
+from pathlib import Path
+from secrets import token_bytes
+
+from p2pledger.consensus.journal import JournalRecord, KeyJournal, ViewRecord
+from p2pledger.consensus.messages import Certificate
+from p2pledger.consensus.recovery import FLOOR_LAG_HEIGHTS
+from p2pledger.primitives.codec import Record
+from p2pledger.primitives.ids import ChainId, Height, ValidatorId
+from p2pledger.signer.double_sign_guard import Notary
+from p2pledger.storage.environment import META, Environment, decoded, sealed_record, unseal
+from p2pledger.storage.ledger import journal_record
+from p2pledger.storage.rules import FORMAT, VIEW_KEY
+from p2pledger.storage.sign_floor import SignFloor
+
+_JOURNAL = "journal"
+_HEAD = "head"
+_MAP_SIZE = 1024**3
+"""Far above what the journal of a few heights takes."""
+
+
+class RegisterHead(Record, frozen=True):
+    """What a register says beside the journal's rows."""
+
+    speaker: bytes
+    settled: Height
+    certificate: Certificate | None
+
+
+class KeyRegister:
+    """The register of one key, in a folder of its own."""
+
+    def __init__(self, path: Path, floor: Path, chain: ChainId, validator: ValidatorId, accepts_risk: bool) -> None:
+        """Open it, or begin one for a key that has never signed, or whose operator accepts that this is not known.
+
+        Raises ConfigError for a register that is missing, old, or of another key or chain; UnusableStore for damage.
+        """
+        self.floor = SignFloor(floor)
+        labels = {"kind": b"register", "format": str(FORMAT).encode(), "chain": chain, "validator": validator}
+        birthmarks, may_create = {"identity": token_bytes(16)}, accepts_risk or not self.floor.exists
+        self._environment = Environment(path, labels, (_JOURNAL,), birthmarks, _MAP_SIZE, may_create)
+        try:
+            self.notary = self._load(chain, validator)
+            identity, at = self._environment.meta("identity") or b"", (self.notary.facts.tip, self._view())
+            if accepts_risk or (not self.floor.exists and not at[0]):
+                self.floor.adopt(identity, *at)
+            else:
+                self.floor.check(identity, *at)
+        except BaseException:
+            self._environment.close()
+            raise
+        self._floor_at = self.notary.facts.tip
+
+    def keep(self, changed: Mapping[bytes, JournalRecord | None]) -> None:
+        """Write these rows, and where the notary stands; durable when this returns. Raises StoreError."""
+        notary, table = self.notary, self._environment.tables
+        settled = notary.facts.tip
+        head = RegisterHead(notary.speaker, settled, notary.certificate)
+        with self._environment.writing() as txn:
+            txn.put(_HEAD.encode(), sealed_record(head), db=table[META])
+            for key, record in changed.items():
+                if record is None:
+                    txn.delete(key, db=table[_JOURNAL])
+                else:
+                    txn.put(key, sealed_record(record), db=table[_JOURNAL])
+        view = self._view()
+        if settled >= self._floor_at + FLOOR_LAG_HEIGHTS and view is not None:
+            self._floor_at = settled
+            self.floor.raise_to(settled, view.view, view.epoch)
+
+    def close(self) -> None:
+        """Close it."""
+        self._environment.close()
+
+    def _view(self) -> ViewRecord | None:
+        found = self.notary.facts.records.get(VIEW_KEY)
+        return found if isinstance(found, ViewRecord) else None
+
+    def _load(self, chain: ChainId, validator: ValidatorId) -> Notary:
+        kept = self._environment.meta(_HEAD)
+        if kept is None:
+            return Notary(chain, validator)
+        head = decoded(RegisterHead, unseal(kept, _HEAD), _HEAD)
+        with self._environment.reading() as txn:
+            records = tuple(journal_record(*row) for row in txn.cursor(db=self._environment.tables[_JOURNAL]))
+        journal = KeyJournal(head.settled, head.certificate, records)
+        return Notary.of(chain, validator, head.speaker, journal)

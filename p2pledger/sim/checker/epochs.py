@@ -1,0 +1,84 @@
+"""Who votes, and by which parameters, in each epoch of a run: from the charters that nodes keep (P17, P18)."""
+
+from dataclasses import dataclass, replace
+from hashlib import sha256
+from typing import Any
+
+from p2pledger.sim.checker.blocks import Founding, Header, Seat
+from p2pledger.sim.checker.encoding import Unreadable, array, listed, number, pack, sized, tagged_hash, unpack
+
+
+@dataclass(frozen=True, slots=True)
+class Charter:
+    """What the last block of an epoch says of the next one."""
+
+    epoch: int
+    first: int
+    founding: Founding
+    """The genesis, with the seats and parameters of this epoch in the place of the first ones."""
+
+
+class Terms:
+    """Those of one chain, as far as they are known."""
+
+    def __init__(self, founding: Founding, candidates: frozenset[bytes] = frozenset()) -> None:
+        """`candidates`: consensus keys that may get a seat later."""
+        self._known = [Charter(0, 1, founding)]
+        self.keys = candidates.union(seat.key for seat in founding.seats)
+        """Of everybody who may ever vote."""
+        self.nodes = set(founding.nodes)
+        """That ever spoke for a seat."""
+
+    @property
+    def newest(self) -> Founding:
+        """What holds in the newest epoch."""
+        return self._known[-1].founding
+
+    @property
+    def newest_epoch(self) -> int:
+        """Its number."""
+        return self._known[-1].epoch
+
+    def of(self, epoch: int) -> Founding | None:
+        """What holds in an epoch; None for one that is not known."""
+        return self._known[epoch].founding if 0 <= epoch < len(self._known) else None
+
+    def known(self, epoch: int) -> Founding:
+        """The same, for an epoch that must be known."""
+        return self._known[epoch].founding
+
+    def epoch_at(self, height: int) -> int:
+        """The epoch of a height, as far as is known."""
+        return next(term.epoch for term in reversed(self._known) if term.first <= height)
+
+    def learn(self, data: bytes, last: Header) -> Charter:
+        """The charter with these bytes, which this block must name; raises Unreadable."""
+        rules, number_, first, validators, parameters = array(unpack(data), 5)
+        epoch = number(number_)
+        if tagged_hash(b"p2pl/charter/1", data) != last.next_charter or number(first) != last.height + 1:
+            raise Unreadable(f"block {last.height} does not name this charter")
+        if epoch < len(self._known):
+            return self._known[epoch]
+        seats = tuple(sorted((_seat(one) for one in listed(validators)), key=lambda seat: seat.key))
+        window, _, timeout_cap_ms, drift_ms, heartbeat_ms, _, checkpoint_interval, *_ = array(parameters, 18)
+        founding = replace(
+            self._known[0].founding,
+            rules=number(rules),
+            seats=seats,
+            nodes=frozenset(seat.node for seat in seats),
+            window=window,
+            timeout_cap_ms=timeout_cap_ms,
+            drift_ms=drift_ms,
+            heartbeat_ms=heartbeat_ms,
+            checkpoint_interval=checkpoint_interval,
+            validators_hash=sha256(pack([[seat.key, seat.node, seat.organisation] for seat in seats])).digest(),
+            parameters_hash=sha256(pack(parameters)).digest(),
+        )
+        self._known.append(Charter(epoch, first, founding))
+        self.nodes |= founding.nodes
+        return self._known[-1]
+
+
+def _seat(value: Any) -> Seat:
+    key, node, organisation = array(value, 3)
+    return Seat(sized(key), sized(node), sized(organisation, 16))

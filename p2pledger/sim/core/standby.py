@@ -1,0 +1,179 @@
+"""Validators that have a spare: two copies of a node with one key, and a notary that both ask (P25).
+
+Copies are cut off from each other, crash, are put back to older backups, and take over whenever they like: who speaks
+must never depend on clocks. Only the notary keeps a key from contradicting itself, and each key counts as honest.
+
+    p2pledger sim run --layer spares --seeds 1000
+"""
+
+import random
+from collections.abc import Mapping
+from typing import Any, NoReturn, Protocol
+
+from p2pledger.chain.genesis import Founding, Parameters
+from p2pledger.consensus import events as on
+from p2pledger.consensus.journal import BlockRecord, VoteRecord
+from p2pledger.consensus.messages import Message, slot
+from p2pledger.engine.ports import LedgerWrite, PutJournal, TakeJournal
+from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.primitives.ids import BlockHash, Bytes16
+from p2pledger.signer.double_sign_guard import Notary
+from p2pledger.signer.journal_updates import JournalNews
+from p2pledger.sim.core.campaign import HEIGHTS, CoreResult, draw_faults, run_world
+from p2pledger.sim.core.host import Host, HostSurroundings
+from p2pledger.sim.core.world import Core, CoreFaults
+from p2pledger.storage.memory import MemoryLedgerStore
+
+ASK_MS = 100
+"""As often a copy that stands by asks whether it may speak."""
+
+
+class SparedSurroundings(HostSurroundings, Protocol):
+    """What a copy lives in."""
+
+    def stop_here(self) -> NoReturn:
+        """Whoever is under way ends, and starts again one day."""
+
+
+class SpareHost(Host):
+    """One of two copies of an honest validator."""
+
+    def __init__(
+        self, index: int, seat: int, founding: Founding, surroundings: SparedSurroundings, notary: Notary
+    ) -> None:
+        super().__init__(index, seat, founding, surroundings)
+        self.notary = notary
+        self.backup: MemoryLedgerStore = self.store.copied()
+        self._spared = surroundings
+        self._lacks: set[BlockHash] = set()
+        """Open blocks in the journal whose bodies only the other copy has."""
+        self._news = JournalNews(Bytes16(bytes(16)), self.store)
+
+    @property
+    def life(self) -> Bytes16:
+        return self._news.life
+
+    @property
+    def is_superseded(self) -> bool:
+        return self.notary.speaker != self.life
+
+    def speak(self, life: Bytes16) -> None:
+        """Start with all that the key has said, whoever said it."""
+        self._news = JournalNews(life, self.store)
+        journal = self.notary.entrust(life)
+        if journal is not None:
+            known = {record.header.hash for record in self.store.journal() if isinstance(record, BlockRecord)}
+            taken = {record.header.hash for record in journal.records if isinstance(record, BlockRecord)}
+            self._lacks |= taken - known
+            self.store.apply([TakeJournal(journal.records)])
+            votes = (record.message for record in journal.records if isinstance(record, VoteRecord))
+            self._journalled.update((slot(message), message) for message in votes)
+            self.settled = journal.settled
+        self.start()
+        if journal is not None and journal.certificate is not None:
+            self.receive(self.id, journal.certificate)
+
+    def kept(self, journalled: list[BlockHash]) -> set[BlockHash]:
+        return {*journalled} - self._lacks
+
+    def write(self, writes: list[LedgerWrite]) -> None:
+        super().write(writes)
+        records = (write.record for write in writes if isinstance(write, PutJournal))
+        self._lacks.difference_update(record.header.hash for record in records if isinstance(record, BlockRecord))
+
+    def say(self, message: Message) -> list[on.Event]:
+        """Only what the notary has heard, and lets it say."""
+        said = self._news.about(0, [message])
+        try:
+            self.notary.take(said.life, said.settled, said.certificate, said.records)
+        except Rejected as refusal:
+            if refusal.code != Code.E_STATE:
+                raise
+            self._spared.judge.reached["silenced by another copy"] += 1
+            self._spared.stop_here()
+        return super().say(message) if self.notary.holds(message) else []  # it may have left the view since
+
+
+class SparedWorld(Core):
+    """Some honest validators have a spare, or all of them.
+
+    Blocks may lie only with copies that stand by, so copies that take over count among the f that may fail. Where more
+    than that have a spare, nobody may contradict itself, and that is all.
+    """
+
+    def __init__(
+        self, seed: int, n: int, faults: CoreFaults, liars: Mapping[int, str], parameters: Parameters, spared: set[int]
+    ) -> None:
+        self._spared = spared
+        super().__init__(seed, n, faults, liars, parameters)
+        self.must_recover = len(spared) + len(liars) <= (n - 1) // 3
+
+    def make_hosts(self, liars: Mapping[int, str]) -> list[Host]:
+        """One for each seat, and then the second copies."""
+        ids = [member.id for member in self.founding.validators.members]
+        notaries = {seat: Notary(self.founding.chain, ids[seat]) for seat in sorted(self._spared)}
+        hosts = super().make_hosts(liars)
+        return [
+            SpareHost(index, seat, self.founding, self, notaries[seat]) if seat in notaries else hosts[seat]
+            for index, seat in enumerate([*range(self.n), *notaries])
+        ]
+
+    def _start(self, host: Host, a: Any, b: Any) -> None:
+        if not isinstance(host, SpareHost):
+            super()._start(host, a, b)
+            return
+        if self._has_speaker(host) and (self._healed or self.random.random() < 0.97):
+            self._at(ASK_MS, self._start, host, None)
+            return
+        if self._has_speaker(host):
+            self.judge.reached["taken over from a copy that runs"] += 1
+        elif host.notary.speaker not in (b"", host.life):
+            self.judge.reached["taken over"] += 1
+        host.speak(Bytes16((self._order << 16 | host.index + 1).to_bytes(16, "big")))
+        host.turn(on.WorkChanged(self._has_work))
+
+    def _has_speaker(self, host: SpareHost) -> bool:
+        copies = [copy for copy in self.hosts if isinstance(copy, SpareHost) and copy.notary is host.notary]
+        return any(map(self._speaks, copies))
+
+    def tips(self) -> list[int]:
+        """Of each honest validator the copy that speaks counts."""
+        speaking = {host.seat: int(host.store.tip()) for host in self.hosts if host.is_honest and self._speaks(host)}
+        return [speaking.get(seat, 0) for seat in sorted({host.seat for host in self.hosts if host.is_honest})]
+
+    @staticmethod
+    def _speaks(host: Host) -> bool:
+        return host.is_running and not host.is_superseded
+
+    def _crash(self, host: Host) -> None:
+        super()._crash(host)
+        if not isinstance(host, SpareHost) or self._healed:
+            return
+        if self.random.random() < 0.3:
+            host.store = host.backup.copied()
+            self.judge.reached["put back to a backup"] += 1
+        elif self.random.random() < 0.3:
+            host.backup = host.store.copied()
+
+
+def draw(seed: int, n: int) -> SparedWorld:
+    """The world of a seed."""
+    chance = random.Random(f"draw spares {seed} {n}")
+    faults: CoreFaults = draw_faults(chance)
+    seats, f = chance.sample(range(n), n), (n - 1) // 3
+    count = chance.randint(0, f)
+    kinds = ["silent", "withholder", "equivocator", "undercutter"]
+    liars = {seat: chance.choice(kinds) for seat in seats[:count]}
+    spared = seats[count : f if count < f and chance.random() < 0.7 else n]
+    parameters = Parameters(
+        window=chance.choice([1, 2, 4, 8]),
+        timeout_ms=300,
+        timeout_cap_ms=2_400,
+        term_heights=chance.choice([7, 20, 10_000]),
+    )
+    return SparedWorld(seed, n, faults, liars, parameters, set(spared))
+
+
+def run_seed(seed: int, n: int, heights: int = HEIGHTS) -> CoreResult:
+    """One world through faults and healing. Raises InvariantBroken with the line that replays it."""
+    return run_world("spares", lambda: draw(seed, n), seed, n, heights)

@@ -1,0 +1,39 @@
+"""The shortest way through everything: one node, one browser."""
+
+from pathlib import Path
+
+import pytest
+
+from p2pledger.demo.cluster import Cluster
+from p2pledger.demo.participants import MEMBERS, A
+from p2pledger.demo.portal import served_pages
+from tests.browser.conftest import Visit
+from tests.browser.world import World, run, stage_of
+
+pytestmark = pytest.mark.pages
+
+
+@pytest.mark.parametrize("rules", [1, 2])
+def test_a_patient_registers_allows_and_stops(visit: Visit, tmp_path: Path, rules: int) -> None:
+    """F-75: on a new chain with default parameters, which has no checkpoint yet."""
+    with Cluster.create(tmp_path / "consortium", MEMBERS[:1], rules=rules, has_records=False) as cluster:
+        run(cluster.start)
+        run(cluster.wait_ready)
+        stage = stage_of(cluster, tmp_path)
+        with served_pages(stage) as addresses:
+            world = World(stage, addresses)
+            patient = visit(world.address)
+            patient.press("I am new here")
+            patient.writes_words()
+            patient.enters(A)
+            world.types("pages", "admit", typed=patient.saves("Save the file").read_text())
+            patient.press("I have done that")
+            patient.sees("Nobody has asked for your records.")
+            patient.go("Who may look")
+            patient.go("Allow somebody")
+            patient.choose(f"Staff of {A}")
+            patient.press("I allow this")
+            patient.sees("It is written down.")
+            patient.go("Who may look")
+            patient.press("Stop access")
+            patient.sees("You have stopped this.")

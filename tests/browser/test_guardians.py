@@ -1,0 +1,153 @@
+"""F-23, F-24: a lost phone. Ada helps with her browser, Ben with the library of the command line."""
+
+import secrets
+
+import pytest
+from msgspec.structs import replace
+
+from p2pledger.demo.participants import DAY_MS, A, B, block_time_passes, enter, now_ms
+from p2pledger.wallet import guardians
+from p2pledger.wallet.guardians import GuardianApproval, GuardianCard, Invitation, RecoveryRequest
+from p2pledger.wallet.keyring import Wallet
+from p2pledger.wallet.recoveries import open_place
+from tests.browser.conftest import Visit
+from tests.browser.visitor import PASSWORD, Visitor
+from tests.browser.world import World, run
+
+pytestmark = [pytest.mark.pages, pytest.mark.timeout(600)]
+
+
+def stops_everything_and_ends_that(old: Visitor, ada: Visitor, card: GuardianCard, ben: Wallet) -> None:
+    """F-25: Ada's file is one that the library takes, and she completes the number with Ben's."""
+    ada.press("Stop everything: Pat")
+    ada.can_use("For a stolen phone")
+    ada.unlocks("I agree")
+    ada.can_use("Nothing has changed yet")
+    first = guardians.load(GuardianApproval, ada.saves("Save the file").read_text(), card.chain)
+    second = guardians.approve_freeze(card, ben, first.until_ms)
+    ada.opens(replace(second, until_ms=first.until_ms + 1).dump())
+    ada.sees("This is not the right file")
+    ada.opens(second.dump())
+    ada.can_use("Somebody wants to stop everything for Pat")
+    ada.unlocks("I agree")
+    ada.sees("Everything is stopped for Pat.")
+    old.go("Who looked")
+    old.renews_until("have blocked new permissions")
+
+    ada.press("Stop everything: Pat")
+    ada.choose("End the stop")
+    ada.unlocks("I agree")
+    end = guardians.load(GuardianApproval, ada.saves("Save the file").read_text(), card.chain)
+    assert (end.kind, end.until_ms) == ("unfreeze", first.until_ms)
+    ada.opens(guardians.approve_freeze(card, ben, first.until_ms, is_end=True).dump())
+    ada.unlocks("I agree")
+    ada.sees("Nothing is stopped for Pat.")
+    old.go("Who may look")
+    old.go("Allow somebody")
+    old.choose(f"Staff of {A}")
+    old.press("I allow this")
+    old.sees("It is written down.")
+
+
+def test_guardians_move_a_patient_to_a_new_phone_unless_the_old_one_objects(world: World, visit: Visit) -> None:
+    """The old box keys, sealed by the browser, open through the validators' shares."""
+    chain, lost, ben = world.stage.cluster.founding.chain, world.new_patient(), Wallet(secrets.token_bytes(32))
+    old, ada = visit(world.address), visit(world.address)
+    old.restores(lost.phrase)
+    ada.press("I am new here")
+    ada.writes_words()
+    ada.go("Help somebody")
+    old.go("People I trust")
+    ada.opens(old.saves("Save an invitation"))
+    ada.unlocks("I will help")
+    invitation = guardians.load(Invitation, old.saves("Save an invitation").read_text(), chain)
+    for name, answer in (("Ada", ada.saves("Save the file")), ("Ben", guardians.accept(invitation, ben).dump())):
+        old.opens(answer)
+        old.type("Who sent it?", name)
+        old.press("Continue")
+    old.choose("1 minute")
+    old.can_use("Ada and Ben: 2 of 2")
+    old.unlocks("I trust these people")
+    card = guardians.load(GuardianCard, old.saves("Save the card: Ben").read_text(), chain)
+    ada.opens(old.saves("Save the card: Ada"))
+    ada.type("Who sent it?", "Pat")
+    ada.press("Continue")
+
+    def begins() -> Visitor:
+        new = visit(world.address)
+        new.press("I lost my phone")
+        new.opens(ada.saves("Save the card: Pat"))
+        new.writes_words()
+        file = new.saves("Save the file")
+        request = guardians.load(RecoveryRequest, file.read_text(), chain)
+        new.sees(request.word)
+        ada.opens(file)
+        ada.sees(request.word)
+        ada.can_use("Call Pat yourself")
+        ada.unlocks("The code is right")
+        new.opens(ada.saves("Save the file"))
+        new.can_use("Answers: 1 of 2")
+        new.opens(guardians.approve_request(request, card, ben).dump())
+        new.can_use("If you hand them in now")
+        new.press("Continue")
+        new.sees("Come back after")
+        new.page.reload()
+        new.can_use("Come back after")
+        return new
+
+    stops_everything_and_ends_that(old, ada, card, ben)
+
+    impostor = begins()
+    old.go("Who looked")
+    old.renews_until("That is not me")
+    old.can_use("That is not me")
+    old.press("That is not me")
+    old.misses("That is not me")
+    impostor.press("Continue")
+    impostor.sees("This request was stopped")
+
+    new = begins()
+    world.acts(world.stage.doctor, lambda ledger: block_time_passes(ledger, now_ms() + card.delay_ms))
+    new.page.reload()
+    new.press("Continue")
+    new.sees("Complete up to")
+    old.renews_until("This device is no longer recognised.")
+    new.can_use("Fetch my earlier keys")
+    new.unlocks("Fetch my earlier keys")
+    new.sees("Done.")
+    new.go("This device")
+    wallet, (place,) = Wallet.load(new.saves("Save the key file"), lambda _: PASSWORD), card.places
+    opened = world.acts(world.persona(wallet), lambda ledger: open_place(ledger, place, wallet))
+    assert opened.boxes == wallet.recovered[place.organisation] == lost.box_secrets(place.organisation)
+
+
+def test_the_same_people_guard_at_two_hospitals(world: World, visit: Visit) -> None:
+    """One card is about both, and the chain takes the guardians' word at each."""
+    chain, wallet = world.stage.cluster.founding.chain, world.new_patient()
+    second = wallet.at(world.stage.organisations[B].organisation)
+    run(enter, world.stage, second, "patient", B)
+    helpers = {name: Wallet(secrets.token_bytes(32)) for name in ("Ada", "Ben")}
+    patient = visit(world.address)
+    patient.restores(wallet.phrase)
+    patient.go("This device")
+    patient.press("Another hospital")
+    patient.enters(B)
+    patient.unlocks()
+    patient.go("People I trust")
+    patient.choose(f"Also at {A}")
+    for name, helper in helpers.items():
+        invitation = guardians.load(Invitation, patient.saves("Save an invitation").read_text(), chain)
+        patient.opens(guardians.accept(invitation, helper).dump())
+        patient.type("Who sent it?", name)
+        patient.press("Continue")
+    patient.can_use("Ada and Ben: 2 of 2")
+    patient.unlocks("I trust these people")
+    approvals, until_ms = [], now_ms() + DAY_MS
+    for name, helper in helpers.items():
+        card = guardians.load(GuardianCard, patient.saves(f"Save the card: {name}").read_text(), chain)
+        approvals.append(guardians.approve_freeze(card, helper, until_ms))
+    assert [place.pid for place in card.places] == [second.did, world.persona(wallet).did]
+    freezes = [guardians.freezing(place.pid, approvals) for place in card.places]
+    world.acts(world.stage.doctor, lambda ledger: ledger.submit(*freezes))
+    patient.go("Who looked")
+    patient.renews_until("have blocked new permissions")

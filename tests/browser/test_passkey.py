@@ -1,0 +1,67 @@
+"""A passkey seals the secret where it can; Chromium's virtual authenticator stands for the phone's."""
+
+import pytest
+
+from p2pledger.demo.participants import A
+from p2pledger.wallet.keyring import Wallet
+from tests.browser.conftest import Visit
+from tests.browser.visitor import PASSWORD, Visitor
+from tests.browser.world import World
+
+pytestmark = pytest.mark.pages
+PHONE = {"protocol": "ctap2", "ctap2Version": "ctap2_1", "transport": "internal", "hasResidentKey": True}
+VERIFYING = {"hasUserVerification": True, "isUserVerified": True}
+
+
+class Authenticator:
+    """Of the phone on which the story's patient types the 24 words."""
+
+    def __init__(self, world: World, visit: Visit, *, has_prf: bool) -> None:
+        self.wallet = Wallet.load(world.stage.folder / "wallets" / "patient")
+        self.patient: Visitor = visit(world.address.replace("127.0.0.1", "localhost"))
+        page = self.patient.page
+        self._debugger = page.context.new_cdp_session(page)
+        self._debugger.send("WebAuthn.enable")
+        options = {**PHONE, **VERIFYING, "hasPrf": has_prf}
+        self._which = self._debugger.send("WebAuthn.addVirtualAuthenticator", {"options": options})
+        self.patient.press("I have my 24 words")
+        self.patient.type("Your 24 words", self.wallet.phrase)
+        self.patient.press("Continue")
+
+    def forgets(self) -> None:
+        self._debugger.send("WebAuthn.clearCredentials", self._which)
+
+
+def test_a_passkey_opens_records_and_the_key_file_gets_a_password(world: World, visit: Visit) -> None:
+    """Without the passkey nothing opens."""
+    phone = Authenticator(world, visit, has_prf=True)
+    patient = phone.patient
+    patient.can_use("Protect your records")
+    patient.press("Use a passkey")
+    patient.enters(A)
+    patient.go("This device")
+    patient.type("A password for the file", PASSWORD)
+    patient.can_use("A password for the file")
+    assert Wallet.load(patient.saves("Save the key file"), lambda _: PASSWORD).phrase == phone.wallet.phrase
+
+    def opens_records() -> None:
+        patient.page.reload()
+        patient.opens(world.stage.folder / "records.copy")
+        patient.press("Continue")
+
+    patient.go("My records")
+    opens_records()
+    patient.sees("Allergies (7)")
+    phone.forgets()
+    opens_records()
+    patient.can_use("The passkey did not work.")
+
+
+def test_without_prf_a_password_seals_it(world: World, visit: Visit) -> None:
+    patient = Authenticator(world, visit, has_prf=False).patient
+    patient.press("Use a passkey")
+    patient.sees("The passkey did not work.")
+    patient.unlocks()
+    patient.enters(A)
+    patient.go("This device")
+    assert Wallet.load(patient.saves("Save the key file"), lambda _: PASSWORD).phrase

@@ -1,0 +1,84 @@
+"""Real nodes behind the pages, and everybody who uses no browser."""
+
+import io
+import json
+import secrets
+import subprocess
+import sys
+from collections.abc import Awaitable, Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AsyncExitStack
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, TypeVar
+
+import trio
+from rich.console import Console
+
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.demo.cluster import Cluster
+from p2pledger.demo.narrator import Narrator
+from p2pledger.demo.participants import A, DemoStage, client_of, enter
+from p2pledger.health.consent.contracts import AccessRequest
+from p2pledger.primitives.codec import encode
+from p2pledger.primitives.errors import Code
+from p2pledger.wallet.consents import decision_of, request_access
+from p2pledger.wallet.keyring import Persona, Wallet
+
+T = TypeVar("T")
+
+
+def run(work: Callable[..., Awaitable[T]], *arguments: object) -> T:
+    """With trio, in a thread: Playwright has its own loop in this one."""
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(trio.run, work, *arguments).result()
+
+
+def stage_of(cluster: Cluster, folder: Path) -> DemoStage:
+    (folder / "names").write_bytes(encode(()))
+    wallets = {name: cluster.wallet(name) for name in cluster.names}
+    return DemoStage(Narrator(Console(file=io.StringIO())), cluster, folder, wallets)
+
+
+@dataclass
+class World:
+    stage: DemoStage
+    addresses: dict[str, str]
+
+    @property
+    def address(self) -> str:
+        return self.addresses["patients"]
+
+    def types(self, *arguments: object, at: str = A, typed: str = "", expect: int = 0) -> Any:
+        """A command in a member's home; the JSON that it prints."""
+        words = ["-m", "p2pledger", "--home", self.stage.cluster.homes[at], "--output", "json", *arguments]
+        done = subprocess.run(
+            [sys.executable, *map(str, words)], input=typed, capture_output=True, text=True, check=False
+        )
+        assert done.returncode == expect, done.stderr
+        return json.loads(done.stdout or "null")
+
+    def persona(self, wallet: Wallet) -> Persona:
+        return wallet.at(self.stage.organisations[A].organisation)
+
+    def new_patient(self) -> Wallet:
+        wallet = Wallet(secrets.token_bytes(32))
+        run(enter, self.stage, self.persona(wallet), "patient", A)
+        return wallet
+
+    def acts(self, person: Persona, work: Callable[[LedgerClient], Awaitable[T]]) -> T:
+        async def connected() -> T:
+            async with AsyncExitStack() as stack:
+                return await work(await client_of(stack, self.stage, person.signing, A))
+
+        return run(connected)
+
+    def request(self, pid: bytes, **more: Any) -> AccessRequest:
+        doctor, chain = self.stage.doctor, self.stage.cluster.founding.chain
+        return request_access(
+            doctor, chain, pid=pid, compartments=[bytes(16)], purpose="TREAT", not_after_ms=2**50, **more
+        )
+
+    def doctor_asks(self, pid: bytes, **more: Any) -> Code:
+        receipt = self.acts(self.stage.doctor, lambda ledger: ledger.submit(self.request(pid, **more)))
+        return Code(decision_of(receipt.executed).decision)

@@ -1,0 +1,38 @@
+"""`people import`: a hospital's identifiers, sealed in its home."""
+
+from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.patient_index import PeopleTable, Person
+from p2pledger.node.home.home import Home
+from tests.unit.cli.town import NAMES, Town, run, said
+
+PID, OTHER = "ab" * 16, "cd" * 16
+
+
+def test_a_table_of_identifiers_is_kept_and_found(town: Town) -> None:
+    """Ours and those of another custodian; a later table replaces what it names again."""
+    rows = f"system,value,pid,custodian\nurn:mrn,1,{OTHER},\nurn:mrn,2,{OTHER},{NAMES[1]}\n"
+    run("people", "import", town.file("people.csv", rows), *town.as_organisation())
+    run("people", "import", town.file("more.csv", f"system,value,pid\nurn:mrn,1,{PID}\n"), *town.as_organisation())
+    home, other = (Home.load(town.home(name), {}) for name in NAMES[:2])
+    from p2pledger.wallet.keyring import Custodian
+
+    custodian = Custodian.of_box_seed(home.card.organisation, home.office().box.seed)
+    people = PeopleTable(Tables(home.layout.office_tables, custodian))
+    assert people.find("urn:mrn", "1") == Person(home.card.organisation, bytes.fromhex(PID))
+    assert people.find("urn:mrn", "2") == Person(other.card.organisation, bytes.fromhex(OTHER))
+    assert people.find("urn:mrn", "3") is None
+    stored = home.layout.office_tables.read_bytes()
+    assert b"urn:mrn" not in stored and bytes.fromhex(PID) not in stored
+    assert home.layout.office_tables.stat().st_mode & 0o077 == 0
+
+
+def test_a_wrong_row_is_named_and_nothing_is_kept(town: Town) -> None:
+    for row, words in (
+        ("urn:mrn,1,abc,", "line 3: 'abc' is no pid"),
+        (f"urn:mrn,1,{PID},Nobody", "line 3: no member is called 'Nobody'"),
+        (f"urn:mrn,0,{PID},", "line 3: each line needs a value of its own"),
+        (f'urn:mrn,1,{PID},"', "no CSV table"),
+    ):
+        file = town.file("people.csv", f"system,value,pid,custodian\nurn:mrn,0,{PID},\n{row}\n")
+        assert words in said(run("people", "import", file, *town.as_organisation(NAMES[2]), expect=2))
+    assert not (town.home(NAMES[2]) / "office.db").exists()

@@ -1,0 +1,85 @@
+"""Whoever refounds a chain that lives, or hides its last blocks, is disproved by any receipt of it (L5)."""
+
+import pytest
+from msgspec.structs import replace
+
+from p2pledger.chain.block import Header
+from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.validators import ValidatorSet
+from p2pledger.consensus.certificates import build_certificate, check_certificate
+from p2pledger.consensus.chain_recovery import check_history, rival_tip, voters_of
+from p2pledger.consensus.messages import Certificate, Commit, statement
+from p2pledger.primitives.errors import InvalidInput, ProofError
+from p2pledger.primitives.ids import Epoch, Height, View
+from tests.attack import Without
+from tests.unit.chain.lost import LostChain, validator_key_of
+from tests.unit.execution.ledger import founding_of, key
+
+LOST = LostChain()
+VOTERS = LOST.founding.validators
+CONTINUED = LOST.continuation([LOST.closing("North"), LOST.closing("East")])
+NEXT = replace(LOST.tip, height=Height(8), parent=LOST.tip.hash)
+
+
+def committed(header: Header, view: int = 0, names: tuple[str, ...] = ("North", "South", "West")) -> Certificate:
+    """What these have signed on the old chain."""
+    signatures = {}
+    for name in names:
+        vote = Commit(header.epoch, View(view), header.height, header.hash, validator_key_of(name))
+        signatures[vote.author] = key(f"validator of {name}").sign(statement(header.chain, vote))
+    place = (header.epoch, View(view), header.height)
+    return build_certificate("commit", place, header.hash, signatures, LOST.founding.validators)
+
+
+def test_a_later_block_of_the_old_chain_shows_the_new_one_void() -> None:
+    """And who has closed below a block for which it has voted: North said that block 7 was the last."""
+    found = rival_tip(CONTINUED, committed(NEXT), VOTERS)
+    assert found is not None
+    assert (found.height, found.liars) == (8, (validator_key_of("North"),))
+
+
+def test_a_block_that_a_later_view_has_put_in_the_place_of_the_tip_does_too() -> None:
+    """The highest claim counts by view first (P12)."""
+    other = replace(LOST.tip, time_ms=LOST.tip.time_ms + 1)
+    found = rival_tip(CONTINUED, committed(other, view=2), VOTERS)
+    assert found is not None and found.height == 7
+
+
+def test_receipts_of_what_goes_along_say_nothing_against_it() -> None:
+    """Neither the last block's own certificate nor that of one before it."""
+    before = replace(LOST.tip, height=Height(6))
+    assert rival_tip(CONTINUED, committed(LOST.tip), VOTERS) is None
+    assert rival_tip(CONTINUED, committed(before), VOTERS) is None
+
+
+def test_nobody_shows_a_chain_void_with_too_few_signatures() -> None:
+    """A certificate of two, or one that was changed, is no proof."""
+    good = committed(NEXT)
+    for false in (replace(good, votes=good.votes[:2]), replace(good, view=View(1))):
+        with pytest.raises(InvalidInput):
+            rival_tip(CONTINUED, false, VOTERS)
+    assert voters_of(CONTINUED, Epoch(0)) == VOTERS
+    with pytest.raises(InvalidInput, match="nothing here says who voted in epoch 1"):
+        voters_of(CONTINUED, Epoch(1))
+
+
+def test_signatures_of_one_chain_mean_nothing_on_the_other() -> None:
+    """What a validator of both says on the old chain certifies nothing on the new one, although heights go on."""
+    new = LOST.genesis(CONTINUED)
+    both = ValidatorSet.of([seat for seat in LOST.founding.validators.members if seat.id != validator_key_of("East")])
+    certificate = committed(NEXT, names=("North", "South", "West"))
+    as_of_three = replace(certificate, votes=tuple(replace(vote, seat=at) for at, vote in enumerate(certificate.votes)))
+    check_certificate(replace(as_of_three, votes=as_of_three.votes[: both.q]), LOST.founding.chain, both)
+    with pytest.raises(InvalidInput, match="signature of seat 0 is wrong"):
+        check_certificate(replace(as_of_three, votes=as_of_three.votes[: both.q]), new.chain, both)
+
+
+@pytest.mark.attack("T105")
+def test_clients_know_the_last_members_by_the_old_chain_itself(without: Without) -> None:
+    """A genesis whose 'last members' were never members of the old chain is refused, however many have signed."""
+    check_history(CONTINUED, Charters(LOST.founding))
+    strangers = Charters(founding_of(("Mallory", "Mallet", "Malice", "Malware"), rules=2))
+    with without(check_history, "if voters != continued.voters"):
+        check_history(CONTINUED, strangers)
+    with pytest.raises(ProofError, match="were others than the new genesis says"):
+        check_history(CONTINUED, strangers)

@@ -1,0 +1,127 @@
+"""Berg's office behind the port of its vault, with a gateway of its own; its node serves a chain in memory."""
+
+from collections import Counter
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import trio
+
+from p2pledger.client.ledger import LedgerClient
+from p2pledger.custodian.client import HouseOffice
+from p2pledger.custodian.service.dispatch import Desk
+from p2pledger.health.access import contracts as access_contracts
+from p2pledger.health.key_release import policy
+from p2pledger.health.key_release.policy import Moment, ReleaseRequest
+from p2pledger.network.api import Reply, Request
+from p2pledger.network.certificates import make_certificate
+from p2pledger.network.clients import ClientServer, Session
+from p2pledger.network.dry_run_api import Foresee, Foreseen, ForeseeReply
+from p2pledger.primitives.crypto import SigningKey
+from p2pledger.primitives.errors import Code
+from p2pledger.primitives.ids import AccountKey, NodeId
+from p2pledger.records.vault_service import RecordService
+from p2pledger.vault.connection import VaultAddress
+from p2pledger.vault.custodian_wire import OfficeQuestion
+from p2pledger.vault.links import VaultLinks
+from p2pledger.vault.replicas import Replicas
+from p2pledger.vault.service import Caller, vault_port
+from p2pledger.vault.wire import Answer, FetchRecords, Question
+from p2pledger.wallet.keyring import OrganisationWallet
+from tests.unit.client.readers import CUSTODIAN, Holder, Ward
+from tests.unit.execution.ledger import id16, key
+from tests.unit.health.world import BERG
+
+GATEWAY, PARTNER, STRANGER = key("gateway of Berg"), key("gateway of Tal"), key("somebody's program")
+VAULT = key("vault of Berg")
+HOST = "127.0.0.1"
+
+
+class BergsNode(Holder):
+    """Says what the chain would decide, as `node/keys/share_release.py` does."""
+
+    foreseen = 0
+    """Requests so far."""
+
+    async def _answer(self, session: Session, request: Request) -> Reply:
+        if not isinstance(request, Foresee):
+            return await super()._answer(session, request)
+        found = [policy.foresee(self.chain.state, one, request.reader, self.moment) for one in request.requests]
+        self.foreseen += len(found)
+        return ForeseeReply(request.id, tuple(Foreseen(int(one.code), None) for one in found))
+
+    @property
+    def moment(self) -> Moment:
+        """Now."""
+        chain, parameters = self.chain, self.chain.founding.parameters
+        return Moment(chain.now_ms - 1_000, chain.now_ms - 1_000, parameters.drift_ms, parameters.heartbeat_ms)
+
+
+@dataclass
+class House:
+    """Everything of Berg that its gateway talks to."""
+
+    ward: Ward
+    folder: Path
+    node: BergsNode = field(init=False)
+    office: Desk = field(init=False)
+    ledger: LedgerClient = field(init=False)
+    port: ClientServer = field(init=False)
+    asked: Counter[str] = field(default_factory=Counter)
+    """What of the office and the vault."""
+
+    def __post_init__(self) -> None:
+        self.node = BergsNode(self.ward.chain, self.ward.keepers[0], "Berg")
+        self.wallet = OrganisationWallet(id16("Berg"), BERG, CUSTODIAN)
+
+    @property
+    def staff_list(self) -> Path:
+        return self.folder / "staff.csv"
+
+    @asynccontextmanager
+    async def open(self, account: SigningKey = GATEWAY) -> AsyncIterator[HouseOffice]:
+        """The office, as a program with this key sees it."""
+        chain = self.ward.chain
+        async with (
+            self.ward.reader([self.node], account=self.wallet.account) as self.ledger,
+            trio.open_nursery() as nursery,
+        ):
+            own, vault = {AccountKey(GATEWAY.public)}, self.ward.vault
+            replicas = Replicas(vault.store, [], VAULT, chain.chain, 1, vault.can_open)
+            tables, labels = self.folder / "office.db", self.folder / "labels"
+            more = (replicas, tables, labels, self.staff_list, own, self.folder / "emergency")
+            self.office = Desk(lambda: self.ledger, lambda: self.wallet, vault, *more)
+
+            records = RecordService(vault, replicas, self.judge, lambda ref, found: None)
+
+            async def answer(caller: Caller, question: Question) -> Answer:
+                self.asked[type(question).__name__] += 1
+                if isinstance(question, FetchRecords):
+                    return await records.fetch(caller.key, question)
+                assert isinstance(question, OfficeQuestion)
+                return await self.office.answer(caller, question)
+
+            gateways = own | {AccountKey(PARTNER.public)}
+            self.port = vault_port(VAULT, make_certificate(VAULT), chain.chain, {}, answer, gateways)
+            number = await nursery.start(self.port.serve, HOST, 0)
+            address = VaultAddress("Berg", HOST, number, NodeId(VAULT.public))
+            yield HouseOffice(VaultLinks(nursery, chain.chain, account), address, id16("Berg"))
+            nursery.cancel_scope.cancel()
+
+    async def judge(self, request: ReleaseRequest, reader: AccountKey) -> Code:
+        """What the house's node says of a reader's records."""
+        chain = self.ward.chain
+        decided = access_contracts.access_of(request.access_id, chain.state)
+        if decided is None or decided.author != reader:
+            return Code.E_ROLE
+        judged = policy.may_release(chain.state, chain.chain, request, self.node.moment)
+        return judged if isinstance(judged, Code) else Code.OK
+
+    def staff(self, *rows: str) -> None:
+        self.staff_list.write_text("\n".join(["subject,role,until,emergency", *rows]) + "\n")
+
+
+def classes(parts: Sequence[object]) -> list[set[str]]:
+    """Which classes of records are in each part."""
+    return [{record.resource_class for record in part.records} for part in parts]  # type: ignore[attr-defined]

@@ -1,0 +1,37 @@
+"""Whoever breaks the glass from another house leaves the reason with the patient's custodian."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from p2pledger.audit.disclosures import Slip
+from p2pledger.health.records.commitments import SALT_BYTES
+from p2pledger.primitives.errors import Code, Rejected
+from p2pledger.wallet.consents import request_access
+from tests.unit.client.readers import PHYSICIAN, Ward
+from tests.unit.custodian.stage import PARTNER, STRANGER, House
+from tests.unit.health.world import NOTES, PID
+
+
+async def test_partners_hand_in_the_reason_that_the_chain_has_once_and_read_none(tmp_path: Path) -> None:
+    tmp_path.chmod(0o700)
+    house, salt = House(Ward(tmp_path), tmp_path), bytes(SALT_BYTES)
+    chain, why = house.ward.chain, {"purpose": "BTG", "reason": b"a fall", "scope_salt": salt}
+    request = request_access(PHYSICIAN, chain.chain, pid=PID, compartments=[NOTES], not_after_ms=2**50, **why)
+    chain.run(chain.signed(PHYSICIAN.signing, request))
+    chain.tick()
+    slip = Slip(request.access_id, salt, (), "a fall")
+    async with house.open(STRANGER) as office:
+        with pytest.raises(Rejected, match="gateways"):
+            await office.keep_slip(slip.access_id, slip.dump())
+    async with house.open(PARTNER) as office:
+        await office.keep_slip(slip.access_id, slip.dump())
+        await office.keep_slip(slip.access_id, slip.dump() + " ")
+        with pytest.raises(Rejected) as refused:
+            await office.keep_slip(slip.access_id, replace(slip, reason="a crash").dump())
+        assert refused.value.code is Code.E_COMMIT_MISMATCH
+        with pytest.raises(Rejected, match="gateways"):
+            await office.slips(PID)
+    async with house.open() as office:
+        assert await office.slips(PID) == (slip.dump(),)

@@ -1,0 +1,147 @@
+"""Berg's house is down, and another custodian serves its readers from the copies (F-09)."""
+
+import math
+from collections.abc import AsyncIterator
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+import trio
+
+from p2pledger.custodian.client import HouseOffice
+from p2pledger.custodian.service.database import Tables
+from p2pledger.custodian.service.failover import StandIn
+from p2pledger.custodian.service.replica_handover import TERM_MS, Briefer
+from p2pledger.gateway.backends.failover import Failover, FailoverLinks
+from p2pledger.health.consent.contracts import ConsentRevoke
+from p2pledger.network.certificates import make_certificate
+from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
+from p2pledger.primitives.ids import NodeId
+from p2pledger.records.manifest import seal_manifest
+from p2pledger.records.reader import read_records
+from p2pledger.records.vault import Vault
+from p2pledger.records.vault_service import VaultSource
+from p2pledger.vault.connection import VaultAddress, open_vault
+from p2pledger.vault.objects import MemoryStore
+from p2pledger.vault.service import Caller, vault_port
+from p2pledger.vault.wire import Answer, AskStandIn, Question
+from p2pledger.wallet.keyring import Custodian, Patient
+from tests.unit.client.readers import CUSTODIAN, PATIENT_BOX, PHYSICIAN, Ward
+from tests.unit.custodian.stage import HOST, PARTNER, STRANGER, VAULT, House
+from tests.unit.execution.ledger import id16, key
+from tests.unit.health.world import PATIENT, PID
+
+TAL, ALLERGIES = key("vault of Tal"), 7
+
+
+@dataclass
+class Outage:
+    """Berg's vault answers nobody; `office` is how a partner's gateway asks it all the same."""
+
+    ward: Ward
+    stand_in: StandIn
+    tables: Tables
+    """The stand-in's."""
+    address: VaultAddress
+    briefer: Briefer
+    office: HouseOffice
+
+    async def brief(self) -> None:
+        async with open_vault(self.address, VAULT, self.ward.chain.chain) as connection:
+            await self.briefer.brief(connection)
+
+    async def listed(self) -> int:
+        return sum(len(part.records) for part in await self.office.allowed(PHYSICIAN, PID, "TREAT"))
+
+
+@pytest.fixture
+async def outage(tmp_path: Path, nursery: trio.Nursery) -> AsyncIterator[Outage]:
+    tmp_path.chmod(0o700)
+    ward, copies = Ward(tmp_path), MemoryStore()
+    house, chain = House(ward, tmp_path), ward.chain
+    ward.consent(ward.chart.of_classes("allergy"))
+    for name in ward.vault.wanted():
+        copies.put(name, ward.vault.store.get(name))
+    tables = Tables(tmp_path / "stand-in.db", Custodian.of_box_seed(id16("Tal"), bytes(range(32))))
+    stand_in = StandIn(copies, tables, lambda: house.ledger, house.judge)
+
+    async def at_tal(caller: Caller, question: Question) -> Answer:
+        if isinstance(question, AskStandIn):
+            return await stand_in.answer(caller, question.question)
+        return await stand_in.learn(question)
+
+    async def at_berg(caller: Caller, question: Question) -> Answer:
+        raise Unavailable("down")
+
+    places = []
+    for own, answer in ((VAULT, at_berg), (TAL, at_tal)):
+        port = vault_port(
+            own, make_certificate(own), chain.chain, {VAULT.public: id16("Berg")}, answer, {PARTNER.public}
+        )
+        places.append(VaultAddress("a house", HOST, await nursery.start(port.serve, HOST, 0), NodeId(own.public)))
+    (berg, tal), links = places, FailoverLinks(nursery, chain.chain, PARTNER)
+    links.failovers[berg] = Failover(id16("Berg"), tal, math.inf)
+    vault = Vault(ward.vault.store, CUSTODIAN.box, withheld=tmp_path / "withheld")
+    briefer = Briefer(vault, Tables(tmp_path / "office.db", CUSTODIAN), [PARTNER.public], lambda: chain.now_ms)
+    async with house.open():
+        yield Outage(ward, stand_in, tables, tal, briefer, HouseOffice(links, berg, id16("Berg")))
+
+
+async def test_a_stand_in_gives_what_the_custodian_would(outage: Outage, tmp_path: Path) -> None:
+    """The committed bytes; nothing to another reader, of what is withheld, or after a revocation."""
+    ward, office = outage.ward, outage.office
+    await outage.brief()
+    (part,) = await office.allowed(PHYSICIAN, PID, "TREAT")
+    refs = part.index.refs
+    async with ward.reader(ward.holders()) as ledger:
+        ticket = await ward.allowed(ledger, part.index)
+        hers, other = (
+            VaultSource(office.address, who, ward.chain.chain, office.links) for who in (PHYSICIAN.signing, STRANGER)
+        )
+        opened = (await read_records(ledger, hers, ticket)).records
+    assert len(refs) == ALLERGIES and [one.data for one in opened] == [ward.vault.open_record(ref) for ref in refs]
+
+    async def refusal(source: VaultSource, place: int) -> Code:
+        with pytest.raises(Rejected) as refused:
+            await source.fetch(ticket.access_id, ticket.salt, ticket.scope, [refs[place]])
+        return refused.value.code
+
+    assert await refusal(other, 0) is Code.E_ROLE
+    (tmp_path / "withheld").write_text(str(refs[0]))
+    await outage.brief()
+    assert (await outage.listed(), await refusal(hers, 0)) == (ALLERGIES - 1, Code.E_LABEL)
+    assert ward.chain.submit(PATIENT, ConsentRevoke(id16("consent"), "withdrawn")) == Code.OK
+    assert (await outage.listed(), await refusal(hers, 1)) == (0, Code.E_REVOKED)
+
+
+async def test_a_stand_in_serves_only_on_the_custodians_terms(outage: Outage) -> None:
+    """Not before it was named, no gateway that the custodian does not list, and not after a long silence."""
+    with pytest.raises(Unavailable):
+        await outage.listed()
+    briefer, now_ms = outage.briefer, outage.ward.chain.now_ms
+    for gateways, at_ms in (([STRANGER.public], now_ms), ([PARTNER.public], now_ms - 2 * TERM_MS)):
+        briefer.gateways, briefer.now_ms = gateways, lambda at_ms=at_ms: at_ms
+        await outage.brief()
+        with pytest.raises(Unavailable):
+            await outage.listed()
+
+
+async def test_a_stand_in_gets_keys_of_manifests_alone_and_again_when_it_needs_them(
+    outage: Outage, tmp_path: Path
+) -> None:
+    """After an erasure its key opens nothing; after it has lost its tables it is told everything anew."""
+    ward, copied, manifest = outage.ward, outage.stand_in.vault, outage.ward.prepared.manifest
+    outage.briefer.tables.put("cards", {id16("somebody"): b"a row"})
+    await outage.brief()
+    with pytest.raises(InvalidInput):
+        ward.vault.manifest_key(manifest.entries[0].object)
+    erased = manifest.without({ward.chart.of_classes("allergy").refs[0].index})
+    sealed = seal_manifest(erased, CUSTODIAN, Patient(PID, PATIENT_BOX.public))
+    for store in (ward.vault.store, copied.store):
+        store.replace(manifest.batch_id, sealed)
+    assert list(copied.chart(PID)) == []
+    await outage.brief()
+    assert await outage.listed() == ALLERGIES - 1
+    (tmp_path / "stand-in.db").unlink()
+    await outage.brief()
+    assert (await outage.listed(), outage.tables.get("cards", id16("somebody"))) == (ALLERGIES - 1, b"a row")

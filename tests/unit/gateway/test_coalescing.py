@@ -1,0 +1,75 @@
+"""What a program asks about a patient at the same moment is one access: one line in the log."""
+
+import pytest
+import trio
+import trio.testing
+
+from p2pledger.gateway.access import coalescing
+from p2pledger.gateway.access.coalescing import SharedAccesses
+from p2pledger.gateway.access.decisions import AccessOutcome
+from p2pledger.gateway.access.query import Enquiry
+from p2pledger.gateway.access.visible import PatientChart
+from tests.unit.gateway.place import Place, observation
+
+
+async def test_requests_that_come_together_share_an_access(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each gets its own part of it; whoever comes alone has an access of its own at once."""
+    monkeypatch.setattr(coalescing, "SHARE_S", 10.0)
+    ann, desk = (
+        place.patient("ann", observation("pulse"), {"resourceType": "Condition", "id": "flu"}),
+        place.running.desk,
+    )
+    place.consent("ann")
+    caller = await place.running.fhir.provider.caller(place.token()["Authorization"])
+    asker = Enquiry(caller, None, place.chain.now_ms).requester(await desk.member(caller), 60_000)
+    accesses, found = SharedAccesses(place.running.decisions), dict[str, AccessOutcome]()
+
+    async def ask(kind: str, ready: trio.Event) -> None:
+        with accesses.coming(asker, ann.did):
+            chart = await PatientChart.of(desk, ann.did, kind)
+            asked = chart.nothing(asker).asked
+            ready.set()
+            await others.wait()
+        found[kind] = await accesses.on(asker, chart.rules, asked)
+
+    others = trio.Event()
+    async with trio.open_nursery() as nursery:
+        for kind in ("Observation", "Condition"):
+            ready = trio.Event()
+            nursery.start_soon(ask, kind, ready)
+            await ready.wait()
+        others.set()
+    assert [(line.decision, line.n_records) for line in place.log("ann")] == [(0, 2)]
+    assert {kind: outcome.places for kind, outcome in found.items()} == dict.fromkeys(found, frozenset({0}))
+    await ask("Goal", trio.Event())
+    assert len(place.log("ann")) == 2
+
+
+async def test_who_was_to_share_an_access_asks_alone_if_the_other_one_is_cancelled(
+    place: Place, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Nobody waits for an answer that never comes."""
+    monkeypatch.setattr(coalescing, "SHARE_S", 10.0)
+    ann, desk = place.patient("ann"), place.running.desk
+    place.consent("ann")
+    caller = await place.running.fhir.provider.caller(place.token()["Authorization"])
+    asker = Enquiry(caller, None, place.chain.now_ms).requester(await desk.member(caller), 60_000)
+    accesses, chart = SharedAccesses(place.running.decisions), await PatientChart.of(desk, ann.did, "Goal")
+    asked, found = chart.nothing(asker).asked, list[AccessOutcome]()
+
+    async def ask() -> None:
+        found.append(await accesses.on(asker, chart.rules, asked))
+
+    async def cancelled(scope: trio.CancelScope) -> None:
+        with scope:
+            await ask()
+
+    async with trio.open_nursery() as nursery:
+        first = trio.CancelScope()
+        with accesses.coming(asker, ann.did):  # so the first one waits for another
+            nursery.start_soon(cancelled, first)
+            await trio.testing.wait_all_tasks_blocked()
+            nursery.start_soon(ask)
+            await trio.testing.wait_all_tasks_blocked()
+            first.cancel()
+    assert [outcome.places for outcome in found] == [frozenset({0})]

@@ -1,0 +1,106 @@
+"""Staff of another house reads by its own gateway: by the patient's consent, and after the patient's log has it."""
+
+from collections.abc import AsyncIterator
+
+import pytest
+
+from p2pledger.gateway.federation.server import PATH
+from p2pledger.gateway.federation.wire import AskHouse, signed_question
+from p2pledger.gateway.wiring import Running
+from p2pledger.primitives.errors import Code
+from p2pledger.primitives.ids import Bytes16, Millis
+from p2pledger.wallet.keyring import Persona
+from tests.unit.gateway.next_door import NextDoor, next_door
+from tests.unit.gateway.place import Place, ids, observation
+from tests.unit.gateway.test_overlay import HIV, shown
+
+
+@pytest.fixture
+async def door(place: Place) -> AsyncIterator[NextDoor]:
+    """The patient has ordinary and sensitive records at the first hospital, and is known next door."""
+    place.patient("ann", observation("pulse"), observation("weight"), observation("virus", **HIV))
+    async with next_door(place) as made:
+        made.knows("ann")
+        yield made
+
+
+async def test_staff_of_another_house_sees_what_a_consent_to_that_house_shows(place: Place, door: NextDoor) -> None:
+    """Its requests are lines in the patient's log, with the name of that house; denied ones, too."""
+    assert (await door.get("Observation?patient=ann")).status_code == 403
+    place.consent("ann", to=place.homes[1])
+    answer = await door.get("Observation?patient=ann")
+    assert (ids(answer), answer.json()["total"]) == (["pulse", "weight"], 2)
+    assert answer.json()["entry"][0]["fullUrl"] == f"{door.url}/at/city/Observation/pulse"
+    lines = [(line.organisation, line.decision, line.n_records) for line in place.log("ann")]
+    theirs = door.wallet.organisation
+    assert lines == [(theirs, Code.E_NO_CONSENT, 1), (theirs, 0, 2)]
+    assert (await place.get("Observation?patient=ann")).status_code == 403
+
+
+async def test_a_page_is_an_access_of_its_own(place: Place, door: NextDoor) -> None:
+    place.consent("ann", to=place.homes[1])
+    first = await door.get("Observation?patient=ann&_count=1")
+    (following,) = [link["url"] for link in first.json()["link"] if link["relation"] == "next"]
+    second = await door.get(following.removeprefix(f"{door.url}/at/city/"))
+    assert (ids(first), ids(second), first.json()["total"]) == (["pulse"], ["weight"], 2)
+    assert [line.n_records for line in place.log("ann")] == [1, 1]
+
+
+async def test_a_record_is_found_while_its_chart_is_read(place: Place, door: NextDoor) -> None:
+    """So nobody else's log has a line about it."""
+    place.consent("ann", to=place.homes[1])
+    assert (await door.get("Observation/pulse")).status_code == 404
+    assert place.log("ann") == []
+    await door.get("Patient/ann/$everything")
+    assert (await door.get("Observation/pulse")).json()["id"] == "pulse"
+    assert (await door.get("Patient/ann")).json()["id"] == "ann"
+
+
+@pytest.mark.parametrize(
+    "path", ["Observation?patient=ann", "Observation?patient=ann&_id=virus", "Patient/ann/$everything"]
+)
+async def test_another_house_is_told_nothing_of_a_hidden_record(place: Place, door: NextDoor, path: str) -> None:
+    """Two hospitals that differ in one record give the same answer, and ask the chain for the same."""
+    place.consent("ann", to=place.homes[1])
+    with_it = await door.get(path)
+    del place.behind.records["Observation", "virus"]
+    without = await door.get(path)
+    assert (with_it.status_code, shown(with_it)) == (without.status_code, shown(without))
+    first, second = [(line.decision, line.n_records, line.compartments, line.labels) for line in place.log("ann")]
+    assert first == second
+
+
+async def test_who_breaks_the_glass_does_so_at_other_houses_as_well(place: Place, door: NextDoor) -> None:
+    """With the signature of the house that the person works for."""
+    claims = {"amr": ["otp"], "auth_time": place.chain.now_ms // 1000}
+    headers = {"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "unconscious"}
+    answer = await door.get("Observation?patient=ann", **place.token("dr-klein", **claims), **headers)
+    assert set(ids(answer)) == {"pulse", "weight", "virus"}
+    assert [(line.purpose, line.decision) for line in place.log("ann")] == [("BTG", 0)]
+    (slip,) = await place.running.desk.office.slips(place.people["ann"].did)
+    assert "unconscious" in slip
+
+
+async def test_only_readers_of_welcome_houses_are_answered(place: Place, door: NextDoor) -> None:
+    """By their own signature, to this house, and now; nobody else learns what a chart has."""
+    place.consent("ann", to=place.homes[1])
+    theirs, ours = await signed_in(door.running, place, "dr-klein"), await signed_in(place.running, place, "dr-weber")
+    city, pid = Bytes16(place.home.card.organisation), Bytes16(place.people["ann"].did)
+
+    async def ask(reader: Persona, signer: Persona, custodian: Bytes16 = city, ago_ms: int = 0) -> int:
+        asked_ms, types = Millis(place.chain.now_ms - ago_ms), ("Observation",)
+        question = AskHouse(custodian, reader.account, pid, "TREAT", asked_ms, types, ())
+        data = signed_question(question, signer.signing, place.chain.chain)
+        return (await place.http.post(place.url + PATH, content=data)).status_code
+
+    assert await ask(theirs, theirs) == 200
+    assert await ask(theirs, ours) == 400
+    assert await ask(ours, ours) == 403
+    assert await ask(theirs, theirs, Bytes16(bytes(16))) == 403
+    assert await ask(theirs, theirs, ago_ms=600_000) == 403
+
+
+async def signed_in(running: Running, place: Place, who: str) -> Persona:
+    """One of a house's staff, whom the chain knows from now on."""
+    caller = await running.fhir.provider.caller(place.token(who)["Authorization"])
+    return (await running.desk.member(caller)).persona

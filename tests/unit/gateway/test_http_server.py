@@ -1,0 +1,176 @@
+"""What clients do to a port of the gateway that do not behave: sockets of loopback, and no chain."""
+
+import ssl
+from datetime import UTC, datetime, timedelta
+from ipaddress import ip_address
+from pathlib import Path
+from typing import Any
+
+import httpx2
+import pytest
+import trio
+from anycorn.config import Config
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+from prometheus_client import CollectorRegistry
+from starlette.applications import Starlette
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route
+
+from p2pledger.demo.gateway import served
+from p2pledger.gateway.config import LimitsSection
+from p2pledger.gateway.http import server
+from p2pledger.gateway.http.limits import Bounded, Room, hold
+from p2pledger.gateway.http.middleware import Gate, HttpReply
+from p2pledger.gateway.routes.write import body_of
+
+MIB = 1024 * 1024
+LONG = b"x" * (32 * MIB)
+"""More than the kernel keeps for a client that does not read."""
+
+
+def app(room: Room) -> Bounded:
+    """It takes a mebibyte, and gives a long answer."""
+    gate = Gate(LimitsSection(), CollectorRegistry())
+
+    async def take(request: Request) -> HttpReply:
+        await body_of(request, MIB)
+        return HttpReply(b"{}")
+
+    async def give(request: Request) -> HttpReply:
+        hold(len(LONG))
+        return HttpReply(LONG)
+
+    routes = [Route("/", gate.to(take, "/"), methods=["POST"]), Route("/", gate.to(give, "/"))]
+    return Bounded(Starlette(routes=routes), room)
+
+
+def config(**settings: Any) -> Config:
+    """Of a port of this machine."""
+    found = Config()
+    found.bind, found.accesslog, found.errorlog = ["127.0.0.1:0"], None, None
+    for name, value in settings.items():
+        setattr(found, name, value)
+    return found
+
+
+async def is_free(room: Room) -> None:
+    """Wait for it."""
+    with trio.fail_after(30):
+        while room.held:
+            await trio.sleep(0.01)
+
+
+async def test_whoever_sends_too_much_hears_so() -> None:
+    """Also a client that listens only once everything is sent."""
+    room = Room(64 * MIB)
+    async with trio.open_nursery() as nursery, httpx2.AsyncClient(timeout=60) as http:
+        url = await served(nursery, app(room))
+        for _ in range(2):
+            answer = await http.post(url, content=LONG)
+            assert (answer.status_code, answer.json()["resourceType"]) == (413, "OperationOutcome")
+        await is_free(room)
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_client_that_takes_nothing_loses_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Then what it was to have is free for others, who are told meanwhile that there is no room."""
+    monkeypatch.setattr(server, "STALL_S", 0.5)
+    room = Room(64 * MIB)
+    async with trio.open_nursery() as nursery, httpx2.AsyncClient(timeout=60) as http:
+        url = await served(nursery, app(room))
+        async with await trio.open_tcp_stream("127.0.0.1", int(url.rpartition(":")[2])) as one:
+            await one.send_all(b"GET / HTTP/1.1\r\nHost: here\r\n\r\n")
+            await one.receive_some(1)
+            assert room.held == len(LONG)
+            await is_free(room)
+        monkeypatch.setattr(server, "STALL_S", 60)
+        assert (await http.get(url)).content == LONG
+        nursery.cancel_scope.cancel()
+
+
+async def test_requests_beyond_the_room_are_turned_away() -> None:
+    """429 for one that comes when others have the room; one that would need most of it is too much by itself."""
+    room = Room(64 * MIB)
+    async with trio.open_nursery() as nursery, httpx2.AsyncClient(timeout=60) as http:
+        url = await served(nursery, app(room))
+        with room.share():
+            hold(24 * MIB)
+            with room.share():
+                hold(24 * MIB)
+                assert (await http.get(url)).status_code == 429
+        room.size = 48 * MIB
+        assert (await http.get(url)).status_code == 400
+        nursery.cancel_scope.cancel()
+
+
+async def test_idle_connections_do_not_keep_others_out(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Where all are taken, a client waits until an idle one has ended, after seconds."""
+    monkeypatch.setattr(server, "CONNECTIONS_MAX", 2)
+    async with trio.open_nursery() as nursery, httpx2.AsyncClient(timeout=60) as http:
+        (url,) = await nursery.start(server.serve_at, app(Room(64 * MIB)), config(keep_alive_timeout=0.3))
+        idle = [await trio.open_tcp_stream("127.0.0.1", int(url.rpartition(":")[2])) for _ in range(2)]
+        assert (await http.post(url, content=b"{}")).status_code == 200
+        for one in idle:
+            assert await one.receive_some(1) == b""
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_port_that_ends_answers_first() -> None:
+    """What is in work is finished; nothing new is taken."""
+    begun, go_on, until = trio.Event(), trio.Event(), trio.Event()
+
+    async def slow(request: Request) -> Response:
+        begun.set()
+        await go_on.wait()
+        return Response(b"done")
+
+    found, settings = list[bytes](), config(graceful_timeout=60)
+    async with httpx2.AsyncClient(timeout=60) as http, trio.open_nursery() as nursery:
+        (url,) = await nursery.start(server.serve_at, Starlette(routes=[Route("/", slow)]), settings, until)
+
+        async def ask() -> None:
+            found.append((await http.get(url)).content)
+
+        nursery.start_soon(ask)
+        await begun.wait()
+        until.set()
+        with pytest.raises(OSError):
+            while True:
+                await (await trio.open_tcp_stream("127.0.0.1", int(url.rpartition(":")[2]))).aclose()
+        go_on.set()
+    assert found == [b"done"]
+
+
+async def test_tls_is_spoken_and_nobody_ends_it_for_others(tmp_path: Path) -> None:
+    """Neither a client without TLS nor one that has gone."""
+    certificate = tmp_path / "tls.pem"
+    certificate.write_bytes(own_certificate())
+    settings = config(certfile=str(certificate), keyfile=str(certificate))
+    trusting = ssl.create_default_context(cafile=str(certificate))
+    async with httpx2.AsyncClient(timeout=60, verify=trusting) as http, trio.open_nursery() as nursery:
+        (url,) = await nursery.start(server.serve_at, app(Room(64 * MIB)), settings)
+        assert url.startswith("https://")
+        for said in (b"GET / HTTP/1.1\r\n\r\n", b""):
+            async with await trio.open_tcp_stream("127.0.0.1", int(url.rpartition(":")[2])) as one:
+                await one.send_all(said)
+        assert (await http.post(url, content=b"{}")).status_code == 200
+        nursery.cancel_scope.cancel()
+
+
+def own_certificate() -> bytes:
+    """For 127.0.0.1, with its key."""
+    key = ec.generate_private_key(ec.SECP256R1())
+    name, now = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "here")]), datetime.now(UTC)
+    made = (
+        x509.CertificateBuilder(name, name, key.public_key(), x509.random_serial_number())
+        .not_valid_before(now - timedelta(days=1))
+        .not_valid_after(now + timedelta(days=1))
+        .add_extension(x509.SubjectAlternativeName([x509.IPAddress(ip_address("127.0.0.1"))]), critical=False)
+        .add_extension(x509.BasicConstraints(ca=True, path_length=None), critical=True)
+        .sign(key, hashes.SHA256())
+    )
+    form = serialization.PrivateFormat.PKCS8, serialization.NoEncryption()
+    return made.public_bytes(serialization.Encoding.PEM) + key.private_bytes(serialization.Encoding.PEM, *form)

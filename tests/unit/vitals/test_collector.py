@@ -1,0 +1,142 @@
+"""F-42: minutes say what monitors have sent, and what of it was repeated, missing, late or by a wrong clock."""
+
+import pytest
+
+from p2pledger.primitives.errors import InvalidInput
+from p2pledger.vitals.collector import CLOCK_MS_MAX, LATE_MS, MISSING_MAX, STREAMS_MAX, Collector
+from p2pledger.vitals.samples import LINE_BYTES_MAX, Sample, read_csv, read_line
+
+START = 1_790_000_000_000
+
+
+def pulse(second: float, value: float = 72, sequence: int | None = None) -> Sample:
+    return Sample("bed-1", "8867-4", "/min", START + round(second * 1000), value, sequence)
+
+
+def collected(*samples: Sample) -> Collector:
+    found = Collector()
+    found.add(samples, START)
+    return found
+
+
+def test_a_minute_has_exactly_what_was_sent() -> None:
+    """In the order of their times, whatever the order in which they came; by device and code."""
+    collector = collected(pulse(0, 36.5), pulse(2, 36.25), pulse(1, -1), Sample("bed-2", "x", "", START, 5))
+    first, second = collector.close(START + 5_000)
+    assert first.samples == [(START, 36.5), (START + 1_000, -1.0), (START + 2_000, 36.25)]
+    assert (second.device, second.samples) == ("bed-2", [(START, 5.0)])
+    assert collector.close(START + 6_000) == []
+
+
+def test_what_is_wrong_is_counted() -> None:
+    """Repeated samples go; the others stay, with a note."""
+    collector = collected(*(pulse(second) for second in range(5)), pulse(4), pulse(9), pulse(10))
+    (minute,) = collector.close(START + 11_000)
+    assert (minute.repeated, minute.missing, minute.late, minute.clock) == (1, 4, 0, 0)
+    collector.add([pulse(11 - LATE_MS / 1000 - 0.5), pulse(11 + CLOCK_MS_MAX / 1000 + 1)], START + 11_000)
+    (minute,) = collector.close(START + 12_000)
+    assert (minute.late, minute.clock) == (1, 1)
+
+
+def test_a_device_s_own_count_says_best_what_is_missing() -> None:
+    """Also where it measures now and then."""
+    (minute,) = collected(pulse(0, sequence=1), pulse(30, sequence=2), pulse(31, sequence=5)).close(START)
+    assert minute.missing == 2
+    (minute,) = collected(pulse(0, sequence=1), pulse(1, sequence=1)).close(START)
+    assert minute.repeated == 1
+
+
+def test_a_sample_that_was_overtaken_is_reordered_and_not_missing() -> None:
+    """And it hides no gap elsewhere."""
+    (minute,) = collected(*(pulse(number, sequence=number) for number in (1, 3, 2, 4))).close(START)
+    assert minute.faults == "reordered: 1"
+    (minute,) = collected(*(pulse(second) for second in (0, 1, 2, 6, 8, 7))).close(START)
+    assert minute.faults == "missing: 3, reordered: 1"
+
+
+def test_who_falls_silent_is_named_once() -> None:
+    """And is new when it comes back."""
+    collector = collected(pulse(0))
+    collector.close(START)
+    assert collector.fell_silent(START + 59_000) == []
+    assert collector.fell_silent(START + 61_000) == [("bed-1", "8867-4")]
+    assert collector.fell_silent(START + 62_000) == []
+
+
+def test_a_device_with_a_wrong_clock_is_not_silent() -> None:
+    """It is heard by the gateway's clock, whatever its own says."""
+    collector = Collector()
+    collector.add([pulse(-600), Sample("bed-2", "x", "", START + 10**9, 5)], START)
+    assert collector.fell_silent(START + 1_000) == []
+    collector.close(START + 1_000)
+    assert collector.fell_silent(START + 61_000) == [("bed-1", "8867-4"), ("bed-2", "x")]
+
+
+def test_a_count_that_jumps_wildly_can_be_written_down() -> None:
+    """Many such devices together, too."""
+    jumps = [pulse(second, sequence=(second % 2) * (2**63 - 1)) for second in range(6)]
+    (minute,) = collected(*jumps).close(START)
+    assert minute.missing == MISSING_MAX
+    assert MISSING_MAX * STREAMS_MAX < 2**64
+
+
+def test_lines_of_any_kind() -> None:
+    """Our own, an Observation with one value, with components, with SampledData; a CSV."""
+    line = b'{"device":"bed-1","code":"8867-4","unit":"/min","time":"2026-09-21T14:13:20Z","value":72}'
+    (expected,) = read_line(line)
+    code, device = '"code":{"coding":[{"system":"http://loinc.org","code":"8867-4"}]}', '"device":{"reference":"bed-1"}'
+    head = f'{{"resourceType":"Observation",{code},{device},"effectiveDateTime":"2026-09-21T16:13:20+02:00",'
+    value = '"valueQuantity":{"value":72,"unit":"beats","code":"/min"}'
+    assert read_line(f"{head}{value}}}".encode()) == [expected]
+    assert read_line(f'{head}"component":[{{{code},{value}}}]}}'.encode()) == [expected]
+    sampled = '"valueSampledData":{"origin":{"value":70,"code":"/min"},"period":500,"factor":2,"data":"1 E 2"}'
+    found = read_line(f"{head}{sampled}}}".encode())
+    assert [(one.time_ms - expected.time_ms, one.value) for one in found] == [(0, 72), (1_000, 74)]
+    table = ["device,code,time,value,unit,sequence\n", "bed-1,8867-4,2026-09-21T14:13:20Z,72,/min,\n"]
+    assert list(read_csv(iter(table))) == [expected]
+
+
+@pytest.mark.parametrize(
+    ("line", "words"),
+    [
+        (b"not json", "not JSON"),
+        (b'{"device":"\xff"}', "not JSON"),
+        pytest.param(b'{"x":' + b"[" * 100_000, "not JSON", id="nested"),
+        (b'{"resourceType":"Patient"}', "neither a sample"),
+        (b'{"resourceType":"Observation"}', "Observation: KeyError 'device'"),
+        (b'{"device":"b","code":"c","time":"2026-09-21T14:13:20","value":1}', "zone"),
+        (b'{"device":"b","code":"c","time":"2026-09-21T14:13:20Z","value":1e300}', "no number"),
+        (b'{"device":"","code":"c","time":"2026-09-21T14:13:20Z","value":1}', "characters"),
+        (b'{"device":"b","code":"c","time":"1970-01-01T00:00:00+01:00","value":1}', "set the device's clock"),
+        (b" " * (LINE_BYTES_MAX + 1), "the limit"),
+    ],
+)
+def test_what_is_no_sample(line: bytes, words: str) -> None:
+    """One sentence for whoever connects the monitor."""
+    with pytest.raises(InvalidInput, match=words):
+        read_line(line)
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ('"reference":"bed-1"', '"reference":["bed-1"]'),
+        ('"reference":"bed-1"', f'"reference":"{"b" * 101}"'),
+        ('"unit":"/min"', '"unit":{}'),
+        ('"period":1000', '"period":1e30'),
+        ('"period":1000', '"period":1e308'),
+        ('"data":"1 2 3"', '"data":"1 nan"'),
+        ('"value":0', f'"value":1{"0" * 400}'),
+    ],
+)
+def test_an_observation_that_no_gateway_can_note(before: str, after: str) -> None:
+    """It is refused like any other bad line: one monitor does not stop the gateway of a whole ward."""
+    line = (
+        '{"resourceType":"Observation","device":{"reference":"bed-1"},"effectiveDateTime":"2026-09-21T14:13:20Z",'
+        '"code":{"coding":[{"code":"8867-4"}]},'
+        '"valueSampledData":{"origin":{"value":0,"unit":"/min"},"period":1000,"data":"1 2 3"}}'
+    )
+    assert len(read_line(line.encode())) == 3
+    assert before in line
+    with pytest.raises(InvalidInput):
+        read_line(line.replace(before, after).encode())

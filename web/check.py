@@ -1,0 +1,15 @@
+"""Checks the sources of the pages: types, then the tests that share their vectors with Python's."""
+
+import os
+import sys
+from pathlib import Path
+
+sys.path.insert(0, str(Path(__file__).parent))
+
+from build import run
+
+os.environ["PYTHON"] = sys.executable
+run("--input-type=module", "--eval", "(await import('./i18n.ts')).writeModules()")
+run("node_modules/typescript/bin/tsc", "--noEmit")
+run("node_modules/svelte-check/bin/svelte-check", "--threshold", "error")
+run("node_modules/vitest/vitest.mjs", "run", "--testTimeout=60000")

@@ -1,0 +1,80 @@
+/** Turns the catalogue of sentences (p2pledger/i18n) into typed modules in src/words, one per language. */
+
+import { existsSync, mkdirSync, readFileSync, readdirSync, writeFileSync } from 'node:fs'
+
+export interface Sentences { [key: string]: string | Sentences }
+
+export const LANGUAGES = ['en', 'de', 'fr', 'it', 'es']
+const CATALOGUE = new URL('../p2pledger/i18n/', import.meta.url)
+const MODULES = new URL('src/words/', import.meta.url)
+/** Areas that only commands and documents use. */
+const NOT_IN_PAGES = ['accounting', 'terms', 'wallet']
+const PLACEHOLDER = /\{(\w+)\}/g
+const NOTE = '// Written by web/i18n.ts from p2pledger/i18n. Change the sentences there.\n'
+
+/** By area; the sentences of `common` stand at the top. */
+export function sentencesIn(language: string): Sentences {
+  const file = (area: string) => new URL(`${area}/${language}.json`, CATALOGUE)
+  const isArea = (name: string) => existsSync(new URL(`${name}/en.json`, CATALOGUE)) && !NOT_IN_PAGES.includes(name)
+  const areas = readdirSync(CATALOGUE).filter(isArea).sort()
+  const { common, ...others } = Object.fromEntries(areas.map((area) => [area, JSON.parse(readFileSync(file(area), 'utf8'))]))
+  return { ...common, ...others }
+}
+
+const keysOf = (group: Sentences) => Object.keys(group).sort().join(', ')
+const placeholdersOf = (text: string) => [...new Set(Array.from(text.matchAll(PLACEHOLDER), (found) => found[1]!))]
+
+function template(english: string, own: unknown, path: string): string {
+  if (typeof own !== 'string') throw new Error(`${path} is not a sentence`)
+  const [wanted, found] = [english, own].map((text) => placeholdersOf(text).sort().join(', '))
+  if (found !== wanted) throw new Error(`${path} has the placeholders [${found}], English has [${wanted}]`)
+  const escaped = own.replace(/[\\`$]/g, '\\$&')
+  return `\`${escaped.replace(PLACEHOLDER, '$${$1}')}\``
+}
+
+function plural(english: Sentences, own: Sentences, path: string): string {
+  const [one, other] = ['one', 'other'].map((form) => template(english[form] as string, own[form], `${path}.${form}`))
+  const names = placeholdersOf(english.other as string)
+  if (!names.includes('count')) throw new Error(`${path} is a plural without {count}`)
+  const parameters = names.map((name) => `${name}: ${name === 'count' ? 'number' : 'string | number'}`)
+  return `(${parameters.join(', ')}): string => (plurals.select(count) === 'one' ? ${one} : ${other})`
+}
+
+/**
+ * TypeScript for a sentence or a group of them. Placeholders become parameters, in the order of the English sentence.
+ * Throws where a language has other keys or placeholders than English.
+ */
+export function compiled(english: string | Sentences, own: string | Sentences, path: string): string {
+  if (typeof english === 'string') {
+    const parameters = placeholdersOf(english).map((name) => `${name}: string | number`)
+    const text = template(english, own, path)
+    return parameters.length ? `(${parameters.join(', ')}): string => ${text}` : text
+  }
+  if (typeof own !== 'object') throw new Error(`${path} is not a group of sentences`)
+  if (keysOf(own) !== keysOf(english)) throw new Error(`${path} has the keys [${keysOf(own)}], English has [${keysOf(english)}]`)
+  if (keysOf(english) === 'one, other') return plural(english, own, path)
+  const entries = Object.keys(english).map((key) => `${JSON.stringify(key)}: ${compiled(english[key]!, own[key]!, `${path}.${key}`)},\n`)
+  return `{\n${entries.join('')}}`
+}
+
+/** The few sentences of the first view. They come with the first script, so that it waits for no other. */
+function firstOf(language: string): Sentences {
+  const { translated, working, start, errors } = sentencesIn(language)
+  const { title, lead, ways } = start as Sentences
+  const { away, browser, again } = errors as Sentences
+  return { translated, working, title, lead, ways, away, browser, again } as Sentences
+}
+
+export function writeModules(): void {
+  mkdirSync(MODULES, { recursive: true })
+  const english = sentencesIn('en')
+  for (const language of LANGUAGES) {
+    const plurals = `const plurals = new Intl.PluralRules('${language}')\n`
+    const words = compiled(english, sentencesIn(language), language)
+    writeFileSync(new URL(`${language}.ts`, MODULES), `${NOTE}${plurals}export default ${words}\n`)
+  }
+  const first = Object.fromEntries(LANGUAGES.map((language) => [language, firstOf(language)]))
+  const loaders = LANGUAGES.map((language) => `${language}: () => import('./${language}')`)
+  const index = `export const first = ${JSON.stringify(first, null, 2)}\nexport const loaders = { ${loaders.join(', ')} }\n`
+  writeFileSync(new URL('index.ts', MODULES), NOTE + index)
+}

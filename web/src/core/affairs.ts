@@ -1,0 +1,122 @@
+/** What stands about a patient, read from proven values (p2pledger/health/watched_keys.py). */
+
+import { type Bytes, demand, equal, u64 } from './bytes'
+import { pack } from './codec'
+import { sha256 } from './crypto'
+import { type Row, bytes, capped, maybe, number, row, text } from './rows'
+import { type Values } from './values'
+
+export interface Permission {
+  consent: Bytes
+  /** It forbids, or permits only in exceptions: ending it may let more people in. */
+  isDenial: boolean
+  isForAnybody: boolean
+  extent: 'all' | 'plain' | 'part'
+  /** Where nothing else makes it a part. */
+  compartments?: readonly Bytes[]
+  purposes: readonly string[]
+  fromMs: number
+  toMs: number
+  isRevoked: boolean
+  isUsedUp: boolean
+  emergency: 'policy' | 'named' | 'never'
+}
+export interface Proxy { person: Bytes; powers: readonly ('consent' | 'read' | 'erase')[]; toMs: number; isOwnChoice: boolean }
+export interface Deletion {
+  id: Bytes
+  pid: Bytes
+  records: number
+  askedMs: number
+  dueMs: number
+  status: 'requested' | 'refused' | 'erasing' | 'erased'
+  isPartial: boolean
+}
+export interface Guardianship {
+  needed: number
+  count: number
+  /** SHA-256 of the terms that were named last, which hold from `changesMs` on. */
+  newest: Bytes
+  changesMs: number | null
+  frozenMs: number | null
+}
+export interface Recovery { id: Bytes; dueMs: number; isBeyondVeto: boolean }
+export interface JointKey { epoch: number; point: Bytes }
+
+export interface Affairs {
+  pid: Bytes
+  height: number
+  provenMs: number
+  /** What holds without any permission. */
+  policy: 'closed' | 'treatment' | 'open'
+  delayMinMs: number
+  jointKey: JointKey | null
+  permissions: readonly Permission[]
+  proxies: readonly Proxy[]
+  deletions: readonly Deletion[]
+  guardianship: Guardianship | null
+  recovery: Recovery | null
+}
+
+function readPermission([granted, , uses, revoked]: Row): Permission {
+  const [, consent, , , base, actors, purposes, compartments, months, fromMs, toMs, most, exceptions, btg, , , labels, classes, ...named] = row(granted)
+  const isNarrower = [months, classes].some((limit) => limit !== null) || [exceptions, labels ?? [], ...named.slice(0, 3)].some((list) => row(list).length > 0)
+  const isPart = isNarrower || compartments !== null
+  return {
+    compartments: isNarrower || compartments === null ? undefined : row(compartments).map(bytes),
+    consent: bytes(consent), isDenial: base === 'deny', isForAnybody: row(actors).length === 0,
+    extent: isPart ? 'part' : labels === null ? 'all' : 'plain', purposes: row(purposes).map(text),
+    fromMs: capped(fromMs), toMs: capped(toMs), isRevoked: revoked !== null, isUsedUp: most !== 0 && number(uses) >= number(most),
+    emergency: text(btg) as Permission['emergency'],
+  }
+}
+
+function readProxy([terms, , isOwnChoice]: Row): Proxy {
+  const [, , person, , powers, , toMs] = row(terms)
+  return { person: bytes(person), powers: row(powers) as Proxy['powers'], toMs: capped(toMs), isOwnChoice: isOwnChoice === true }
+}
+
+export function readDeletion([request, , , askedMs, dueMs, decided, holders, certified]: Row): Deletion {
+  const [, id, pid, , , records] = row(request)
+  const verdict = decided === null ? null : row(row(decided)[0])[2]
+  const status = verdict === null ? 'requested' : verdict === 'refuse' ? 'refused' : row(certified).length === row(holders).length ? 'erased' : 'erasing'
+  return { id: bytes(id), pid: bytes(pid), records: number(records), askedMs: number(askedMs), dueMs: capped(dueMs), status, isPartial: verdict === 'partial' }
+}
+
+/** A change of guardians takes effect by block time, unless the patient is frozen. */
+function readGuardianship([terms, , proposed, , , untilMs, isFrozen]: Row, timeMs: number): Guardianship {
+  const frozenMs = isFrozen && timeMs < capped(untilMs) ? capped(untilMs) : null
+  const changesMs = proposed === null ? null : Math.max(capped(row(proposed)[1]), frozenMs ?? 0)
+  const hasChanged = changesMs !== null && changesMs <= timeMs
+  const [, , needed, commitments] = row(hasChanged ? row(proposed)[0] : terms)
+  const newest = sha256(pack(row(proposed === null ? terms : row(proposed)[0])))
+  return { needed: number(needed), count: row(commitments).length, newest, changesMs: hasChanged ? null : changesMs, frozenMs }
+}
+
+export const readRecovery = (id: Bytes, fields: Row): Recovery => ({ id, dueMs: capped(fields[4]), isBeyondVeto: fields[5] === true })
+
+function readJointKey(values: Values): JointKey | null {
+  const epoch = maybe(number, values.get('newestKey'))
+  if (epoch === null) return null
+  const [, , , commitments] = row(row(values.get('jointKey', u64(epoch)))[0])
+  return { epoch, point: bytes(row(commitments)[0]) }
+}
+
+/** Throws ProofError where the pid is not that of this key, or a permission is left out. */
+export function readAffairs(values: Values, pid: Bytes, account: Bytes): Affairs {
+  demand(equal(bytes(row(values.get('identity', pid))[2]), account), 'the affairs of somebody else')
+  const permissions = values.all('consent', pid).map(readPermission)
+  demand(permissions.length === (maybe(row, values.get('consentCount', pid))?.[0] ?? 0), 'a permission is left out')
+  const { height, provenMs } = values
+  const rules = row(values.get('rules'))
+  const guarded = maybe(row, values.get('guardianship', pid))
+  const pending = guarded && maybe(bytes, guarded[3])
+  return {
+    pid, height, provenMs, delayMinMs: capped(rules[8]), jointKey: readJointKey(values),
+    policy: rules[0] === 'all-normal' ? 'open' : rules[0] === 'basic-normal' ? 'treatment' : 'closed',
+    permissions: permissions.sort((a, b) => b.fromMs - a.fromMs),
+    proxies: values.all('proxy', pid).filter(([, , , ended]) => ended === null).map(readProxy).filter((one) => one.toMs > provenMs),
+    deletions: values.all('erasure').map(readDeletion).filter((one) => equal(one.pid, pid)).sort((a, b) => b.askedMs - a.askedMs),
+    guardianship: guarded && readGuardianship(guarded, provenMs),
+    recovery: pending && readRecovery(pending, row(values.get('recovery', pending))),
+  }
+}

@@ -1,0 +1,69 @@
+/** A patient's access log: lines that hash up to a proven head, so that none is missing (p2pledger/health/access/log.py). */
+
+import { type Bytes, demand, equal, hex } from './bytes'
+import { unpack } from './codec'
+import { tagged } from './crypto'
+import { type Row, bytes, maybe, number, row, text } from './rows'
+
+export interface Line {
+  number: number
+  timeMs: number
+  access: Bytes
+  person: Bytes | null
+  /** As the reader named it. */
+  organisation: Bytes
+  purpose: string
+  /** 0: allowed. */
+  decision: number
+  basis: string
+  consent: Bytes | null
+  records: number
+  /** The commitment to the written reason. */
+  reason: Bytes | null
+  /** Whether any validator reports that it released keys for it. */
+  isReleased: boolean
+}
+
+export interface LogParts { lines: readonly Bytes[]; releases: readonly Bytes[] }
+
+const START = new Uint8Array(32)
+const EMPTY: Row = [0, START, 0, START]
+
+/** As many lines as a head counts, page by page. `ask` gets a LogReply, which may be of a later checkpoint. */
+export async function wholeLog(head: Row | null, ask: (line: number, report: number) => Promise<Row>): Promise<LogParts> {
+  const [count, reported] = [number((head ?? EMPTY)[0]), number((head ?? EMPTY)[2])]
+  let lines: Bytes[] = []
+  let releases: Bytes[] = []
+  while (lines.length < count || releases.length < reported) {
+    const reply = await ask(lines.length + 1, releases.length + 1)
+    const before = Math.min(lines.length, count) + Math.min(releases.length, reported)
+    lines = lines.concat(row(reply[2]).map(bytes))
+    releases = releases.concat(row(reply[7]).map(bytes))
+    demand(Math.min(lines.length, count) + Math.min(releases.length, reported) > before, 'the list ends before the ledger says so')
+  }
+  return { lines: lines.slice(0, count), releases: releases.slice(0, reported) }
+}
+
+function chained(pid: Bytes, items: readonly Bytes[], purpose: string, [count, end]: Row): Row[] {
+  let previous: Bytes = START
+  const rows = items.map((item, at) => {
+    const line = row(unpack(item))
+    demand(equal(bytes(line[0]), pid) && line[1] === at + 1 && equal(bytes(line[2]), previous), `line ${at + 1} does not follow`)
+    previous = tagged(purpose, item)
+    return line
+  })
+  demand(rows.length === count && equal(previous, bytes(end)), 'the list ends elsewhere than the ledger says')
+  return rows
+}
+
+/** All lines up to a proven head: none is missing, added or changed. Throws ProofError. */
+export function checkLog(pid: Bytes, head: Row | null, log: LogParts): Line[] {
+  const reports = chained(pid, log.releases, 'p2pl/release-line/1', (head ?? EMPTY).slice(2))
+  const released = new Set(reports.map((report) => hex(bytes(report[5]))))
+  return chained(pid, log.lines, 'p2pl/log-line/1', head ?? EMPTY).map((line) => ({
+    number: number(line[1]), timeMs: number(line[4]), access: bytes(line[6]), person: maybe(bytes, line[8]),
+    organisation: bytes(line[9]), purpose: text(line[10]), decision: number(line[11]), basis: text(line[12]),
+    consent: maybe(bytes, line[13]), records: number(line[16]), reason: maybe(bytes, line[18]),
+    isReleased: released.has(hex(bytes(line[6]))),
+  }))
+}

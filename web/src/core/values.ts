@@ -1,0 +1,52 @@
+/** Values of one checkpoint with their proofs (p2pledger/network/bulk_read_api.py), and their keys (health/state_keys.py). */
+
+import { type Bytes, concat, demand, hex } from './bytes'
+import { type Value, unpack } from './codec'
+import { type Founding } from './founding'
+import { type Row, bytes, maybe, number, row } from './rows'
+import { checkValue } from './verify'
+
+const PREFIXES = {
+  organisation: 0x10, keyOwner: 0x12, identity: 0x13, rules: 0x15, batch: 0x20, consent: 0x30, consentCount: 0x32, proxy: 0x33,
+  access: 0x40, brokenGlass: 0x41, logHead: 0x50, jointKey: 0x74, newestKey: 0x75, guardianship: 0x80, recovery: 0x81, erasure: 0x88,
+}
+export type Kind = keyof typeof PREFIXES
+
+export const keyOf = (kind: Kind, ...parts: Bytes[]): Bytes => concat(Uint8Array.of(PREFIXES[kind]), ...parts)
+
+export class Values {
+  readonly height: number
+  /** No transaction has changed them up to this block time. */
+  readonly provenMs: number
+  readonly isCut: boolean
+  private readonly values = new Map<string, Value>()
+
+  /** From a ValuesReply; throws ProofError. */
+  constructor(founding: Founding, [height, values, anchor, isCut]: Row) {
+    this.height = number(height)
+    this.isCut = isCut === true
+    const headers = founding.headers(row(anchor))
+    demand(headers[0]!.height === height, 'a proof that does not begin at its checkpoint')
+    const root = headers.flatMap((header) => header.stateRoots).find((one) => one[0] === height)
+    demand(root !== undefined, `no state root of height ${height}`)
+    const busy = headers.findIndex((header, at) => at > 0 && !header.isEmpty)
+    this.provenMs = headers.at(busy < 0 ? -1 : busy - 1)!.timeMs
+    for (const [key, value, proof] of row(values).map(row)) {
+      checkValue(row(proof), bytes(key), maybe(bytes, value), bytes(root[1]))
+      this.values.set(hex(bytes(key)), value === null ? null : unpack(bytes(value)))
+    }
+  }
+
+  /** Null: proven to be absent. Throws ProofError where the answer leaves it out. */
+  get(kind: Kind, ...parts: Bytes[]): Value {
+    const found = this.values.get(hex(keyOf(kind, ...parts)))
+    demand(found !== undefined, `an answer without its ${kind}`)
+    return found
+  }
+
+  /** Those that the answer has under a prefix. That there are no others is not proven by this. */
+  all(kind: Kind, ...parts: Bytes[]): Row[] {
+    const prefix = hex(keyOf(kind, ...parts))
+    return [...this.values].filter(([key, value]) => key.startsWith(prefix) && value !== null).map(([, value]) => row(value))
+  }
+}

@@ -1,0 +1,66 @@
+/** From sealed records to their bytes, with the validators' shares (p2pledger/records/reader.py). */
+
+import { type Bytes, demand, equal, fail, u64 } from '../core/bytes'
+import { pack } from '../core/codec'
+import { Unavailable } from '../core/errors'
+import { type Persona } from '../core/keyring'
+import { type JointKey, openCapsule, openObject, readJointKey } from '../core/opening'
+import { commit } from '../core/operations'
+import { type OwnRecord } from '../core/records'
+import { type Row, bytes, number, row, text } from '../core/rows'
+import { type Ledger } from '../ledger'
+import { type Access } from './reading'
+
+/** Of capsules that are sealed to a one-time secret, which the pages cannot open. */
+const ONE_TIME = 0
+const RELEASE = 1
+const PORTION = 64
+const TRIES = 5
+const pause = (ms: number) => new Promise((done) => setTimeout(done, ms))
+
+/** By holder, one share per record. A node may be a block behind the one that has decided. */
+async function sharesOf(ledger: Ledger, reader: Persona, access: Access, records: Row[], key: JointKey) {
+  const openings = records.map(([ref, , capsule, epoch, proof]) => [row(ref)[0]!, proof!, epoch!, capsule!])
+  const request = [RELEASE, access.id, access.salt, access.scope, openings]
+  const shares = new Map<number, Bytes[]>()
+  for (let tried = 1; ; tried++) {
+    const failures = await ledger.askEach(reader, async (session) => {
+      const [, holder, , shareEpoch, some] = await session.call('shares', request)
+      if (shareEpoch === key.shareEpoch) shares.set(number(holder), row(some).map(bytes))
+    })
+    if (shares.size >= key.commitments.length) return shares
+    if (tried === TRIES) throw failures[0] ?? new Unavailable('too few validators')
+    await pause(300 * tried)
+  }
+}
+
+async function opened(chain: Bytes, access: Access, record: Row, key: JointKey, shares: Map<number, Bytes>): Promise<OwnRecord> {
+  const [ref, object, capsule, epoch, proof, salt, mediaType] = record
+  const [batch, index] = row(ref)
+  const [, commitment, , , , month] = row(row(proof)[0])
+  const label = ['record', chain, access.custodian, access.pid, batch!, index!, epoch!]
+  const context = [access.id, access.key]
+  const { contentKey } = openCapsule(key, bytes(capsule), label, context, access.secret, shares)
+  const bound = pack(['p2pl/record/1', ref!, access.pid, access.custodian])
+  const data = (await openObject(bytes(object), bound, () => contentKey)) ?? fail('a record that does not open')
+  demand(equal(commit(bytes(salt), text(mediaType), data), bytes(commitment)), 'a record that was changed')
+  return { batch: bytes(batch), index: number(index), mediaType: text(mediaType), data, month: number(month) }
+}
+
+/** One after the other, so that the first can be read at once. Throws Refused, Unavailable, ProofError. */
+export async function* openRecords(ledger: Ledger, reader: Persona, access: Access): AsyncGenerator<OwnRecord> {
+  for (const epoch of new Set(access.sealed.map((one) => number(one[3])))) {
+    if (epoch === ONE_TIME) continue
+    const [active] = await ledger.ask(reader, (session) => ledger.rows(session, 'jointKey', [u64(epoch)]))
+    const key = readJointKey(row(row(active)[0]))
+    const alike = access.sealed.filter((one) => one[3] === epoch)
+    for (let at = 0; at < alike.length; at += PORTION) {
+      const records = alike.slice(at, at + PORTION)
+      const shares = [...(await sharesOf(ledger, reader, access, records, key))]
+      for (const [place, record] of records.entries()) {
+        yield opened(ledger.chain, access, record, key, new Map(shares.map(([holder, some]) => [holder, some[place]!])))
+        await pause(0) // the screen stays alive
+      }
+    }
+  }
+}
