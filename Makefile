@@ -11,12 +11,15 @@ SCENARIO ?= standard
 HOURS ?= 1
 MINUTES ?= 2
 IN_FIREFOX ?= first_visit.py or patient.py or guardians.py or lies.py or breaks_the_glass or doctor_command
+SOURCES := p2pledger tests bench $(wildcard examples)
+# tests/browser imports Playwright, which only `make test-pages` installs.
+PYTEST = $(PY) -m pytest -q -n $(WORKERS) --dist loadfile tests --ignore=tests/browser
 
 # Tests start thousands of processes: each would compile the whole package anew.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help demo gateway test check lint types imports unit consent-reference process first-step renewals observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages test-pages requirements clean
+.PHONY: help demo gateway test test-fast test-full check format lint types imports unit consent-reference process first-step renewals observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages test-pages requirements clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | sort | expand -t 16
@@ -72,13 +75,23 @@ $(VENV)/.gateway: $(VENV)/.runtime requirements/gateway.txt
 gateway: $(VENV)/.gateway  ## a hospital's FHIR server behind the gateway, with requests to try
 	@$(PY) -m p2pledger gateway try $(GATEWAY_ARGS)
 
-test: check  ## lint, types, imports and every test that needs only Python
+test: lint types imports test-fast  ## before every commit: lint, types, import rules and the fast tests
 
-check: lint types imports unit simulate process
+test-fast: $(VENV)/.dev  ## the fast tests alone
+	$(PYTEST) --tier fast
+
+test-full: $(VENV)/.dev  ## the slow tests, the simulator and real node processes; run it after `make test`
+	$(PYTEST) --tier full
+
+check: test test-full  ## both of these: everything in the gate that needs only Python
+
+format: $(VENV)/.dev  ## sort imports and format the Python code
+	$(BIN)/ruff check --select I --fix $(SOURCES)
+	$(BIN)/ruff format $(SOURCES)
 
 lint: $(VENV)/.dev  ## ruff
-	$(BIN)/ruff check p2pledger tests bench
-	$(BIN)/ruff format --check p2pledger tests bench
+	$(BIN)/ruff check $(SOURCES)
+	$(BIN)/ruff format --check $(SOURCES)
 
 types: $(VENV)/.dev  ## mypy --strict
 	$(BIN)/mypy

@@ -16,7 +16,7 @@ from bench.gateway.programs import Program
 from p2pledger.demo.gateway import free_port
 from tests.hospital.readers import running
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.extended("hospital")]
 
 MANUAL = Path(__file__).parents[2] / "docs" / "gateway.md"
 MORE = """

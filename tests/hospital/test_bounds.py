@@ -11,7 +11,7 @@ from bench.gateway.clients import Ask, client
 from bench.gateway.day import Chart, Day
 from tests.hospital.readers import running
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.extended("hospital")]
 
 MIB = 1024 * 1024
 RESIDENT_MAX = 600 * MIB

@@ -6,7 +6,7 @@ import pytest
 
 from tests.hospital.readers import ward
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.extended("hospital")]
 TWO = ("overlay", "overlay")
 
 

@@ -29,7 +29,7 @@ from p2pledger.wallet.consents import Scope
 from p2pledger.wallet.keyring import Wallet
 from tests.system.test_timeline import consent, make_gateway, setup_of
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.extended("hospital")]
 STAND_IN, ALONE = "Hill Clinic", "River Clinic"
 NAMES = (A, B, STAND_IN, ALONE)
 TYPES = ("Encounter", "Observation", "Immunization", "DiagnosticReport", "Condition", "Procedure")

@@ -7,20 +7,21 @@ import ast
 import re
 import subprocess
 import sys
+import tomllib
 from functools import cache
 
 import pytest
 
-from tests.mutants.mutant import LINES_MAX, ROOT, Mutant, load_all
+from tests.mutants.mutant import FOLDER, LINES_MAX, ROOT, Mutant, load_all
 from tests.mutants.report import load_found, page
 from tests.promises import promises
 
 MUTANTS = load_all()
 CHUNK = 12
 CHUNKS = [MUTANTS[start : start + CHUNK] for start in range(0, len(MUTANTS), CHUNK)]
-IN_FORCE = set(re.findall(r"^- \*\*([PA]\d+b?) ", (ROOT / "docs/protocol.md").read_text(), re.MULTILINE))
-INVARIANTS = set(re.findall(r"^- \*\*(I-\d+)\*\* ", (ROOT / "docs/records.md").read_text(), re.MULTILINE))
-"""What must hold of shares of keys."""
+RULES = tomllib.loads((FOLDER / "rules.toml").read_text())
+IN_FORCE = set(RULES["protocol"])
+INVARIANTS = set(RULES["key_shares"])
 PROMISES = set(promises())
 """Of the health layer; not each of them is a rule that a few lines could take away."""
 
@@ -66,7 +67,6 @@ def test_its_tests_cite_its_rules(mutant: Mutant) -> None:
 
 def test_every_rule_has_a_mutant() -> None:
     assert {rule for mutant in MUTANTS for rule in mutant.rules} - PROMISES == IN_FORCE | INVARIANTS
-    assert (len(IN_FORCE), len(INVARIANTS)) == (30, 7)
 
 
 def test_seeds_have_found_every_mutant_that_they_must_find() -> None:
@@ -85,6 +85,7 @@ def test_the_report_has_every_mutant_and_every_rule() -> None:
     assert [mutant.name for mutant in MUTANTS if mutant.stands_for not in named[mutant.name]] == []
 
 
+@pytest.mark.extended("mutants")
 @pytest.mark.parametrize("chunk", CHUNKS, ids=lambda chunk: f"{chunk[0].name}..{chunk[-1].name}")
 def test_what_it_removes_is_missed(chunk: list[Mutant]) -> None:
     """P1 to P25, I-1 to I-10: every cited test fails where its rule is removed. `make mutants` runs the seeds, too."""

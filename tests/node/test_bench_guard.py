@@ -20,7 +20,7 @@ from bench.run import load_results
 from bench.summary import PointResult
 from p2pledger import NATIVE
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.extended("bench-guard")]
 
 VERIFY_SHARE_LEAST = 0.18
 """Share of the validators' processor time in signature checks. Measured: 0.33 on a quiet machine."""

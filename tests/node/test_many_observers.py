@@ -13,7 +13,7 @@ from p2pledger.primitives.ids import Height
 from tests.node.health import height, hospital, load, reaches
 from tests.node.observers import observe
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.extended("observers")]
 
 OBSERVERS, PLACES, AT_ONCE = 30, 6, 6
 

@@ -9,7 +9,7 @@ from p2pledger.consensus.anchor import check_receipt
 from p2pledger.demo.cluster import Cluster
 from tests.node.health import agree, height, hospital, load, quiet, receipt_at, until, votes_are_heard
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.extended("renewals")]
 WITHIN_S = 30.0
 """Once it runs, a node that has lost its journal says nothing until the chain is up to 68 heights further (P20)."""
 RECEIPTS = 70

@@ -19,7 +19,7 @@ from p2pledger.demo.gateway import free_port
 from tests.peers.conftest import BUILT, java
 from tests.unit.gateway.place import AUDIENCE, Place, ids, observation, place_in
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.extended("peers")]
 
 HERE = Path(__file__).parent
 OBSERVATIONS = 71

@@ -21,7 +21,7 @@ from tests.unit.gateway.test_export import finished, lines, ordered
 from tests.unit.gateway.test_subscription_store import subscribe
 from tests.unit.gateway.vaults import VaultPlace, finding, vault_place
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.extended("peers")]
 PROFILES = (Path(test_balp.__file__).parent / "balp", Path(__file__).parent / "pcf")
 PCF = "https://profiles.ihe.net/ITI/PCF/StructureDefinition/IHE.PCF.consentAdvanced"
 Found = dict[str, bytes]

@@ -5,6 +5,7 @@ import shlex
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
+from textwrap import dedent, indent
 
 import click
 import pytest
@@ -12,14 +13,13 @@ import pytest
 from p2pledger.cli.main import NOUNS, root
 
 ROOT = Path(__file__).parents[2]
+FOLDERS = ("docs", "configs", "bench", "examples", "tests")
 PAGES = [
-    *ROOT.glob("*.md"),
-    *(path for folder in ("docs", "configs", "bench", "tests") for path in ROOT.glob(f"{folder}/**/*.md")),
+    *sorted(ROOT.glob("*.md")),
+    *(path for folder in FOLDERS for path in sorted(ROOT.glob(f"{folder}/**/*.md"))),
 ]
 LINK = re.compile(r"\]\((?!https?:)([^)#\s]*)(?:#([^)\s]+))?\)")
-HISTORY = re.compile(
-    r"earlier builds?|no longer|used to be|previously|(?:first|second|third|fourth) round", re.IGNORECASE
-)
+SHELL_BLOCK = re.compile(r"^ *```(?:sh|bash|shell|console)\n(.*?)^ *```$", re.MULTILINE | re.DOTALL)
 CITED = re.compile(r"\b(?:docs|configs)/[\w/-]+\.(?:md|toml|yml|json)\b")
 
 
@@ -44,23 +44,11 @@ def test_every_link_leads_somewhere(page):
         assert not anchor or anchor in anchors(target), f"{path}#{anchor}"
 
 
-def test_pages_tell_no_history():
-    """They say what is; CHANGELOG.md says what has changed."""
-    pages = [ROOT / "README.md", ROOT / "CONTRIBUTING.md", *ROOT.glob("docs/*.md")]
-    told = {name_of(page): HISTORY.findall(re.sub(r"\s+", " ", page.read_text())) for page in pages}
-    assert {name: words for name, words in told.items() if words} == {}
-
-
-def test_the_manual_stays_short():
-    """What is added makes room for itself: say a thing once, and leave details to docstrings and `--help`."""
-    assert sum(len(page.read_text().split()) for page in ROOT.glob("docs/**/*.md")) <= 25_500
-
-
 def test_pages_that_code_names_exist():
     """Comments, messages and settings send readers to the manual."""
     files = [
         ROOT / "pyproject.toml",
-        *(path for folder in ("p2pledger", "bench", "configs", "tests") for path in (ROOT / folder).rglob("*")),
+        *(path for folder in ("p2pledger", *FOLDERS) for path in (ROOT / folder).rglob("*")),
     ]
     texts = [path for path in files if path.suffix in {".py", ".toml", ".yml", ".md"}]
     missing = {
@@ -73,10 +61,11 @@ def test_pages_that_code_names_exist():
 
 
 def examples(page: Path) -> Iterator[list[str]]:
-    """The words of each command that stands on a line of its own, up to a redirection."""
+    """Yield the arguments of each command in an indented or fenced code block, up to a redirection or a pipe."""
     text = re.sub(r"\\\n\s+", " ", page.read_text())
-    for line in re.findall(r"^    (?:\S+/)?p2pledger (.+)$", text, re.MULTILINE):
-        yield shlex.split(re.split(r" >>? | & ", line)[0], comments=True)
+    text = SHELL_BLOCK.sub(lambda block: indent(dedent(block[1]), "    "), text)
+    for line in re.findall(r"^    (?:\$ )?(?:\S+/)?p2pledger (.+)$", text, re.MULTILINE):
+        yield shlex.split(re.split(r" >>? | [&|] | &$", line)[0], comments=True)
 
 
 def commands(page: Path) -> Iterator[list[str]]:

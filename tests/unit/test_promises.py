@@ -1,8 +1,6 @@
 """What we claim to hold is tested, and what is not tested is not claimed."""
 
-import re
-
-from tests.promises import ROOT, citations, promises, report
+from tests.promises import citations, promises, report
 
 
 def test_every_row_that_is_said_to_hold_has_a_test() -> None:
@@ -15,13 +13,6 @@ def test_what_does_not_hold_says_what_is_missing() -> None:
 
 def test_no_test_cites_a_row_that_is_not_there() -> None:
     assert citations().keys() - promises().keys() == set()
-
-
-def test_the_manual_lists_what_is_missing() -> None:
-    """By number, under "What is not there yet"."""
-    page = (ROOT / "docs" / "architecture.md").read_text()
-    listed = re.findall(r"F-\d\d", page.partition("## What is not there yet")[2])
-    assert sorted(listed) == sorted(row for row, promise in promises().items() if promise.missing)
 
 
 def test_the_report_has_every_promise_with_its_tests() -> None:

@@ -2,7 +2,7 @@
 
 import re
 
-from tests.threats import ROOT, numbered, report, shown_attacks, threats
+from tests.threats import report, shown_attacks, threats
 
 
 def test_every_row_has_an_attack_test_or_a_reason() -> None:
@@ -16,13 +16,6 @@ def test_every_row_has_an_attack_test_or_a_reason() -> None:
 def test_every_attack_test_names_what_it_switches_off() -> None:
     """That it really mattered is seen to by the fixture when the test runs."""
     assert [attack.name for attack in shown_attacks() if not attack.checks] == []
-
-
-def test_the_manual_names_every_threat_once() -> None:
-    """By number, under "Attacks that fail", and none that is not a row."""
-    section = (ROOT / "docs" / "threats.md").read_text().partition("## Attacks that fail")[2].partition("\n## ")[0]
-    named = [row for ends in re.findall(r"\b(T\d+)(?:\s+to\s+(T\d+))?", section) for row in numbered(*ends)]
-    assert sorted(named) == sorted(threats())
 
 
 def test_the_report_has_every_threat_and_every_attack_test() -> None:

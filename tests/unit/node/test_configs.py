@@ -30,7 +30,7 @@ def test_pages_give_settings_with_their_defaults():
     """Where the manual says `section.key`, and a value behind it, that is what a node without a file does."""
     units = {"": 1, " MiB": 1024 * 1024, " s": 1}
     defaults, found = msgspec.to_builtins(Config()), 0
-    for page in (CONFIGS.parent / "docs").glob("*.md"):
+    for page in (CONFIGS.parent / "docs").rglob("*.md"):
         for section, key, value, unit in re.findall(r"`(\w+)\.(\w+)`, ([\d,]+)( MiB| s)?", page.read_text()):
             assert defaults[section][key] == int(value.strip(",").replace(",", "")) * units[unit], f"{section}.{key}"
             found += 1
