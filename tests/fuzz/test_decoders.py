@@ -10,6 +10,7 @@ RUNS = 4_000
 SEED = 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", decoders())
 def test_no_input_breaks_a_decoder(name: str) -> None:
     """Samples are taken, what once broke it is not, and thousands of changed ones do no harm."""

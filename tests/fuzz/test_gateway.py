@@ -5,6 +5,7 @@ from pathlib import Path
 from random import Random
 from urllib.parse import urlsplit
 
+import pytest
 import trio
 
 from tests import consents
@@ -27,6 +28,7 @@ ASKED = [
 SAID = [b"patient=ann&code=8867-4", consents.document("treatment"), b'{"resourceType":"Observation","id":"pulse"}', b""]
 
 
+@pytest.mark.slow
 async def test_no_request_is_answered_by_a_defect(tmp_path: Path) -> None:
     """400 of ours means that the request is wrong, 503 that something behind is away; 500 would be the gateway's."""
     random = Random("gateway 1")

@@ -3,6 +3,7 @@
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule, run_state_machine_as_test
@@ -165,6 +166,7 @@ class LedgerStores(RuleBasedStateMachine):
             self.folder.cleanup()
 
 
+@pytest.mark.slow
 def test_both_ledger_stores_agree() -> None:
     """Same answers, same content, same refusals in the same words; nothing committed is ever lost or changed."""
     run_state_machine_as_test(

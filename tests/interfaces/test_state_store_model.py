@@ -109,6 +109,7 @@ class StateStores(RuleBasedStateMachine):
             self.folder.cleanup()
 
 
+@pytest.mark.slow
 def test_stores_and_model_agree(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whatever is flushed, both stores show exactly that, and old snapshots do not move."""
     monkeypatch.setattr(write_buffer, "LEAVING_MAX", 3)  # so that flushes have parts

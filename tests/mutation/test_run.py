@@ -3,7 +3,11 @@
 import subprocess
 import sys
 
+import pytest
+
 from tests.mutation.mutants import ROOT
+
+pytestmark = pytest.mark.slow
 
 
 def campaign(*arguments: str) -> subprocess.CompletedProcess[str]:

@@ -30,6 +30,8 @@ from tests.unit.health.world import BERG, SEE, TAL, WALD, World
 from tests.unit.node.lone import Lone, lone_node
 from tests.unit.node.pruned import home_that_lived
 
+pytestmark = pytest.mark.slow
+
 BOTH = {1: one.RULES, 2: two.RULES}
 
 

@@ -2,6 +2,8 @@
 
 from typing import get_args
 
+import pytest
+
 from p2pledger.execution.evidence import ValidatorEvidence
 from p2pledger.health.registry import AnyOperation
 from p2pledger.primitives.errors import Code
@@ -30,6 +32,7 @@ NOT_OF_CONTRACTS = {
 """Refusals that no receipt has, and no decision about an access."""
 
 
+@pytest.mark.slow
 def test_every_block_of_the_release_comes_to_the_same_root() -> None:
     """The root is over all receipts, events and changes of the state."""
     assert reached("one", 1).total() > 1_000

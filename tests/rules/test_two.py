@@ -1,5 +1,7 @@
 """Rules 2 decide what they decided when their chains were recorded: these come to the same roots, block by block."""
 
+import pytest
+
 from p2pledger.execution.evidence import ValidatorEvidence
 from p2pledger.primitives.errors import Code
 from p2pledger.rules import two
@@ -12,6 +14,7 @@ NOW_OF_CONTRACTS = {Code.E_ERASED, Code.E_NO_SHARE}
 """Codes of the release that no contract of rules 1 gives."""
 
 
+@pytest.mark.slow
 def test_every_block_comes_to_the_same_root() -> None:
     """The root is over all receipts, events and changes of the state; each chain ends in the same state, too."""
     assert reached("two", 2).total() > 1_000

@@ -1,5 +1,7 @@
 """P18 from outside: who knows nothing but the genesis believes what a running chain's later members have signed."""
 
+import pytest
+
 from p2pledger.chain.epoch_config import Charters
 from p2pledger.chain.genesis import Parameters
 from p2pledger.consensus.anchor import Anchor, check_anchor
@@ -12,6 +14,7 @@ from p2pledger.sim.world import World
 PARAMETERS = Parameters(window=2, timeout_ms=300, timeout_cap_ms=2_400, checkpoint_interval=5)
 
 
+@pytest.mark.slow
 def test_every_certified_block_is_believed_by_the_members_of_its_epoch() -> None:
     """Four founders, of whom one stays, then none: passages come from a node's own ledger."""
     world = World(1, candidates=4, parameters=PARAMETERS)

@@ -5,6 +5,8 @@ import re
 from collections.abc import Iterator
 from importlib.resources import files
 
+import pytest
+
 from p2pledger.chain.transaction import parse, sign
 from p2pledger.custodian.ingest.seal import Origin, Prepared, prepare_bundle
 from p2pledger.primitives.codec import Record, encode
@@ -95,6 +97,7 @@ class Town:
         return b"\n".join(parts)
 
 
+@pytest.mark.slow
 def test_no_string_of_any_ingested_bundle_is_in_anything_that_nodes_keep() -> None:
     """F-29, I-15: ids are random, records are commitments, and no schema has a free-text field."""
     town = Town()

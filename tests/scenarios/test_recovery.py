@@ -182,6 +182,7 @@ def test_a_certificate_far_ahead_starts_block_sync(stage: Stage) -> None:
     assert stage.asked(do.SyncBlocks) == [do.SyncBlocks(certificate)]
 
 
+@pytest.mark.slow
 def test_a_node_that_was_away_catches_up_and_votes_again() -> None:
     """P21: ranges of certified blocks, then the normal case."""
     world = World(5)

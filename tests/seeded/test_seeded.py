@@ -6,6 +6,8 @@ import pytest
 
 from tests.seeded import blocks, counts, doors, duties, relays, solo, stores, successions
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("nodes", [4, 5, 7])
 @pytest.mark.parametrize(

@@ -22,6 +22,8 @@ from p2pledger.sim.node import BOUNDARIES
 from p2pledger.sim.plan import Plan, draw
 from tests.simulation.sampling import one_in
 
+pytestmark = pytest.mark.slow
+
 UNREACHED_BOUNDARIES = {"before a stop", "before an archive", "before the shelf", "before a state goes in"}
 """An honest node never stops itself, and no profile lets old blocks go (`test_retention.py`, `test_transfers.py`)."""
 CHUNKS = [(4, first, first + 25) for first in range(0, 1_000, 25)] + [

@@ -11,6 +11,8 @@ from p2pledger.health.medicines import stock
 from p2pledger.sim import InvariantBroken, draw, run_plan
 from tests.simulation.cheats import Cheats, Dispensers, LyingGateway, SwitchingSponsor
 
+pytestmark = pytest.mark.slow
+
 
 def reached(kind: type[Cheats], profile: str, seed: int) -> Counter[str]:
     workload = kind()

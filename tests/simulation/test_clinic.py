@@ -13,6 +13,8 @@ from p2pledger.sim import InvariantBroken, draw, run_plan
 from tests.simulation.clinic import Clinic
 from tests.simulation.sampling import one_in
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("first", one_in(4, range(0, 40, 5)))
 def test_consents_and_logs_hold_in_unkind_worlds(first: int) -> None:

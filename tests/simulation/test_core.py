@@ -16,6 +16,8 @@ from p2pledger.sim.core import recovery_bound_ms, run_seed
 from p2pledger.sim.core.signatures import Ed25519, Oracle
 from p2pledger.sim.faults import AIMS
 
+pytestmark = pytest.mark.slow
+
 REACHED = [
     "bad block",
     "blocks synced",

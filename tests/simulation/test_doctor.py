@@ -12,6 +12,8 @@ from p2pledger.client.node_survey import VISIT_S_MAX, visit_all
 from p2pledger.sim.whole.machine import Hazards, Machine
 from tests.simulation.ward import HOUR_MS, NAMED_S, Ward, running
 
+pytestmark = pytest.mark.slow
+
 
 async def diagnosis(ward: Ward, *asked: int) -> Diagnosis:
     async with ward.ledger(*(asked or (0,))) as ledger:

@@ -2,6 +2,8 @@
 
 from collections.abc import Iterable
 
+import pytest
+
 from p2pledger.chain.genesis import Parameters
 from p2pledger.consensus.journal import EvidenceRecord
 from p2pledger.consensus.messages import Prepare, Signed, same_statement, slot, statement
@@ -15,6 +17,8 @@ from p2pledger.primitives.ids import BlockHash, Epoch, Height, ValidatorId, View
 from p2pledger.sim.adversaries import Adversary, Equivocator, Silent
 from p2pledger.sim.consortium import WALL_START_MS, found
 from p2pledger.sim.world import World
+
+pytestmark = pytest.mark.slow
 
 
 def test_an_equivocator_is_in_the_journal_of_those_who_saw_it_also_after_a_restart() -> None:

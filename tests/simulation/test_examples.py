@@ -3,6 +3,10 @@
 import re
 from pathlib import Path
 
+import pytest
+
+pytestmark = pytest.mark.slow
+
 pytest_plugins = ["p2pledger.sim.pytest_plugin"]
 
 PAGE = Path(__file__).parents[2] / "docs" / "testing.md"

@@ -23,6 +23,8 @@ from p2pledger.sim.workload import Workload
 from p2pledger.sim.world import World
 from tests.simulation.clinic import Clinic
 
+pytestmark = pytest.mark.slow
+
 PERIODS = Periods(notice_ms=300, own_ms=1_000)
 PARAMETERS = Parameters(window=2, timeout_ms=300, timeout_cap_ms=2_400, checkpoint_interval=5)
 

@@ -10,6 +10,8 @@ from p2pledger.sim.adversaries import Junker
 from p2pledger.sim.world import World
 from tests.attack import Without
 
+pytestmark = pytest.mark.slow
+
 JUNKER = 3
 FILL_MS = 700
 """The junk of three turns, which takes the room away."""

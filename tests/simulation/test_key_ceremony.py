@@ -22,6 +22,8 @@ from p2pledger.threshold.participant import Participant
 from p2pledger.threshold.shamir import combine
 from tests.simulation.clinic import Clinic
 
+pytestmark = pytest.mark.slow
+
 
 class KeyCeremonies(Workload):
     """At each turn some validator's node says what it owes, by what it has executed itself; then keys are refreshed."""

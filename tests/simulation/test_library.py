@@ -20,6 +20,8 @@ from p2pledger.sim.shrink import shrunk
 from p2pledger.sim.strategies import fault_plans
 from p2pledger.state.view import StateView
 
+pytestmark = pytest.mark.slow
+
 QUICK = settings(max_examples=25, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 
 

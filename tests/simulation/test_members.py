@@ -2,9 +2,13 @@
 
 from collections import Counter
 
+import pytest
+
 from p2pledger.sim import members
 from p2pledger.sim.plan import Plan, draw
 from tests.seeded.membership import CAMPAIGN, NODES, run_seed
+
+pytestmark = pytest.mark.slow
 
 SITUATIONS = ("epoch_entered", "members changed", "new rules", "copy", "crash")
 

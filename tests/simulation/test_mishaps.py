@@ -9,6 +9,8 @@ from p2pledger.sim.plan import Plan, draw
 from tests.mutants.mutant import load_all
 from tests.seeded.lives import CAMPAIGN, NODES, profile_of, run_seed
 
+pytestmark = pytest.mark.slow
+
 SITUATIONS = {
     "clocks": [f"clock step{where}, {who}" for where in ("", " at a restart") for who in ("alone", "together")],
     "pauses": ["pause", "pause beyond the timeout"],

@@ -25,6 +25,8 @@ from p2pledger.sim.whole.nodes import Trouble, draw, run_seed, run_trouble
 from p2pledger.storage.ledger import LmdbLedgerStore
 from tests.simulation.sampling import one_in
 
+pytestmark = pytest.mark.slow
+
 CHUNK = 10
 
 

@@ -10,6 +10,8 @@ from p2pledger.sim.members import adopt
 from tests.simulation.observed import Mute, ObservedWorld, Surrounder
 from tests.simulation.test_transfers import prune
 
+pytestmark = pytest.mark.slow
+
 PARAMETERS = Parameters(timeout_ms=300, timeout_cap_ms=2_400, heartbeat_ms=1_000)
 OBSERVERS = 16
 LIARS = (Surrounder, Mute, SyncPoisoner)

@@ -5,6 +5,8 @@ import pytest
 from p2pledger.chain.genesis import Parameters
 from p2pledger.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 SPAN_MS = 30_000
 
 

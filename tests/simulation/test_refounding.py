@@ -5,6 +5,8 @@ import sys
 
 import pytest
 
+pytestmark = pytest.mark.slow
+
 
 def told(program: str, seed: int) -> str:
     """What it prints; the same command replays the seed."""

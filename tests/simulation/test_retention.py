@@ -25,6 +25,8 @@ from p2pledger.storage.archives import archives_in
 from tests.simulation.test_transfers import AWAY, lives
 from tests.simulation.ward import Ward, running
 
+pytestmark = pytest.mark.slow
+
 PARAMETERS = Parameters(timeout_ms=300, timeout_cap_ms=2_400, checkpoint_interval=10, window=4)
 HASTY = Retention(age_ms=2_000)
 

@@ -12,6 +12,8 @@ from p2pledger.sim.faults import Faults
 from p2pledger.sim.node import SimNode
 from p2pledger.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 START_MS = 1_000
 
 

@@ -21,6 +21,8 @@ from p2pledger.sim.whole import determinism
 from p2pledger.sim.whole.member_clients import MemberClients, _issue
 from p2pledger.sim.whole.nodes import Nodes, Trouble, _fast_folder
 
+pytestmark = pytest.mark.slow
+
 ROUNDS = 6
 
 

@@ -5,6 +5,8 @@ import pytest
 from p2pledger.sim.campaign import run_seed
 from p2pledger.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("n", range(1, 11))
 def test_small_consortia_survive_the_unkind_network(n: int) -> None:

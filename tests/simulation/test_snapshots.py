@@ -4,10 +4,13 @@ import io
 import shutil
 from pathlib import Path
 
+import pytest
 import trio
 
 from p2pledger.node.maintenance import snapshot
 from tests.simulation.test_watch import Ward, running
+
+pytestmark = pytest.mark.slow
 
 
 def test_an_old_copy_is_found_out_after_a_snapshot_as_well(tmp_path: Path) -> None:

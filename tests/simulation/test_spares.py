@@ -6,6 +6,8 @@ import pytest
 
 from p2pledger.sim.core.standby import run_seed
 
+pytestmark = pytest.mark.slow
+
 REACHED = [
     "blocks synced",
     "crash during recovery",

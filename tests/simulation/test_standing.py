@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import pytest
 import trio
 
 from p2pledger.client.verify import proven_state
@@ -9,6 +10,8 @@ from p2pledger.execution.keys import caught
 from p2pledger.network.api import GetState, StateReply
 from p2pledger.network.clients import Session
 from tests.simulation.ward import NAMED_S, Ward, running
+
+pytestmark = pytest.mark.slow
 
 
 def test_state_is_proven_where_the_quorum_is_lost_just_after_a_checkpoint(tmp_path: Path) -> None:

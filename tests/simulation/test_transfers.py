@@ -27,6 +27,8 @@ from p2pledger.sim.members import adopt
 from p2pledger.sim.node import SimNode
 from p2pledger.sim.world import World
 
+pytestmark = pytest.mark.slow
+
 AWAY, LIAR = 3, 1
 STEP_MS = 200
 PARAMETERS = Parameters(timeout_ms=300, timeout_cap_ms=2_400, checkpoint_interval=10)

@@ -11,6 +11,8 @@ import pytest
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.twins import Round, Scenario, count, draw, enumerate_scenarios, partitions, run_scenario
 
+pytestmark = pytest.mark.slow
+
 ALONE: tuple[int, ...] = (0, 0, 1, 1, 2)
 TOGETHER: tuple[int, ...] = (0, 0, 0, 0, 0)
 

@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import pytest
 import trio
 from msgspec.structs import replace
 from structlog.testing import capture_logs
@@ -18,6 +19,8 @@ from p2pledger.threshold.capsule import Label
 from p2pledger.threshold.key_release import AccessContext
 from tests.alerts import shows
 from tests.simulation.ward import HEALED_S, HOUR_MS, NAMED_S, Ward, running, troubles
+
+pytestmark = pytest.mark.slow
 
 CLOCKS = {ProblemKind.CLOCK_OFF, ProblemKind.CLOCK_SET, ProblemKind.MEMBER_CLOCK_OFF, ProblemKind.CHAIN_TIME_AHEAD}
 

@@ -51,6 +51,7 @@ CAN: dict[str, set[str]] = {
 """What each key alone is for, written down by hand; everything else must be refused."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [kind.name for kind in KINDS])
 def test_what_a_key_alone_can_do(kind: str) -> None:
     """F-22: exactly this."""

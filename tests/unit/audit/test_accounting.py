@@ -243,6 +243,7 @@ def test_the_page_shows_what_was_accounted_and_no_markup_of_others() -> None:
         assert words in shown
 
 
+@pytest.mark.slow
 def test_the_pdf_is_one_with_the_same_text() -> None:
     """Pages, title; the same bytes for the same log, so that two who made it can compare."""
     rows = rows_of(*(legal(f"access {n}", purpose="HLEGAL" if n % 2 else "PUBHLTH") for n in range(4)))

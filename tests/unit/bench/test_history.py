@@ -28,6 +28,7 @@ def town_of(cluster: Cluster) -> Town:
     return Town(cluster.founding, wallets, 5, 8, 7, cluster.founding.header.time_ms)
 
 
+@pytest.mark.slow
 def test_every_home_holds_the_same_chain_with_everything_that_a_resync_checks(cluster: Cluster) -> None:
     """Certificates, signatures, roots and the state of a fresh execution; nothing is left to execute at a start."""
     town, homes = town_of(cluster), list(cluster.homes.values())

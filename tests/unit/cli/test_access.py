@@ -117,6 +117,7 @@ def test_lines_after_the_checkpoint_are_marked(town, asked, card, patient, monke
     assert "1 newer line is" in shown.stderr
 
 
+@pytest.mark.slow
 def test_a_sealed_wallet_asks_once(town):
     """One passphrase for who asks and about whom."""
     run("wallet", "init", town.file("sealed.wallet"), input="x\nx\n")

@@ -49,6 +49,7 @@ def test_fhir_is_a_bundle_of_audit_events(town, papers):
     assert "physician" in [agent["who"].get("display") for agent in bundle["entry"][0]["resource"]["agent"]]
 
 
+@pytest.mark.slow
 def test_html_and_pdf_account_for_disclosures(town, papers):
     """From the patient's wallet, and from the custodian's home."""
     page = export(town, "html", "--card", papers[0]).read_text()

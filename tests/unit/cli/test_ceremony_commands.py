@@ -166,6 +166,7 @@ def test_a_broken_home_is_bad_configuration(run, tmp_path, break_it):
     assert message.count("\n") == 1
 
 
+@pytest.mark.slow
 def test_a_home_is_checked_beside_its_node_and_left_as_it_is(run, tmp_path):
     """Another process holds the home; a check is no second node."""
     run("consortium", "create", tmp_path, "--members", "1", "--base-port", "0")

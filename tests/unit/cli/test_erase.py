@@ -9,6 +9,8 @@ import pytest
 from p2pledger.storage.home_lock import exclusive_lock
 from tests.unit.cli.town import NAMES, Town, run, said
 
+pytestmark = pytest.mark.slow
+
 BUNDLES = files("p2pledger.samples") / "bundles"
 BUNDLE = next(path for path in BUNDLES.iterdir() if path.name.startswith("Fidel_Bins"))
 

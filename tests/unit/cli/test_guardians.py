@@ -11,7 +11,7 @@ from tests.unit.cli.town import NAMES, Town, run, said
 from tests.unit.health.world import DAY_MS
 
 PEOPLE = ("aunt", "brother", "cousin")
-pytestmark = pytest.mark.usefixtures("family")
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("family")]
 
 
 @pytest.fixture(scope="module")

@@ -10,6 +10,8 @@ from p2pledger.i18n import LANGUAGES, Language
 from tests.unit.cli.test_guardians import DAY_MS, approved, card, family, owner
 from tests.unit.cli.town import NAMES, Town, run, said
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["family"]
 BUNDLE = next(one for one in (files("p2pledger.samples") / "bundles").iterdir() if one.name.startswith("Fidel_Bins"))
 

@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from p2pledger.client.drafts import Draft
 from p2pledger.health.identity.directory import OrganisationRegister
 from p2pledger.health.identity.membership import OrganisationSuspend
@@ -12,6 +14,7 @@ from tests.unit.cli.town import NAMES, HomesChain, Town, run, said, served
 from tests.unit.execution.ledger import hash32, id16
 
 
+@pytest.mark.slow
 def test_patients_and_members_go_on(town, patient):
     """A wallet and a home of the founding; their files verify with nothing but the chain id."""
     person = town.as_person("patient.wallet")
@@ -80,6 +83,7 @@ def test_an_organisation_that_joined_later_is_typed_and_shown_by_name(town, pati
     assert "Hill Clinic" in said(run("consent", "grant", "--actor", "organisation:Hull", *wants[2:], *person, expect=2))
 
 
+@pytest.mark.slow
 def test_a_patient_of_an_organisation_that_joined_later(town):
     """No wallet command leaves it out: whoever lost a phrase would lose that chart."""
     clinic = joins_later(town)

@@ -50,6 +50,7 @@ def test_doctor_tells_which_proposal_waits_for_whose_vote(governed: Town) -> Non
     assert "'p2pledger proposals agree 1'" in run("doctor", *governed.as_organisation()).stdout
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("word", ["remove", "suspend"])
 def test_a_member_is_removed_by_the_others(governed: Town, word: str) -> None:
     """Each step says what comes next and who is missing."""
@@ -70,6 +71,7 @@ def test_a_member_is_removed_by_the_others(governed: Town, word: str) -> None:
     assert shown(governed, "proposals", "list") == []
 
 
+@pytest.mark.slow
 def test_a_new_member_is_admitted_by_its_card(governed: Town) -> None:
     """The card is that of 'member init'; the notice has a date."""
     card = governed.folder / "card.json"
@@ -121,6 +123,7 @@ def test_a_burnt_machine_is_replaced_without_a_vote(governed: Town) -> None:
     assert row["change"] == f"new keys for {AGENCY}"
 
 
+@pytest.mark.slow
 def test_parameters_and_rules_are_proposed_in_words(governed: Town) -> None:
     """What stays is not named; nonsense is told before anybody votes."""
     run("members", "parameters", "timeout_ms=2000", *governed.as_organisation())
@@ -138,6 +141,7 @@ def test_a_seat_is_given_up_without_a_vote(governed: Town) -> None:
     assert "nobody votes on this" in done.stderr
 
 
+@pytest.mark.slow
 def test_a_proposal_that_another_has_overtaken_waits_for_nothing(governed: Town) -> None:
     """The member whom the others remove has left by itself."""
     run("members", "remove", AGENCY, *governed.as_organisation())

@@ -7,7 +7,11 @@ import sys
 import textwrap
 from pathlib import Path
 
+import pytest
+
 from tests.unit.cli.town import NAMES, run
+
+pytestmark = pytest.mark.slow
 
 README = Path(__file__).parents[3] / "README.md"
 

@@ -22,6 +22,8 @@ from p2pledger.wallet.keyring import Custodian
 from tests.unit.cli.test_record import BUNDLE, INGEST
 from tests.unit.cli.town import NAMES, Town, run, said, town_in
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def town(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Town]:

@@ -63,6 +63,7 @@ def test_wrong_words_restore_nothing(town: Town) -> None:
     assert "does not know these keys" in shown.stderr
 
 
+@pytest.mark.slow
 def test_rotating_goes_on_after_a_crash(
     town: Town, two_places: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -106,6 +107,7 @@ def test_a_rotated_wallet_comes_back_from_its_new_words(town: Town, two_places: 
     assert "newer phrase has replaced them" in shown.stderr
 
 
+@pytest.mark.slow
 def test_both_phrases_of_an_unfinished_rotation_restore_its_middle(town: Town, monkeypatch: pytest.MonkeyPatch) -> None:
     """The machine is lost between two organisations: new words and old words together go on from there."""
     run("wallet", "init", town.file("eve"), "--no-passphrase")
@@ -149,6 +151,7 @@ def test_nothing_is_rotated_before_the_words_are_on_paper(town: Town, two_places
     assert "at no organisation" in said(run("wallet", "rotate", *as_owner(town, "nobody"), "--yes", expect=2))
 
 
+@pytest.mark.slow
 def test_who_may_see_what_until_when_and_one_step_back(town: Town, two_places: dict[str, str], doctor: str) -> None:
     """F-75: one list over both hospitals, oldest first; taken back by its number, and only once."""
     for name, purpose in ((NAMES[0], "TREAT"), (NAMES[1], "HPAYMT")):
@@ -198,6 +201,7 @@ def test_the_views_are_commands_of_the_wallet() -> None:
     assert {"who", "consents", "log", "revoke"} <= set(cli_wallet.wallet.commands)
 
 
+@pytest.mark.slow
 def test_a_stolen_key_is_revoked_and_replaced(town: Town) -> None:
     """F-22: the employer ends it; the person comes back under the same id with a new wallet that both sign for."""
     did = town.enrol("nurse.wallet", "practitioner", NAMES[1])
@@ -224,6 +228,7 @@ def test_a_stolen_key_is_revoked_and_replaced(town: Town) -> None:
     assert ["revokedAtHeight" in method for method in document["verificationMethod"]] == [True, False]
 
 
+@pytest.mark.slow
 def test_a_credential_is_issued_presented_and_verified(town: Town) -> None:
     """F-21: from the employer's home to another hospital's desk; withdrawn, it is refused there."""
     did = town.enrol("pharmacist.wallet", "practitioner", NAMES[1])

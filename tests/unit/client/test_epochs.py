@@ -76,6 +76,7 @@ async def test_nobody_asks_for_passages_while_the_members_stay(tmp_path: Path) -
     assert node.passages_asked == 0 and not [*tmp_path.iterdir()]
 
 
+@pytest.mark.slow
 async def test_what_was_learnt_is_kept_and_what_was_lost_is_learnt_again(tmp_path: Path) -> None:
     chain, file = lived(3), tmp_path / "passages"
     node = HonestNode(chain)

@@ -1,5 +1,6 @@
 """The tally against a model that keeps everything."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -36,6 +37,7 @@ def test_it_counts_distinct_validators_and_keeps_two_votes_of_each(votes: list[t
     assert len(tally) == sum(len(kept) for kept in model.values())
 
 
+@pytest.mark.slow
 @given(VOTES, st.randoms(use_true_random=False))
 def test_the_order_of_agreeing_votes_does_not_matter(votes: list[tuple[int, int, bytes, int]], chance: object) -> None:
     single = {(view, height, author): (view, height, block, author) for view, height, block, author in votes}

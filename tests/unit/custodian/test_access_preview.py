@@ -22,6 +22,8 @@ from tests.unit.execution.ledger import id16
 from tests.unit.fhir.samples import bundle
 from tests.unit.health.world import BERG, DAY_MS, NURSE, PATIENT, PID
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def house(tmp_path: Path) -> House:

@@ -14,6 +14,7 @@ from tests.unit.custodian.stage import PARTNER, STRANGER, House
 from tests.unit.health.world import NOTES, PID
 
 
+@pytest.mark.slow
 async def test_partners_hand_in_the_reason_that_the_chain_has_once_and_read_none(tmp_path: Path) -> None:
     tmp_path.chmod(0o700)
     house, salt = House(Ward(tmp_path), tmp_path), bytes(SALT_BYTES)

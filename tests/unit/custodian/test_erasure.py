@@ -43,6 +43,8 @@ from tests.unit.execution.ledger import hash32, id16
 from tests.unit.fhir.samples import bundle
 from tests.unit.health.world import BERG, PATIENT, PID, TAL, World
 
+pytestmark = pytest.mark.slow
+
 PATIENT_BOX = BoxKey(sha256(b"patient's box"))
 CUSTODIAN = Custodian.of_box_seed(id16("Berg"), sha256(b"custodian's box"))
 WHO = Patient(PID, PATIENT_BOX.public)

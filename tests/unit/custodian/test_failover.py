@@ -31,6 +31,8 @@ from tests.unit.custodian.stage import HOST, PARTNER, STRANGER, VAULT, House
 from tests.unit.execution.ledger import id16, key
 from tests.unit.health.world import PATIENT, PID
 
+pytestmark = pytest.mark.slow
+
 TAL, ALLERGIES = key("vault of Tal"), 7
 
 

@@ -372,6 +372,7 @@ def test_an_interrupted_batch_is_not_there_and_can_be_taken_in_again(tmp_path: P
     assert vault.open_record(RecordRef(batch_id, 0), prepared.operation.root)
 
 
+@pytest.mark.slow
 def test_a_bulk_export_becomes_one_batch_for_each_patient() -> None:
     """Thirteen patients; organisations, locations and practitioners belong to nobody's batch."""
     known: dict[str, Patient] = {}
@@ -416,6 +417,7 @@ KEY, _ = shared_key(4)
 CAPSULES = Capsules.to_key(KEY.key, ChainId(b"c" * 32))
 
 
+@pytest.mark.slow
 def test_with_a_joint_key_each_record_has_a_capsule_of_its_own_content_key() -> None:
     """F-09: what t validators open is the key of this record and of no other; custodian and patient still open all."""
     prepared = prepare_bundle(bundle("Fidel_Bins"), dataclasses.replace(ORIGIN, capsules=CAPSULES), PATIENT)
@@ -433,6 +435,7 @@ def test_with_a_joint_key_each_record_has_a_capsule_of_its_own_content_key() -> 
     assert open_record(prepared.objects[manifest.entries[0].object], manifest.ref(0), manifest, PATIENT_BOX)
 
 
+@pytest.mark.slow
 def test_the_vault_gives_what_a_reader_needs_of_a_record(tmp_path: Path) -> None:
     prepared = prepare_bundle(bundle("Fidel_Bins"), dataclasses.replace(ORIGIN, capsules=CAPSULES), PATIENT)
     vault = Vault(tmp_path / "vault", CUSTODIAN.box)

@@ -12,6 +12,8 @@ from tests.unit.client.nodes import HonestNode, client_of
 from tests.unit.client.readers import PATIENT_BOX, Ward
 from tests.unit.health.world import PATIENT, PID
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def ward(tmp_path_factory: pytest.TempPathFactory) -> Ward:

@@ -14,6 +14,8 @@ from tests.unit.client.readers import PHYSICIAN, Ward
 from tests.unit.custodian.stage import House
 from tests.unit.health.world import PID
 
+pytestmark = pytest.mark.slow
+
 ANN = ("ann", PID)
 
 

@@ -16,6 +16,8 @@ from p2pledger.wallet.keyring import Patient
 from tests.unit.custodian.test_erasure import CUSTODIAN, GONE, WHO, Case, case, check_erased, prepared
 from tests.unit.vault.stage import Holder, replicas
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["case", "prepared"]
 OBJECTS = 2 * 182
 

@@ -160,6 +160,7 @@ def test_a_page_of_a_search_says_that_there_are_more(tmp_path: Path) -> None:
     assert list(read(tmp_path, *pages(2)).missing_pages()) == []
 
 
+@pytest.mark.slow
 def test_a_file_gives_the_batch_that_release_0_1_0_made_of_it(tmp_path: Path) -> None:
     """So what it took in is not taken in again, be the file packed or saved in another encoding meanwhile."""
     data = bundle("Fidel_Bins")

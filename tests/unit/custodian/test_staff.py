@@ -23,6 +23,8 @@ from tests.unit.custodian.stage import House
 from tests.unit.execution.ledger import id16
 from tests.unit.health.world import BERG, DAY_MS, NOTES, PID
 
+pytestmark = pytest.mark.slow
+
 ANNA, BEA = (Wallet(bytes([number]) * 32).at(id16("Berg")) for number in (1, 2))
 
 

@@ -2,6 +2,7 @@
 
 from functools import cache
 
+import pytest
 from msgspec.structs import replace
 
 from p2pledger.chain.batch import batch_id, parse_batch, seal
@@ -19,6 +20,8 @@ from p2pledger.primitives.limits import CHECKPOINT_TRANSACTIONS
 from p2pledger.sim.application import Put, RegisterApplication
 from p2pledger.sim.consortium import WALL_START_MS, found
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
+
+pytestmark = pytest.mark.slow
 
 CONSORTIUM = found(4, Parameters())
 FOUNDING = CONSORTIUM.founding

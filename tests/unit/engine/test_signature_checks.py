@@ -89,6 +89,7 @@ def test_rules_that_nobody_here_knows_are_left_to_the_engine() -> None:
     assert checker.submitted([transaction(HONEST)]) == [None]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_a_member_that_seals_odd_signatures_while_rules_change_holds_up_nobody(seed: int) -> None:
     """P23: those who are behind call it a liar, and only it; once they have the new rules, they take the same bytes."""

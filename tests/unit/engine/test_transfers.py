@@ -28,6 +28,8 @@ from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 from tests.attack import Without
 from tests.unit.engine.neighbours import STEP_MS, TIP, Change, Neighbour, Street, empty_ledger, ledger_with
 
+pytestmark = pytest.mark.slow
+
 PRUNED = TIP // 2 - 5
 LATE = 3
 

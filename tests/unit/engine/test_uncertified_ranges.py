@@ -1,5 +1,6 @@
 """P21: a question for blocks in a long stretch without certificates costs no more than any other."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -35,6 +36,7 @@ def test_no_stretch_is_read_twice() -> None:
     assert ledger.reads <= TIP + len(starts)
 
 
+@pytest.mark.slow
 @given(
     st.sets(st.integers(1, TIP), max_size=4),
     st.lists(st.tuples(st.integers(1, TIP + 1), st.booleans(), st.booleans()), max_size=20),

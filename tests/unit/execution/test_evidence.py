@@ -138,6 +138,7 @@ statements = st.one_of(
 )
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(st.lists(statements, min_size=1), st.lists(statements, min_size=2, max_size=4), st.data())
 def test_an_honest_validator_cannot_be_framed(

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -13,6 +14,8 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code
 from tests.unit.execution.ledger import id16
 from tests.unit.execution.members import NAMES, Members, newcomer, validator
+
+pytestmark = pytest.mark.slow
 
 Step = tuple[int, int, bool, set[int], set[int], int, bool]
 MEMBER, SOME = st.integers(0, 6), st.sets(st.integers(0, 6), max_size=7)

@@ -54,6 +54,7 @@ _JSON = st.recursive(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(st.lists(_JSON, min_size=1, max_size=4), st.sampled_from([None, 1, "\t"]), st.booleans(), _JSON)
 def test_spans_agree_with_the_parser(

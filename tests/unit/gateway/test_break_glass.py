@@ -55,6 +55,7 @@ async def test_whether_it_can_be_broken_tells_nothing_of_a_patient(ward: Place) 
         assert known.json()["issue"][0]["code"] == code
 
 
+@pytest.mark.slow
 async def test_glass_that_holds_tells_nothing_of_a_hidden_record(ward: Place) -> None:
     """Nor do refusals that say how it can be broken, nor the log that an auditor sees."""
     (ward.folder / "staff.csv").open("a").write("audit,auditor,,\n")

@@ -5,11 +5,14 @@ from typing import Any
 from urllib.parse import urlencode
 
 import httpx2
+import pytest
 import trio
 
 from p2pledger.gateway.r4 import OVERLAY
 from tests.unit.gateway.place import Place
 from tests.unit.gateway.vaults import vault_place
+
+pytestmark = pytest.mark.slow
 
 INTERACTIONS = {
     "read": ("GET", "/x", 200),

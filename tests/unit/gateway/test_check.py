@@ -3,11 +3,13 @@
 import json
 import sys
 
+import pytest
 import trio
 
 from tests.unit.gateway.place import Place
 
 
+@pytest.mark.slow
 async def test_check_names_what_is_wrong(place: Place) -> None:
     """With the setting that leads there; status 1 unless all is well."""
     settings = place.folder / "gateway.toml"

@@ -10,6 +10,8 @@ from p2pledger.client.drafts import Draft
 from tests.consents import KINDS, actors, also, consent, data, deny, labels, permit, purposes
 from tests.unit.gateway.place import Place, ids, observation
 
+pytestmark = pytest.mark.slow
+
 SCOPE = "patient/*.cruds"
 
 

@@ -58,6 +58,7 @@ async def test_without_a_quorum_the_office_opens_it_and_the_log_has_it_later(war
     assert [(line.purpose, line.decision) for line in ward.log("ann")] == [("BTG", Code.OK)] * 2
 
 
+@pytest.mark.slow
 async def test_two_at_the_same_time_get_an_entry_each(ward: Place) -> None:
     """None of them is lost."""
     await summary(ward)

@@ -35,6 +35,7 @@ async def lines(place: Place, file: dict[str, Any]) -> list[dict[str, Any]]:
     return found
 
 
+@pytest.mark.slow
 async def test_an_export_has_what_the_reader_may_see_after_the_chain_has_logged_it(place: Place) -> None:
     """One file for each type; nobody else has it, nor a token for less."""
     place.patient("ann", observation("pulse"), observation("hiv", "75622-1"))
@@ -52,6 +53,7 @@ async def test_an_export_has_what_the_reader_may_see_after_the_chain_has_logged_
     assert sealed and b"pulse" not in sealed
 
 
+@pytest.mark.slow
 async def test_an_export_of_several_patients_says_whose_records_are_missing(place: Place) -> None:
     """Closed charts and unknown patients look the same; where nothing may be seen there is no export."""
     place.patient("ann", observation("pulse"))
@@ -85,6 +87,7 @@ async def test_what_cannot_be_exported_is_refused_at_once(place: Place) -> None:
         assert (answer.status_code, answer.json()["resourceType"]) == (status, "OperationOutcome"), path
 
 
+@pytest.mark.slow
 async def test_without_a_quorum_nothing_is_exported(place: Place) -> None:
     """Care goes on by the journal then; a bulk of records waits."""
     place.patient("ann", observation("pulse"))
@@ -94,6 +97,7 @@ async def test_without_a_quorum_nothing_is_exported(place: Place) -> None:
     assert (await finished(place, await place.get("Patient/ann/$export"))).status_code == 503
 
 
+@pytest.mark.slow
 async def test_an_export_can_be_deleted(place: Place) -> None:
     place.patient("ann", observation("pulse"))
     place.consent("ann")

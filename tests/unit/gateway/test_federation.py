@@ -14,6 +14,8 @@ from tests.unit.gateway.next_door import NextDoor, next_door
 from tests.unit.gateway.place import Place, ids, observation
 from tests.unit.gateway.test_overlay import HIV, shown
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 async def door(place: Place) -> AsyncIterator[NextDoor]:

@@ -5,9 +5,13 @@ from collections import Counter
 from pathlib import Path
 from typing import Any
 
+import pytest
+
 from tests.consents import consent, data, permit
 from tests.unit.gateway.test_overlay import HIV, shown
 from tests.unit.gateway.vaults import ANN, finding, vault_place
+
+pytestmark = pytest.mark.slow
 
 VIRUS = {"reference": "Observation/virus"}
 LABORATORYS = {"identifier": {"system": "urn:laboratory", "value": "7"}}

@@ -26,6 +26,7 @@ async def test_what_is_not_served_is_said_in_fhir(place: Place, path: str, statu
     assert (answer.status_code, answer.json()["resourceType"]) == (status, "OperationOutcome")
 
 
+@pytest.mark.slow
 async def test_unknown_parameters_are_passed_over_unless_the_client_is_strict(place: Place) -> None:
     """The link `self` has what was understood."""
     place.patient("ann", observation("pulse"))
@@ -58,6 +59,7 @@ async def test_who_is_no_auditor_any_more_reads_no_logs(place: Place) -> None:
     assert (await place.get("AuditEvent?patient=ann", "audit")).status_code == 403
 
 
+@pytest.mark.slow
 async def test_the_ledgers_own_records_are_for_the_patient_and_for_auditors(place: Place) -> None:
     """Who asked, and which consents there are; a withdrawn one is inactive (F-06)."""
     place.patient("ann", observation("pulse"))

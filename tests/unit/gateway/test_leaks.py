@@ -44,6 +44,7 @@ def requests(kind: str, deeds: set[str]) -> list[tuple[str, str, Any]]:
     return [one for deed in sorted(deeds) for one in every[deed]]
 
 
+@pytest.mark.slow
 async def test_hidden_records_leave_no_trace_in_any_interaction(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(chart_labels, "KEPT_S", 3600)  # however long the test takes
 

@@ -3,6 +3,8 @@
 from dataclasses import replace
 from pathlib import Path
 
+import pytest
+
 from p2pledger.custodian.ingest.labelling import Judges
 from p2pledger.gateway.access.handles import Marking
 from p2pledger.gateway.access.member_directory import FrontDesk
@@ -16,6 +18,7 @@ from tests.unit.execution.ledger import hash32, id16, key
 from tests.unit.health.world import BERG
 
 
+@pytest.mark.slow
 async def test_staff_is_enrolled_by_the_key_that_the_house_has_now(tmp_path: Path) -> None:
     """The genesis has its first one."""
     tmp_path.chmod(0o700)

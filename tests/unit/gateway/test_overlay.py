@@ -15,6 +15,7 @@ from tests.unit.gateway.place import Place, ids, observation
 HIV = {"meta": {"security": [{"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}]}}
 
 
+@pytest.mark.slow
 async def test_a_consent_shows_records_and_leaves_a_line_in_the_log(place: Place) -> None:
     """Staff on the list is enrolled at its first request; each answer stands in the patient's log."""
     place.patient("ann", observation("pulse"), observation("virus", **HIV))
@@ -67,6 +68,7 @@ async def test_a_hidden_record_leaves_no_trace(place: Place, path: str) -> None:
     assert (without.status_code, shown(without)) == (with_it.status_code, shown(with_it))
 
 
+@pytest.mark.slow
 async def test_who_asks_for_a_hidden_record_stands_in_the_log_soon_after(place: Place) -> None:
     """Once a minute for records of a kind: programs that follow all links would be shut out by the chain."""
     place.patient("ann", *(observation(name, **HIV) for name in ("virus", "load")), observation("pulse"))
@@ -96,6 +98,7 @@ async def test_a_wrong_purpose_tells_nothing_either(place: Place) -> None:
     assert (await place.get("Organization", **{"Purpose-Of-Use": "curiosity"})).status_code == 200
 
 
+@pytest.mark.slow
 async def test_a_record_is_as_sensitive_as_what_it_refers_to(place: Place) -> None:
     """Also where only the record is asked for, and neither says so itself nor comes with what does."""
     condition = {"resourceType": "Condition", "id": "illness", **HIV}
@@ -111,6 +114,7 @@ async def test_a_record_is_as_sensitive_as_what_it_refers_to(place: Place) -> No
     assert (await place.get("Claim/bill")).status_code == 404
 
 
+@pytest.mark.slow
 async def test_records_of_somebody_else_end_the_request(place: Place) -> None:
     """A server behind that answers with another patient's record gets nothing passed on."""
     place.patient("ann", observation("pulse"))
@@ -169,6 +173,7 @@ async def test_patients_see_their_own_chart_without_a_line(place: Place) -> None
     assert (ids(answer), other.status_code, place.log("ann")) == (["virus"], 404, [])
 
 
+@pytest.mark.slow
 async def test_without_a_quorum_staff_goes_on_and_the_log_has_it_later(place: Place) -> None:
     """Our own node's last state decides, the answer says so, and the line comes as soon as the chain moves."""
     place.patient("ann", observation("pulse"), observation("virus", **HIV))
@@ -183,6 +188,7 @@ async def test_without_a_quorum_staff_goes_on_and_the_log_has_it_later(place: Pl
     assert ([line.decision for line in place.log("ann")], len(place.running.journal)) == ([0, 0], 0)
 
 
+@pytest.mark.slow
 async def test_who_first_signs_in_without_a_quorum_goes_on_as_well(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -9,6 +9,8 @@ import pytest
 from tests.unit.gateway.place import Place, ids, observation
 from tests.unit.gateway.test_overlay import HIV, shown
 
+pytestmark = pytest.mark.slow
+
 FIRST = {"meta": {"versionId": "1"}}
 ANN = {"subject": {"reference": "Patient/ann"}}
 

@@ -23,6 +23,8 @@ from tests.unit.execution.ledger import id16
 from tests.unit.gateway.place import ids
 from tests.unit.health.world import PATIENT, PID
 
+pytestmark = pytest.mark.slow
+
 ANN = Persona(id16("Berg"), PID, PATIENT, PATIENT_BOX)
 
 

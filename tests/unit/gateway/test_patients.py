@@ -1,5 +1,7 @@
 """Finding a patient, as clients do it first: by an identifier, or by the token."""
 
+import pytest
+
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.primitives.ids import Bytes16
 from tests.unit.gateway.place import Place, ids, observation
@@ -15,6 +17,7 @@ def numbered(place: Place, name: str, number: str) -> None:
     PeopleTable(place.tables).enter({(MRN, number): person})
 
 
+@pytest.mark.slow
 async def test_a_patient_is_found_by_an_identifier(place: Place) -> None:
     """Who may see nothing of a patient cannot tell whether the number is anybody's."""
     for name, number in (("ann", "1"), ("ben", "2")):
@@ -45,6 +48,7 @@ async def test_the_house_finds_patients_where_the_server_behind_cannot(place: Pl
     assert not any("identifier" in asked for asked in place.behind.asked)
 
 
+@pytest.mark.slow
 async def test_other_identifiers_of_a_patient_are_told_to_who_may_see_him(place: Place) -> None:
     """IHE's PIXm query. The address of the server behind is nobody's business."""
     for name, number in (("ann", "1"), ("ben", "2")):

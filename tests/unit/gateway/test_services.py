@@ -27,6 +27,7 @@ def claim(name: str, created: str) -> dict[str, object]:
     return {"resourceType": "Claim", "id": name, "status": "active", "created": created}
 
 
+@pytest.mark.slow
 async def test_a_program_asks_as_itself_and_only_for_what_its_settings_name(place: Place) -> None:
     """A service on the chain: its types, its months and its purpose, whatever token and consent would allow."""
     place.patient("ann", claim("new", "2026-10-01"), claim("old", "2019-10-01"), observation("pulse"))
@@ -56,6 +57,7 @@ async def test_scopes_for_programs_are_nothing_to_people(place: Place) -> None:
     assert (await place.http.get(f"{place.url}/Observation?patient=ann", headers=headers)).status_code == 403
 
 
+@pytest.mark.slow
 async def test_an_insurers_clerk_is_given_bills_alone_whatever_the_consent_opens(tmp_path: Path) -> None:
     """F-43: by role, from another house's vault; the chain is asked for no more."""
     tmp_path.chmod(0o700)

@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from p2pledger.audit.disclosures import Slip
 from tests.unit.gateway.test_overlay import HIV
 from tests.unit.gateway.vaults import finding, vault_place
@@ -10,6 +12,7 @@ from tests.unit.health.world import PID
 BTG = {"Purpose-Of-Use": "BTG", "Break-Glass-Reason": "unconscious"}
 
 
+@pytest.mark.slow
 async def test_broken_glass_opens_the_vault(tmp_path: Path) -> None:
     """Sensitive records, too; the house keeps the reason for the patient and whoever reviews it."""
     async with vault_place(tmp_path) as place:

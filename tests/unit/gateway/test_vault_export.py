@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 
+import pytest
 import trio
 
 from p2pledger.custodian.ingest.labelling import Judges
@@ -34,6 +35,7 @@ SYSTEM = "urn:berg:patients"
 DOCTOR = Bearer("https://login", "dr-weber", Scopes.parse("user/*.rs"), None, False, None, 2.0**40)
 
 
+@pytest.mark.slow
 async def test_each_record_of_a_vault_comes_with_its_proof(tmp_path: Path) -> None:
     """Anybody computes the commitment from the line, and finds it in the leaf."""
     tmp_path.chmod(0o700)

@@ -9,6 +9,8 @@ import trio
 from tests.unit.gateway.place import ids
 from tests.unit.gateway.vaults import VaultPlace, finding, vault_place
 
+pytestmark = pytest.mark.slow
+
 ASKED = "Observation?patient=ann&_id=x"
 
 

@@ -15,6 +15,8 @@ from p2pledger.gateway.r4 import VAULT
 from tests.unit.gateway.vaults import VaultPlace, vault_place
 from tests.unit.health.world import PID
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 async def place(tmp_path: Path) -> AsyncIterator[VaultPlace]:

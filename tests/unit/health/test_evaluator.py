@@ -6,9 +6,13 @@ import random
 from collections import Counter
 from pathlib import Path
 
+import pytest
+
 from tests.reference import consent as reference
 from tests.unit.health import policies
 from tests.unit.health.policies import POLICIES, Plain, decided, in_words, setting
+
+pytestmark = pytest.mark.slow
 
 CASES = int(os.environ.get("CONSENT_CASES", "10000"))
 """`make consent-reference` asks for more."""

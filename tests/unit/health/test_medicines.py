@@ -242,6 +242,7 @@ HOLDERS = st.sampled_from([MAKER, TRADER, CORNER, MARKET])
 SOME = st.sets(st.sampled_from(units(*range(10))), min_size=1, max_size=4).map(lambda found: tuple(sorted(found)))
 
 
+@pytest.mark.slow
 @given(st.data())
 @settings(max_examples=40)
 def test_nothing_is_ever_in_two_hands(data: st.DataObject) -> None:

@@ -123,6 +123,7 @@ maybe = st.none() | st.sampled_from(HANDLES)
 months = st.integers(202001, 202004)
 
 
+@pytest.mark.slow
 @given(
     st.fixed_dictionaries(
         {

@@ -93,6 +93,7 @@ def test_what_is_refused(ledger: Ledger) -> None:
         assert ledger.submit(OTHER, operation) == Code.E_ROLE
 
 
+@pytest.mark.slow
 @given(st.lists(st.sampled_from([*(StudyAdvance(STUDY, phase) for phase in PHASES), amendment(), CUT, RUN])))
 @settings(max_examples=50)
 def test_nothing_that_was_said_ever_goes(steps: list[object]) -> None:

@@ -272,6 +272,7 @@ def history(chart: Chart, changed: Sequence[int]) -> dict[int, list[tuple[bytes,
     return places
 
 
+@pytest.mark.slow
 @settings(max_examples=10, deadline=None)
 @given(versions_made, st.integers(0, 2), st.integers(0, 5))
 def test_an_exclusion_before_a_new_version_holds_after_it(changed: list[int], record: int, later: int) -> None:
@@ -291,6 +292,7 @@ def test_an_exclusion_before_a_new_version_holds_after_it(changed: list[int], re
             assert code == (Code.E_SCOPE if index == record else Code.OK if place == found[-1] else Code.E_SUPERSEDED)
 
 
+@pytest.mark.slow
 @settings(max_examples=10, deadline=None)
 @given(versions_made, st.integers(0, 2), st.integers(0, 5), st.booleans())
 def test_an_erasure_erases_every_version(changed: list[int], record: int, named: int, is_whole: bool) -> None:

@@ -40,6 +40,7 @@ def test_other_names_stay(uri: str) -> None:
     assert canonical(uri) == uri
 
 
+@pytest.mark.slow
 def test_things_and_places_have_check_digits() -> None:
     """A URN has none; a link may have a wrong one."""
     assert thing("urn:epc:id:sgtin:0614141.107346.2(17") == Printed("10614141073464", "2(17")

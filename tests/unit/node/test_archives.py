@@ -25,6 +25,8 @@ from tests.unit.cli.town import run
 from tests.unit.node.lone import Lone, lone_node
 from tests.unit.node.pruned import PEOPLE, home_that_lived
 
+pytestmark = pytest.mark.slow
+
 NOTHING = Retention(bytes_max=0)
 _PART: Shape[ArchivePart] = Shape(ArchivePart)
 

@@ -11,6 +11,8 @@ from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
 from p2pledger.storage.sign_floor import SignFloor
 from tests.unit.node.lone import home_of_one, lone_node
 
+pytestmark = pytest.mark.slow
+
 
 def nobody_looks(what: str, done: int, total: int) -> None:
     """No progress is shown."""

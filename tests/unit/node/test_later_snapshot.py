@@ -156,6 +156,7 @@ def changed(tmp_path_factory: pytest.TempPathFactory) -> Home:
     return home
 
 
+@pytest.mark.slow
 def test_the_whole_ledger_is_executed_again_through_all_epochs(changed: Home, tmp_path: Path) -> None:
     """`resync` knows what each epoch began with."""
     home = Home.load(shutil.copytree(changed.layout.root, tmp_path / "home"), {})

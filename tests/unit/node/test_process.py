@@ -64,6 +64,7 @@ def seats(wanted: int, others: int, open_files_max: int) -> subprocess.Completed
     return subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, cwd=Path.cwd(), check=False)
 
 
+@pytest.mark.slow
 def test_connections_fit_the_limit_of_open_files() -> None:
     """The soft limit is raised as far as needed; where the hard one is lower, there are fewer connections."""
     assert seats(100, 10, 1_000).stdout.split() == ["100", str(110 + OWN_FILES)]

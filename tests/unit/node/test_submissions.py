@@ -83,6 +83,7 @@ def is_empty(of: Server) -> bool:
     return not (of.receipts.waiting or of.receipts._awaited or of.intake._under_way or of.intake._all_under_way)
 
 
+@pytest.mark.slow
 @given(st.lists(PLACES, min_size=1, max_size=10), st.one_of(st.none(), st.integers(0, 6)))
 @settings(max_examples=40, deadline=None)
 def test_every_place_is_answered_once_and_as_single_submits_are(transactions: list[bytes], room: int | None) -> None:

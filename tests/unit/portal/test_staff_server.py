@@ -158,6 +158,7 @@ async def test_no_operator_approves_their_own_device(tmp_path: Path) -> None:
         assert await consoles.decide("approve", "clerk", device, by="clerk") == 403
 
 
+@pytest.mark.slow
 async def test_devices_follow_the_staff_list(tmp_path: Path) -> None:
     """Leaving and another role end them; a failed export does not."""
     async with consoles_in(tmp_path) as consoles:

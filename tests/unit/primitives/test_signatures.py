@@ -63,6 +63,7 @@ made = st.builds(
 )
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(st.lists(made | anything, max_size=20))
 def test_one_by_one_and_together_every_way_finds_the_same(several: list[tuple[Check, tuple[bool, bool]]]) -> None:

@@ -21,6 +21,8 @@ from tests.unit.client.nodes import HonestNode, client_of
 from tests.unit.client.readers import PATIENT_BOX, Ward
 from tests.unit.health.world import PATIENT, PID
 
+pytestmark = pytest.mark.slow
+
 OTHER_BOX = BoxKey(sha256(b"another patient's box").digest())
 
 

@@ -109,6 +109,7 @@ async def test_a_reader_that_hides_a_record_among_others_is_refused_by_the_valid
             await read_records(ledger, ward.own, ticket, [eighth.ref])
 
 
+@pytest.mark.slow
 async def test_who_sends_wrong_shares_is_named_and_does_no_harm(ward: Ward, allergies: ChartIndex) -> None:
     async with ward.reader(ward.holders(Tal=wrong)) as ledger:
         ticket = await ward.allowed(ledger, allergies)
@@ -148,6 +149,7 @@ async def test_shares_under_another_index_or_of_another_sharing_are_named(ward: 
     assert "See: sends shares of sharing 1.7, proven is 1.0" in str(failed.value)
 
 
+@pytest.mark.slow
 async def test_a_key_is_asked_for_once_and_again_when_it_was_shared_anew(tmp_path: Path) -> None:
     """A reader at work asks for shares and nothing else; that there are new ones, the validators' answers tell it."""
     tmp_path.chmod(0o700)
@@ -229,6 +231,7 @@ async def test_another_record_in_place_of_one_is_no_answer(ward: Ward, allergies
             await read_records(ledger, Swapping(ward.vault), ticket)
 
 
+@pytest.mark.slow
 async def test_a_revocation_after_the_receipt_ends_it(tmp_path: Path) -> None:
     """I-2: the code in which the validators refuse is what the reader is told."""
     tmp_path.chmod(0o700)
@@ -243,6 +246,7 @@ async def test_a_revocation_after_the_receipt_ends_it(tmp_path: Path) -> None:
             await read_records(ledger, ward.own, ticket)
 
 
+@pytest.mark.slow
 async def test_broken_glass_opens_records_with_a_second_signature(tmp_path: Path) -> None:
     """F-15: the reason and a colleague's signature are judged again by each validator; no consent is needed."""
     tmp_path.chmod(0o700)

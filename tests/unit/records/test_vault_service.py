@@ -36,6 +36,8 @@ from tests.unit.execution.ledger import id16, key
 from tests.unit.health.world import BERG as BERG_ACCOUNT
 from tests.unit.health.world import DOCTOR, NURSE, PATIENT, PID
 
+pytestmark = pytest.mark.slow
+
 BERG, TAL = key("vault of Berg"), key("vault of Tal")
 MEMBERS = {NodeId(BERG.public): id16("Berg"), NodeId(TAL.public): id16("Tal")}
 HOST = "127.0.0.1"

@@ -3,6 +3,10 @@
 import subprocess
 import sys
 
+import pytest
+
+pytestmark = pytest.mark.slow
+
 
 def test_loading_the_plugin_imports_nothing_else_of_ours() -> None:
     """The simulator, and with it trio and LMDB, comes with the first test that asks for it."""

@@ -119,6 +119,7 @@ def test_quorums(n: int) -> None:
     assert (encoding.faults(n), encoding.quorum(n)) == (validators.faults(n), validators.quorum(n))
 
 
+@pytest.mark.slow
 @given(st.lists(st.binary(max_size=40), max_size=40))
 def test_merkle_roots(entries: list[bytes]) -> None:
     """By halves from the top; the node works level by level."""

@@ -1,5 +1,6 @@
 """A map whose keys come in order."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -9,6 +10,7 @@ KEYS = st.binary(max_size=3)
 OPERATIONS = st.lists(st.tuples(st.sampled_from(["put", "discard", "scan"]), KEYS, KEYS), max_size=60)
 
 
+@pytest.mark.slow
 @given(OPERATIONS)
 def test_it_is_a_dict_with_ranges(operations: list[tuple[str, bytes, bytes]]) -> None:
     """Whatever was put and discarded between two scans, in any order."""

@@ -1,5 +1,6 @@
 """Layers over a snapshot look like one state, whatever lies in which layer."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -51,6 +52,7 @@ def test_an_iteration_does_not_see_later_changes() -> None:
     assert list(walk) == [(b"b", b"0"), (b"c", b"1")]
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(st.dictionaries(KEYS, st.binary(max_size=2), max_size=20), st.lists(CHANGES, max_size=4), KEYS, KEYS)
 def test_a_draft_shows_what_an_overlay_shows(

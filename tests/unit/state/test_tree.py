@@ -124,6 +124,7 @@ def test_the_empty_tree_has_a_fixed_root_and_no_records() -> None:
     assert Tree().records == {}
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(STATES, st.lists(CHANGES, max_size=4))
 def test_the_root_is_that_of_a_tree_built_from_scratch(
@@ -359,6 +360,7 @@ def test_no_flipped_bit_of_a_proof_goes_unnoticed(state: dict[bytes, bytes], dat
         check_state_proof(bent, key, state[key], tree.root)
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(STATES, st.lists(CHANGES, max_size=5), st.sets(st.integers(0, 4)))
 def test_checkpoints_leave_no_trace(

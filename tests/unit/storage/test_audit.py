@@ -12,6 +12,8 @@ from p2pledger.storage.audit import audit_state
 from p2pledger.storage.state_store import LmdbStateStore
 from tests.interfaces.chains import CHAIN
 
+pytestmark = pytest.mark.slow
+
 STATE = {b"consent/%d" % number: b"value %d" % number for number in range(50)}
 
 

@@ -73,6 +73,7 @@ def check_store(store: LmdbLedgerStore, step: str, height: int) -> None:
         assert 3 * tip + done >= 3 * (height - 1) + STEPS.index(step) + 1, f"{step} {height} was acknowledged"
 
 
+@pytest.mark.slow
 def test_what_was_acknowledged_outlives_the_process(tmp_path: Path) -> None:
     """Twenty times: votes and blocks without end, SIGKILL, reopen, look at everything."""
     chance = random.Random(SEED)

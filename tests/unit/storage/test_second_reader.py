@@ -11,6 +11,8 @@ import pytest
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.storage.environment import Environment, compacted
 
+pytestmark = pytest.mark.slow
+
 _READER = """
 import sys
 from pathlib import Path

@@ -137,6 +137,7 @@ def test_a_settled_store_is_one_of_0_1_0(tmp_path: Path) -> None:
     assert table(tmp_path, LOG) == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("recorded", ["state-5.xz", "state-6.xz", "state-7.xz"])
 def test_stores_written_before_open_whole(tmp_path: Path, recorded: str) -> None:
     """By 0.1.0, and by later programs that were killed: every value is under the root that all had."""

@@ -16,6 +16,8 @@ from p2pledger.threshold.key_release import share_context
 from p2pledger.threshold.long_term import ReleasedShare
 from tests.unit.threshold.stage import ACCESS, CONTENT_KEY, LABEL, READER, long_term, random_of
 
+pytestmark = pytest.mark.slow
+
 POINT, POINT_CHECK, X25519 = (
     "crypto_scalarmult_ed25519_noclamp",
     "crypto_core_ed25519_is_valid_point",

@@ -37,6 +37,7 @@ def test_a_point_with_a_component_of_small_order_does_not_enter(scalar: group.Sc
             as_point(crypto_core_ed25519_add(base_times(scalar), torsion))
 
 
+@pytest.mark.slow
 @given(scalars, scalars)
 def test_what_is_multiplied_at_once_enters_by_the_same_rules(scalar: group.Scalar, factor: group.Scalar) -> None:
     """All eight points of small order, alone and added to a good one: the product refuses what the check does."""

@@ -150,6 +150,7 @@ def test_a_key_remembers_no_more_senders_than_fit(keepers: Keepers, capsule: byt
     assert [READER.open(one, b"context") for one in sealed + sealed] == [bytes([n]) for n in range(70)] * 2
 
 
+@pytest.mark.slow
 def test_a_changed_capsule_serves_nobody(keepers: Keepers, capsule: bytes) -> None:
     """Any byte of it."""
     for place in range(0, len(capsule), 7):

@@ -33,6 +33,7 @@ def keepers(done: Table) -> Keepers:
     return Keepers(LongTerm(done.key), tuple(done.holders()))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", SIZES)
 def test_a_refresh_keeps_the_key_and_changes_every_share(n: int) -> None:
     """I-10."""
@@ -47,6 +48,7 @@ def test_a_refresh_keeps_the_key_and_changes_every_share(n: int) -> None:
     assert keepers(after).release.open(capsule, LABEL, ACCESS, READER, shares).content_key == CONTENT_KEY
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", SIZES)
 def test_old_and_new_shares_do_not_combine(n: int) -> None:
     before, after = finished(n), resharing(finished(n)).run()
@@ -59,6 +61,7 @@ def test_old_and_new_shares_do_not_combine(n: int) -> None:
             assert base_times(combine(mixed)) != before.key.public
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", SIZES)
 def test_a_share_of_the_last_epoch_is_a_wrong_share(n: int) -> None:
     before, after = finished(n), resharing(finished(n)).run()

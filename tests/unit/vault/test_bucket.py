@@ -33,6 +33,7 @@ def test_a_changed_byte_is_found(s3: S3) -> None:
     assert refused.value.code == Code.E_COMMIT_MISMATCH
 
 
+@pytest.mark.slow
 def test_a_scanned_document_goes_and_comes_in_parts(s3: S3) -> None:
     """One part after the other, so that a slow line finishes each in time."""
     store = BucketStore.at(f"s3://{BUCKET}/vault", s3.endpoint, "us-east-1")

@@ -45,6 +45,7 @@ store.put_all({sha256(data): data, sha256(b"another"): b"another"}, lambda done:
 touches the disk."""
 
 
+@pytest.mark.slow
 def test_a_process_killed_at_any_step_leaves_whole_objects_or_none(tmp_path: Path) -> None:
     """F-09: every place to die at; what the next attempt finds is whole, and it completes the work."""
     steps, left_behind = 0, 0

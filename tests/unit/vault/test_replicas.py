@@ -65,6 +65,7 @@ async def test_a_record_counts_as_kept_with_the_promised_copies(own: DirectorySt
         await replicas(own, tal, see).keep(EVERYTHING)
 
 
+@pytest.mark.slow
 async def test_a_lost_store_is_read_from_the_others_and_restored(
     own: DirectoryStore, tal: Holder, see: Holder, tmp_path: Path
 ) -> None:
@@ -120,6 +121,7 @@ async def test_an_audit_finds_who_has_lost_or_changed_what(own: DirectoryStore, 
         assert at_see.asked == 5 and "vault of See" in at_see.failure and not at_see.is_good
 
 
+@pytest.mark.slow
 async def test_a_repair_mends_every_copy(own: DirectoryStore, tal: Holder, see: Holder) -> None:
     """F-09: what one lost another still has, our own store among them; a second repair finds nothing to do."""
     async with tal.up(), see.up():

@@ -192,6 +192,7 @@ async def test_other_algorithms_and_kinds_of_token_are_refused(
     assert await office.refusal(f"{changed}.{claims}.{signature}") == Code.E_FORMAT
 
 
+@pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(st.data())
 def test_a_changed_token_is_never_taken(data: st.DataObject) -> None:

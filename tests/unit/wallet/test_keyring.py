@@ -25,6 +25,7 @@ def test_a_plain_key_is_one_line_that_only_its_owner_may_read(tmp_path: Path) ->
     assert read_key(path) == SECRET
 
 
+@pytest.mark.slow
 def test_a_sealed_key_opens_with_its_passphrase_only(tmp_path: Path) -> None:
     path = tmp_path / "keys" / "wallet.key"
     create_key(path, SECRET, "correct horse", "interactive")

@@ -85,6 +85,7 @@ def test_former_secrets_are_bounded() -> None:
         Wallet(SECRET, (SECRET,) * FORMER_MAX).rotating()
 
 
+@pytest.mark.slow
 def test_a_crash_while_writing_leaves_the_old_file_whole(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Both secrets are in the file before the next one is used, and the file is replaced in one step."""
     create_wallet(path, Wallet(SECRET), "open sesame", "interactive")
@@ -152,6 +153,7 @@ def test_ids_are_remembered_where_the_secret_does_not_tell_them() -> None:
 COMPOSED, DECOMPOSED = "Schl\u00fcssel 17", "Schlu\u0308ssel\u00a017"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("sealed", "typed"), [(COMPOSED, DECOMPOSED), (DECOMPOSED, COMPOSED)])
 def test_a_passphrase_is_the_same_on_every_keyboard(path: Path, sealed: str, typed: str) -> None:
     """One system sends a letter and its dots as one character, another as two; some send a wider space."""
