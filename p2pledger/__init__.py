@@ -3,18 +3,18 @@
 import os
 import sys
 
-TYPE_CHECKING = False  # that of `typing` takes a while, and every program starts here
+TYPE_CHECKING = False  # Importing `typing` is slow, and every program starts here.
 if TYPE_CHECKING:
     from importlib.machinery import ModuleSpec
 
-__version__ = "0.1.0"
+__version__ = "0.3.0.dev0"
 NATIVE = "P2PLEDGER_NATIVE"
 USES_NATIVE = os.environ.get(NATIVE) != "off"
-"""Whether this process uses native code where it is installed (`native/`): that saves time and changes nothing else."""
+"""Whether to use the optional Rust extension (`native/`) if it is installed. It changes only the speed."""
 
 
 class _OldModules:
-    """Has `moved` look for modules that nobody else finds; other programs do not wait for it."""
+    """An import finder for the module paths of earlier releases. It loads `moved` only when an import has failed."""
 
     @staticmethod
     def find_spec(name: str, path: object, target: object = None) -> "ModuleSpec | None":
