@@ -11,7 +11,7 @@ SCENARIO ?= standard
 HOURS ?= 1
 MINUTES ?= 2
 IN_FIREFOX ?= first_visit.py or patient.py or guardians.py or lies.py or breaks_the_glass or doctor_command
-SOURCES := p2pledger tests bench $(wildcard examples)
+SOURCES := p2pledger tests bench $(wildcard examples) packages native web
 # tests/browser imports Playwright, which only `make test-pages` installs.
 PYTEST = $(PY) -m pytest -q -n $(WORKERS) --dist loadfile tests --ignore=tests/browser
 
@@ -40,6 +40,7 @@ $(VENV)/.native: $(VENV)/.runtime requirements/native.txt native/Cargo.toml $(wi
 native: $(VENV)/.runtime  ## code that saves time: needs Rust, and is built for tests and bench where it is there
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/native.txt
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(PY) -m pip install --quiet --disable-pip-version-check --no-build-isolation --no-deps --force-reinstall ./native
+	$(PY) native/check_pins.py
 	@touch $(VENV)/.native
 
 $(VENV)/.dev: $(VENV)/.runtime $(VENV)/.native requirements/dev.txt

@@ -1,4 +1,4 @@
-"""Rules 2: those of rules 1 with what is added or replaced here. They are open until the next release."""
+"""Rules 2: those of rules 1 with what is added or replaced here. Release 0.2.0 closed them."""
 
 from collections.abc import Sequence
 

@@ -1,10 +1,14 @@
-"""Records chains of rules 2, and adds them to those that are recorded already.
+"""Record chains of protocol version 2. `two.xz` is what this script wrote in release 0.2.0:
 
-    python -m tests.rules.record_two
+    git worktree add ../released 16bba46
+    cd ../released && python -m tests.rules.record_two
 
-The tests of contracts run as in `record.py`, but every chain of theirs begins with rules 2. A test that expects what
-only rules 1 do fails, and its chain counts all the same. Chains are added to `two.xz` for the ways through the code
-that none of its chains takes yet, such as those of a new operation. Nothing is written if a recorded root has changed.
+Version 2 is closed, so `test_recordings.py` rejects any other `two.xz`. The script stays as the model for recording the
+next version.
+
+The contracts' tests run as in `record.py`, but each of their chains starts with version 2. A test that expects the
+behaviour of version 1 fails, and its chain is used all the same. A chain is kept if it takes a path through the code
+that no other chain takes. Nothing is written if a recorded root has changed.
 """
 
 import os

@@ -1,4 +1,6 @@
-"""Blocks and contracts of rules 1 go by these limits. Another value needs another name, and contracts of rules 2."""
+"""The limits that released protocol versions use. A different value needs a new name and a new protocol version."""
+
+from pkgutil import resolve_name
 
 from p2pledger.primitives import limits
 
@@ -37,8 +39,27 @@ RULES_1 = {
     "VALIDATORS_MAX": 50,
     "WINDOW_MAX": 8,
 }
+RULES_2 = {
+    "primitives.limits.OWN_SEAT_CHANGE_MS": 86_400_000,
+    "primitives.limits.PROPOSAL_NOTICE_MS": 86_400_000,
+    "primitives.limits.PROPOSAL_READY_MS": 604_800_000,
+    "primitives.limits.PROPOSAL_VOTE_MS": 1_209_600_000,
+    "primitives.limits.PUBLICITY_MS": 604_800_000,
+    "primitives.limits.REVISIONS_MAX": 1_000,
+    "primitives.limits.SEATS_COMING_MAX": 16,
+    "primitives.limits.VERSIONS_ERASED_MAX": 20_000,
+    "health.medicines.contracts.UNITS_MAX": 3_000,
+    "health.medicines.contracts.DISPENSED_MAX": 64,
+    "health.medicines.contracts.LOTS_MOVED_MAX": 256,
+    "health.medicines.stock.LEVELS_MAX": 4,
+    "health.medicines.trade_keys.PERIOD_MS": 2_592_000_000,
+    "health.trials.OUTCOMES_MAX": 256,
+    "health.vitals.AHEAD_MS_MAX": 120_000,
+    "health.key_release.deposit_usage.TABLES_MAX": 800,
+}
 
 
 def test_no_limit_of_released_rules_has_changed() -> None:
     """Nodes with another one would accept another block, or come to another receipt."""
     assert {name: getattr(limits, name) for name in RULES_1} == RULES_1
+    assert {path: resolve_name(f"p2pledger.{path}") for path in RULES_2} == RULES_2

@@ -1,4 +1,6 @@
-"""Rules 2 decide what they decided when their chains were recorded: these come to the same roots, block by block."""
+"""Protocol version 2 gives the results that release 0.2.0 gave: its recorded chains reach the same roots, block by
+block.
+"""
 
 import pytest
 
@@ -21,7 +23,9 @@ def test_every_block_comes_to_the_same_root() -> None:
 
 
 def test_the_chains_carry_out_every_operation_of_rules_2() -> None:
-    """Also those of rules 1, whose rows could be replaced. `record_two.py` adds chains for a new one."""
+    """This includes those of version 1. A new operation belongs to version 3, because nodes of 0.2.0 would
+    reject it.
+    """
     done = {kind for kind in reached("two", 2) if isinstance(kind, type)}
     assert done == {*two.CONTRACTS, ValidatorEvidence}
 
