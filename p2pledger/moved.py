@@ -24,14 +24,21 @@ def names_of(module: str) -> Callable[[str], object]:
             return _public_names(module)
         if not name.startswith("__") and not _is_submodule(module, name):
             for path in _candidates(module.removeprefix(_ROOT), name):
-                home, _, new_name = path.rpartition(".")
-                value = getattr(importlib.import_module(_ROOT + home), new_name, _MISSING)
+                value = _look_up(path)
                 if value is not _MISSING:
                     warnings.warn(f"{module}.{name} is now {_ROOT}{path}", DeprecationWarning, stacklevel=2)
                     return value
         raise AttributeError(f"module {module!r} has no attribute {name!r}", name=name, obj=sys.modules.get(module))
 
     return find
+
+
+def _look_up(path: str) -> object:
+    """Return what `module.name` or `module:Class.method` refers to, or `_MISSING`."""
+    home, _, name = path.rpartition(".")
+    module, _, class_name = home.partition(":")
+    owner = importlib.import_module(_ROOT + module)
+    return getattr(getattr(owner, class_name) if class_name else owner, name, _MISSING)
 
 
 def _candidates(old: str, name: str) -> list[str]:

@@ -258,9 +258,11 @@ MODULES: dict[str, tuple[str, ...]] = {
     "client.wallet.phrase": ("wallet.phrase",),
     "client.wallet.recoveries": ("wallet.recoveries",),
     "client.wallet.succession": ("wallet.consent_replacement",),
+    "consensus.bounds": ("consensus.replica",),
     "consensus.last_words": ("consensus.latest_votes",),
     "consensus.passage": ("consensus.epoch_change",),
     "consensus.refounding": ("consensus.chain_recovery",),
+    "consensus.repetition": ("consensus.replica",),
     "demo.autopsy": ("demo.store_inspection",),
     "demo.erasing": ("demo.erasure",),
     "demo.pages": ("demo.portal",),
@@ -542,6 +544,14 @@ MODULES: dict[str, tuple[str, ...]] = {
 """For each old module or package, the modules that define its names now, the likeliest first."""
 
 NAMES: dict[str, str] = {
+    # Functions that took the replica as their first argument, and are now its methods
+    "consensus.bounds.is_news": "consensus.replica:Replica.wants_certificate",
+    "consensus.bounds.is_wanted": "consensus.replica:Replica.wants_message",
+    "consensus.recovery.restore": "consensus.replica:Replica.restore",
+    "consensus.repetition.awaited": "consensus.replica:Replica.awaited_height",
+    "consensus.repetition.newest_by": "consensus.replica:Replica.latest_messages_of",
+    "consensus.repetition.standing": "consensus.replica:Replica.status",
+    # Other names
     "cli.values.moment": "client.time_display.moment",
     "client.words._moment": "client.time_display.moment",
     "client.sealing.BoxKey": "primitives.crypto.BoxKey",

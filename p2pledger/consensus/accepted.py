@@ -1,4 +1,4 @@
-"""What one view has accepted, from its base upwards, and what may stand on it (P1, P2, P3, P13)."""
+"""The blocks accepted in the current view, and the rules for which block may extend them (P1, P2, P3, P13)."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -15,26 +15,30 @@ Place: TypeAlias = tuple[Height, BlockHash]
 
 @dataclass(slots=True)
 class AcceptedBlocks:
-    """At most one block per height; no height below the base is ever prepared in this view."""
+    """At most one accepted block per height. No height below the base is ever prepared in this view."""
 
     base: Place
-    """The tip of the NEW-VIEW; in view 0 the block before the epoch's first."""
+    """The tip of the NEW-VIEW or, in view 0, the block before the epoch's first."""
     view: View = _FIRST
     blocks: dict[Height, Header] = field(default_factory=dict)
     checking: set[BlockHash] = field(default_factory=set)
-    """Asked to be checked."""
+    """The blocks that the engine has been asked to check."""
 
     def reset(self, view: View, base: Place) -> None:
-        """Another view: nothing of the one before is accepted or checked in it."""
+        """Start a new view, discarding what was accepted or being checked in the previous one."""
         self.view, self.base = view, base
         self.blocks = {}
         self.checking.clear()
 
     def forget_up_to(self, height: Height) -> None:
+        """Drop the blocks at or below a height."""
         self.blocks = {at: header for at, header in self.blocks.items() if at > height}
 
     def head(self, window: Window, certified: Certificate | None) -> Header | None:
-        """The block to build on: the highest accepted, else the committed one; None: the tip must come first."""
+        """Return the block to build on: the highest accepted block, or else the committed block.
+
+        Return None if there is nothing to build on yet, for example because the view's tip must be prepared first.
+        """
         if self.blocks:
             return self.blocks[max(self.blocks)]
         if self.base[0] > window.committed.height:
@@ -42,19 +46,23 @@ class AcceptedBlocks:
         return window.committed if self._may_follow(window.committed, certified) else None
 
     def _may_follow(self, committed: Header, certified: Certificate | None) -> bool:
-        """P2: the base, or committed under a certificate of this view or an earlier one; the genesis needs none."""
+        """Tell whether a block of this view may extend the committed block (P2).
+
+        It may if that block is the base, or was certified in this view or an earlier one. The genesis needs no
+        certificate.
+        """
         is_of_its_time = committed.height == 0 if certified is None else certified.view <= self.view
         return is_of_its_time or self.base == (committed.height, committed.hash)
 
     def parent_of(self, header: Header, window: Window, certified: Certificate | None) -> Header | None:
-        """The parent that makes a block acceptable in this view, or None.
+        """Return the parent that makes a block acceptable in this view, or None if there is none.
 
-        A block that was accepted may have lost since, against what was committed at a height below it; then neither
-        it nor anything on top of it is prepared any more (P2).
+        An accepted block loses its parent if a different block is committed below it. From then on, neither that block
+        nor its descendants are prepared (P2).
         """
         below = Height(header.height - 1)
         if below < self.base[0]:
-            return None  # P13: neither below the tip nor beside it
+            return None  # Nothing is accepted at or below the tip's height (P13).
         parent = self.blocks.get(below)
         if parent is None and window.committed.height == below and self._may_follow(window.committed, certified):
             parent = window.committed
@@ -63,18 +71,22 @@ class AcceptedBlocks:
         return parent if parent is not None and parent.hash == header.parent else None
 
     def ends_term(self, heights: int, committed: Height, certificate: Certificate) -> bool:
-        """P24: whether a term of this view ends here; not one that ended before the view began, or in a later view."""
+        """Tell whether a commit ends the current primary's term of `heights` blocks (P24).
+
+        A term that ended before this view began, or that ends in a later view, does not count.
+        """
         is_of_later_view = certificate.view > self.view
         return not is_of_later_view and certificate.height // heights > max(committed, self.base[0]) // heights
 
     def up_to(self, height: Height) -> list[Header]:
-        """What it accepted up to a height, lowest first: a vote says yes to all of it, now and after a crash (P19)."""
+        """Return the accepted blocks up to a height, lowest first. A vote at that height endorses them all (P19)."""
         return [header for at, header in sorted(self.blocks.items()) if at <= height]
 
     def take_due_checks(self, window: Window, certified: Certificate | None) -> Iterator[tuple[Header, Header]]:
-        """(block, parent) of those to be checked now: in order, each once its parent is vouched for.
+        """Yield (block, parent) for each block that can be checked now, in order, and mark it as being checked.
 
-        A good child never vouches for a bad parent: its certificate would commit both (P3, P7).
+        A block is checked only once its parent is vouched for. Otherwise the certificate of a valid child would also
+        commit an invalid parent (P3, P7).
         """
         for height, header in sorted(self.blocks.items()):
             if height == self.base[0] or header.hash in self.checking:
@@ -85,5 +97,5 @@ class AcceptedBlocks:
                 yield header, parent
 
     def check_again(self, window: Window) -> None:
-        """Ask anew for what has not been found good."""
+        """Allow the checks that have not succeeded yet to be requested again."""
         self.checking &= window.held

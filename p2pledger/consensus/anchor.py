@@ -1,4 +1,8 @@
-"""How somebody who holds only the genesis believes a header: a chain of headers that ends in a commit certificate."""
+"""Finality proofs for light clients: a chain of headers that ends in a commit certificate.
+
+With such an anchor, a client that holds only the genesis can trust a header, and the receipts and state under its
+roots.
+"""
 
 from itertools import pairwise
 from typing import Annotated
@@ -15,10 +19,13 @@ from p2pledger.primitives.errors import InvalidInput, ProofError
 from p2pledger.primitives.ids import Epoch, Height
 
 ANCHOR_HEADERS_MAX = 8_192
-"""A root reaches a header within W heights, and a certificate follows. In a ledger that was taken in by ranges it may
-be 64 headers away, which is all that clients of 0.1.0 read, and further only where no member has one nearer."""
+"""The most headers in a proof. A root appears in a header within W heights, and a certificate usually follows at once.
+
+In a ledger filled by block sync, the certificate may be 64 headers away, which is the most that 0.1.0 clients read. It
+is further away only if no member has a nearer one.
+"""
 ANCHOR_BYTES_MAX = 3 * 1024 * 1024
-"""Of the headers in a proof; it fits a reply beside a page of a log."""
+"""The total size of a proof's headers, chosen to fit in a reply together with a page of an access log."""
 
 
 class Anchor(Record, frozen=True):
@@ -29,7 +36,7 @@ class Anchor(Record, frozen=True):
 
 
 class UnknownValidators(ProofError):
-    """A later epoch's proof whose validators are not known here. If it is a good one, passages tell who they are."""
+    """The proof is from a later epoch whose validators we do not know. Fetch the epoch change proofs and retry."""
 
     def __init__(self, epoch: Epoch, reason: str) -> None:
         super().__init__(reason)
@@ -37,10 +44,10 @@ class UnknownValidators(ProofError):
 
 
 def check_anchor(anchor: Anchor, charters: Charters) -> Header:
-    """The first header, now known to be final; raises ProofError naming what does not hold.
+    """Verify an anchor and return its first header, which is then known to be final. Raise ProofError otherwise.
 
-    A later epoch's headers are believed as well, as long as its validators are those of the newest charter known. Those
-    of an earlier one decide nothing beyond its end: they may have left, and lost their keys.
+    Headers of a later epoch are accepted too, if its validators are those of the newest known epoch. The validators of
+    an earlier epoch cannot prove anything past its end, because they may have left and lost control of their keys.
     """
     first, last = check_signed(anchor, charters), anchor.headers[-1]
     end = charters.end_of(last.epoch)
@@ -51,7 +58,7 @@ def check_anchor(anchor: Anchor, charters: Charters) -> Header:
 
 
 def check_signed(anchor: Anchor, charters: Charters) -> Header:
-    """As `check_anchor`, wherever its epoch may have ended."""
+    """Verify an anchor like `check_anchor`, but without checking where its epoch ended."""
     headers, chain = anchor.headers, charters.chain
     for parent, child in pairwise(headers):
         if child.parent != parent.hash or child.height != parent.height + 1:
@@ -77,7 +84,7 @@ def check_signed(anchor: Anchor, charters: Charters) -> Header:
 
 
 def effects_root_in(header: Header, parent_executed: Height, height: Height) -> bytes:
-    """The effects root of `height` that this header carries; raises ProofError if it carries none."""
+    """Return the effects root that a header lists for `height`. Raise ProofError if it lists none."""
     index = height - parent_executed - 1
     if not 0 <= index < len(header.effects_roots):
         raise ProofError(f"header {header.height} carries no effects root of height {height}")
@@ -85,18 +92,18 @@ def effects_root_in(header: Header, parent_executed: Height, height: Height) -> 
 
 
 class ReceiptEvidence(Record, frozen=True):
-    """All that a client needs to believe a receipt with nothing but the genesis."""
+    """Everything that a client holding only the genesis needs to verify a receipt."""
 
     executed: Executed
     proof: ReceiptProof
     anchor: Anchor
-    """Its first header is the one whose `effects_roots` end at `executed_height`."""
+    """The anchor whose first header lists the effects root of the receipt's height."""
 
 
 def check_receipt(evidence: ReceiptEvidence, charters: Charters, is_anchored: bool = False) -> Executed:
-    """The receipt with its events, now known to be final; raises ProofError.
+    """Verify that a receipt is final and return it with its events. Raise ProofError otherwise.
 
-    `is_anchored`: the caller has checked this very anchor before.
+    Pass `is_anchored` to skip verifying an anchor that the caller has already verified.
     """
     header = evidence.anchor.headers[0] if is_anchored else check_anchor(evidence.anchor, charters)
     executed = evidence.executed

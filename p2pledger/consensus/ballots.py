@@ -1,4 +1,4 @@
-"""Pre-prepares and votes above the committed height, of everybody, within the bounds of P23."""
+"""All validators' pre-prepares and votes above the committed height, kept within fixed memory bounds (P23)."""
 
 from p2pledger.chain.validators import ValidatorSet
 from p2pledger.consensus.certificates import build_certificate
@@ -9,11 +9,11 @@ from p2pledger.primitives.ids import BlockHash, Epoch, Height, View
 
 _GENESIS = Height(0)
 NO_END = Height(2**63 - 1)
-"""Higher than any block: the last height of an epoch whose end is not known."""
+"""A height above every block, used as the last height of an epoch whose end is not known."""
 
 
 class Ballots:
-    """What is kept for W heights above the committed one and for views near the replica's own."""
+    """The messages for the W heights above the committed one, in views near the replica's own."""
 
     def __init__(self, epoch: Epoch, validators: ValidatorSet, window: int, committed: Height = _GENESIS) -> None:
         self._epoch = epoch
@@ -26,15 +26,15 @@ class Ballots:
         self.prepares = VoteTally()
         self.commits = VoteTally()
         self.proposals: dict[tuple[View, Height], Signed] = {}
-        """The first pre-prepare seen for each place."""
+        """The first pre-prepare seen for each view and height."""
 
     @property
     def ceiling(self) -> int:
-        """The highest height that is open: W above the committed one, and none beyond the epoch's last."""
+        """The highest open height: W above the committed height, but never past the end of the epoch."""
         return min(self._committed + self._window, self.last)
 
     def has_room_for(self, message: PrePrepare | Ballot) -> bool:
-        """Whether its place is one for which messages are kept (P23)."""
+        """Tell whether a message's height and view are within the range that we keep (P23)."""
         oldest = self._view if isinstance(message, PrePrepare) else self._view - limits.VIEWS_AHEAD_MAX
         return (
             self._committed < message.height <= self.ceiling
@@ -42,7 +42,7 @@ class Ballots:
         )
 
     def wants(self, message: PrePrepare | Ballot) -> bool:
-        """Whether it is worth verifying: in bounds, and neither known nor superfluous."""
+        """Tell whether a message is worth verifying: within range, and neither known nor superfluous."""
         if not self.has_room_for(message):
             return False
         if isinstance(message, PrePrepare):
@@ -54,7 +54,9 @@ class Ballots:
         return len(tally.signatures(message.view, message.height, message.block_hash)) < self._validators.q
 
     def count(self, signed: Signed, vote: Ballot) -> tuple[Signed | None, Certificate | None]:
-        """(an earlier, different vote of its author for that slot, a certificate if there is a quorum now)."""
+        """Count a vote. Return its author's conflicting earlier vote, if any, and a certificate if there is
+        a quorum.
+        """
         tally = self.prepares if isinstance(vote, Prepare) else self.commits
         conflicting = tally.add(signed, vote)
         votes = tally.signatures(vote.view, vote.height, vote.block_hash)
@@ -65,21 +67,21 @@ class Ballots:
         return conflicting, build_certificate(kind, place, vote.block_hash, votes, self._validators)
 
     def prepared_in(self, view: View) -> list[tuple[Height, BlockHash]]:
-        """What has a quorum of PREPAREs in a view, lowest height first."""
+        """Return the blocks that have a quorum of PREPAREs in a view, lowest height first."""
         return self.prepares.quorums(view, self._validators.q)
 
     def certificate(self, view: View, height: Height, block_hash: BlockHash) -> Certificate:
-        """Of a block that `prepared_in` lists."""
+        """Build the prepare certificate of a block that `prepared_in` lists."""
         votes = self.prepares.signatures(view, height, block_hash)
         return build_certificate("prepare", (self._epoch, view, height), block_hash, votes, self._validators)
 
     def proposals_above(self, view: View, height: Height) -> list[Signed]:
-        """The pre-prepares of a view above a height, in order."""
+        """Return the pre-prepares of a view above a height, in order."""
         places = sorted(place for place in self.proposals if place[0] == view and place[1] > height)
         return [self.proposals[place] for place in places]
 
     def move_to(self, committed: Height, view: View) -> None:
-        """Forget what the new height and view leave behind."""
+        """Move to a new committed height and view, dropping the messages that fall out of range."""
         self._committed, self._view = committed, view
         oldest = View(max(0, view - limits.VIEWS_AHEAD_MAX))
         self.prepares.prune(committed, oldest)

@@ -1,4 +1,4 @@
-"""Certificates stand on their own: built from a tally, checked against the validators of their epoch."""
+"""Build quorum certificates from counted votes, and verify them against the validator set of their epoch."""
 
 from collections.abc import Mapping
 
@@ -16,7 +16,7 @@ def build_certificate(
     signatures: Mapping[ValidatorId, Signature],
     validators: ValidatorSet,
 ) -> Certificate:
-    """A certificate of exactly q of the verified signatures, those of the lowest seats."""
+    """Build a certificate from exactly q of the verified signatures, those with the lowest validator indexes."""
     seats: list[Vote] = []
     for author, signature in signatures.items():
         seat = validators.index(author)
@@ -31,9 +31,10 @@ def build_certificate(
 def check_certificate(
     certificate: Certificate, chain: ChainId, validators: ValidatorSet, is_signed: Verifier = verify
 ) -> None:
-    """Raises InvalidInput unless q distinct validators signed exactly this.
+    """Raise InvalidInput unless exactly q distinct validators signed the certificate's statement.
 
-    The order of seats makes distinctness visible; exactly q votes, so that a certificate has few spellings.
+    Votes must be in ascending order of validator index, which makes duplicates easy to detect. Requiring exactly q
+    votes limits the number of valid encodings.
     """
     votes = certificate.votes
     if len(votes) != validators.q:

@@ -1,5 +1,6 @@
-"""What the old chain itself says of a new one that goes on from it: who its last members were, and whether it has gone
-further (docs/protocol.md, L5).
+"""Check a recovered chain's genesis against the old chain (docs/protocol.md, L5).
+
+The old chain's proofs show who its last validators were, and whether it went further than the new genesis claims.
 """
 
 from collections.abc import Iterable
@@ -19,17 +20,17 @@ from p2pledger.primitives.ids import Epoch, Height, ValidatorId
 
 @dataclass(frozen=True, slots=True)
 class RivalTip:
-    """A committed block that the new chain leaves out. It is void, and to be made again from here."""
+    """A committed block that the new chain omits. The new genesis is void and must be made again from this block."""
 
     height: Height
     liars: tuple[ValidatorId, ...]
-    """Who has closed, and has voted for this block all the same, or had before without saying so."""
+    """The validators that voted for this block but signed a closing statement that does not admit it."""
 
 
 def check_history(continued: Continuation, old: Charters) -> None:
-    """Raises ProofError unless the last voters are those to whom the old chain's own members have led.
+    """Raise ProofError unless the old chain's epoch change proofs lead to the validators that the new genesis names.
 
-    `old`: what is known of the old chain, its genesis at least. It knows more afterwards.
+    `old` holds the known epochs of the old chain, at least its genesis. The epochs proven here are added to it.
     """
     tip = continued.tip
     if old.newest.epoch > tip.epoch + (continued.following is not None):
@@ -45,15 +46,18 @@ def check_history(continued: Continuation, old: Charters) -> None:
 
 
 def history_of(passages: Iterable[Passage]) -> bytes:
-    """What `check_history` reads; nothing where it would not fit into a genesis. Those who kept it need none."""
+    """Encode epoch change proofs for `check_history`.
+
+    If they would not fit in a genesis, encode none. Anybody who kept the old chain does not need them.
+    """
     found = encode(tuple(passages))
     return found if len(found) < GENESIS_BYTES_MAX // 2 else encode(())
 
 
 def rival_tip(continued: Continuation, certificate: Certificate, voters: ValidatorSet) -> RivalTip | None:
-    """What this commit certificate of the old chain, by `voters`, shows against the new one; None: nothing.
+    """Return what a commit certificate of the old chain proves against the new genesis, or None if they agree.
 
-    Raises InvalidInput for one that they have not signed.
+    Raise InvalidInput if `voters` did not sign the certificate.
     """
     tip = continued.tip
     check_certificate(certificate, continued.chain, voters)
@@ -62,13 +66,13 @@ def rival_tip(continued: Continuation, certificate: Certificate, voters: Validat
     rank, reached = _rank(certificate), (tip.epoch, continued.proof.view, tip.height)
     if certificate.height < tip.height and rank <= reached:
         return None
-    voted = {voters.members[vote.seat].id for vote in certificate.votes}  # each has held a certificate before (P6)
+    voted = {voters.members[vote.seat].id for vote in certificate.votes}  # Each voter held a certificate (P6).
     liars = tuple(one.validator for one in continued.closings if one.validator in voted and one.rank < rank)
     return RivalTip(certificate.height, liars)
 
 
 def voters_of(continued: Continuation, epoch: Epoch) -> ValidatorSet:
-    """Who has voted in an epoch of the old chain, as far as the new genesis knows; raises InvalidInput."""
+    """Return the validators of an epoch of the old chain. Raise InvalidInput if the new genesis does not name them."""
     if epoch == continued.tip.epoch:
         return ValidatorSet.of(continued.voters)
     if continued.following is not None and epoch == continued.following.epoch:

@@ -1,4 +1,4 @@
-"""What a replica asks for, to be performed in order: durable before spoken."""
+"""The effects that a replica returns. The engine performs them in order, so state is persisted before it is sent."""
 
 from typing import Literal, TypeAlias
 
@@ -10,19 +10,19 @@ from p2pledger.primitives.ids import BlockHash, Epoch, Height, ValidatorId, View
 
 
 class Persist(Value, frozen=True):
-    """Make durable before performing any later effect."""
+    """Write a journal record durably before performing any later effect."""
 
     record: JournalRecord
 
 
 class Broadcast(Value, frozen=True):
-    """Sign, send to all validators, and hand the signed message back as Received."""
+    """Sign a message, send it to all validators, and pass it back to the replica as `Received`."""
 
     message: Message
 
 
 class SendSigned(Value, frozen=True):
-    """Send something already signed to one validator, or to all (None)."""
+    """Send an already signed message to one validator, or to all of them if `to` is None."""
 
     to: ValidatorId | None
     signed: Signed
@@ -36,7 +36,7 @@ class SendCertificate(Value, frozen=True):
 
 
 class SendStatus(Value, frozen=True):
-    """Tell all validators where this replica stands (P16)."""
+    """Tell all validators this replica's epoch, view and committed height (P16)."""
 
     epoch: Epoch
     view: View
@@ -45,11 +45,11 @@ class SendStatus(Value, frozen=True):
 
 
 class SendInquiry(Value, frozen=True):
-    """Ask all validators what they hold that this replica signed (P20)."""
+    """Ask all validators for the newest messages that this replica has signed (P20)."""
 
 
 class SetTimer(Value, frozen=True):
-    """Fire TimerFired(timer, generation) after `delay_ms`; an earlier one of that timer is void."""
+    """Send `TimerFired(timer, generation)` after `delay_ms`. This replaces any earlier setting of the timer."""
 
     timer: Literal["progress", "retransmit"]
     generation: int
@@ -57,13 +57,13 @@ class SetTimer(Value, frozen=True):
 
 
 class StopTimer(Value, frozen=True):
-    """No timer of this name is wanted now."""
+    """Cancel a timer."""
 
     timer: Literal["progress", "retransmit"]
 
 
 class BuildProposal(Value, frozen=True):
-    """Answer with ProposalBuilt as soon as there is something to propose on top of `parent`."""
+    """Reply with `ProposalBuilt` as soon as there is something to propose on top of `parent`."""
 
     epoch: Epoch
     view: View
@@ -71,7 +71,7 @@ class BuildProposal(Value, frozen=True):
 
 
 class CheckProposal(Value, frozen=True):
-    """Answer with ProposalChecked once the block is found good (P3); stay silent if it is bad."""
+    """Validate a block (P3) and reply with `ProposalChecked`. An invalid block gets no reply."""
 
     epoch: Epoch
     view: View
@@ -80,58 +80,58 @@ class CheckProposal(Value, frozen=True):
 
 
 class FetchHeader(Value, frozen=True):
-    """Answer with HeaderLearned: a certificate names this block and nobody here knows it."""
+    """Fetch the unknown header that a certificate names, and reply with `HeaderLearned`."""
 
     height: Height
     block_hash: BlockHash
 
 
 class FetchBodies(Value, frozen=True):
-    """Answer with BlockHeld once all bodies of this header are at hand."""
+    """Fetch a block's bodies, and reply with `BlockHeld` once all of them are here."""
 
     header: Header
 
 
 class CommitBlock(Value, frozen=True):
-    """Apply: append durably and execute. Heights come gapless and in order."""
+    """Append a block durably and execute it. Blocks come in order, without gaps."""
 
     record: CommittedRecord
 
 
 class SyncBlocks(Value, frozen=True):
-    """The chain is further on than the window (P21): fetch blocks up to this certificate, answer with CaughtUp."""
+    """Fetch the blocks up to a certificate that is beyond the window, and reply with `CaughtUp` (P21)."""
 
     certificate: Certificate
 
 
 class ViewEntered(Value, frozen=True):
-    """For logs and metrics."""
+    """Report that the replica has entered a view, for logs and metrics."""
 
     view: View
 
 
 class ViewLeft(Value, frozen=True):
-    """For logs and metrics; also the moment to push pending batches again (P9)."""
+    """Report that the replica has left a view. The engine also announces its pending batches again (P9)."""
 
     view: View
     target: View
 
 
 class ReportEquivocation(Value, frozen=True):
-    """Two different signed messages of one author for one slot (P14)."""
+    """Report two different messages that one author signed for the same slot (P14)."""
 
     first: Signed
     second: Signed
 
 
 class ReportRollback(Value, frozen=True):
-    """Somebody holds a statement of ours that our journal does not know: nothing is signed for now (P20)."""
+    """Report that a peer holds a message of ours that is not in our journal, so we have stopped signing (P20)."""
 
     forgotten: Message
 
 
 class Halt(Value, frozen=True):
-    """What must not happen with at most f faults did happen: stop loudly."""
+    """Stop the node and raise the alarm: something happened that is impossible with at most f faulty validators."""
 
     reason: str
 

@@ -1,4 +1,4 @@
-"""How one epoch hands over to the next: proof enough for whoever knows the charter of the one before (P18)."""
+"""Epoch change proofs, which take anybody who knows one epoch's configuration to the next one (P18)."""
 
 from collections.abc import Iterable
 
@@ -11,20 +11,23 @@ from p2pledger.primitives.errors import InvalidInput, ProofError
 
 
 class Passage(Record, frozen=True):
-    """Whoever committed an epoch's last block has one, and gives it to whoever still speaks in that epoch."""
+    """An epoch change proof: the epoch's last header, its commit certificate and the next configuration.
+
+    Every node that committed the last block has one, and can give it to peers that are still in that epoch.
+    """
 
     last: Header
     certificate: Certificate
-    """Of this very block: none above it is ever certified in its epoch."""
+    """The certificate of the last block itself. No later block is ever certified in its epoch."""
     charter: NextCharter
 
 
 class RivalPassage(ProofError):
-    """One epoch has two good ends: more than f of its validators have lied, or their old keys were stolen. Stop."""
+    """One epoch has two proven ends. More than f of its validators were Byzantine, or their old keys were stolen."""
 
 
 def check_passage(passage: Passage, charters: Charters) -> Charter:
-    """The charter that it leads to; raises ProofError naming what does not hold."""
+    """Verify an epoch change proof and return the next epoch's configuration. Raise ProofError if it is invalid."""
     try:
         charters.of(passage.last.epoch)
         check_signed(Anchor((passage.last,), passage.certificate), charters)
@@ -34,9 +37,10 @@ def check_passage(passage: Passage, charters: Charters) -> Charter:
 
 
 def follow(passages: Iterable[Passage], charters: Charters) -> None:
-    """Learn the charters that these lead to, one after the other; raises ProofError, and keeps those before it.
+    """Verify epoch change proofs in order, and add the configurations that they prove to `charters`.
 
-    Nobody is led back behind a charter that is known: those who signed there may have left, and lost their keys.
+    Raise ProofError at the first invalid proof; the configurations before it are kept. A known configuration is never
+    replaced, because the validators of earlier epochs may have left and lost control of their keys.
     """
     for passage in passages:
         charter = check_passage(passage, charters)

@@ -1,4 +1,4 @@
-"""What can happen to a replica. Answers name their question, so that a stale one can be dropped."""
+"""The events that a replica handles. A reply names its request, so that a stale reply can be dropped."""
 
 from typing import Literal, TypeAlias
 
@@ -9,25 +9,25 @@ from p2pledger.primitives.ids import BlockHash, Epoch, Height, ValidatorId, View
 
 
 class Verified(Value, frozen=True):
-    """A message whose signature, certificates and author were checked; only `verification` makes these."""
+    """A message whose signature, certificates and author have been checked. Only `verification` creates these."""
 
     signed: Signed
 
 
 class Received(Value, frozen=True):
-    """A message of another validator, or the replica's own after it was signed."""
+    """A message from another validator, or the replica's own message after it was signed."""
 
     verified: Verified
 
 
 class CertificateReceived(Value, frozen=True):
-    """A commit certificate that was checked, from any source."""
+    """A verified commit certificate, from any source."""
 
     certificate: Certificate
 
 
 class ProposalBuilt(Value, frozen=True):
-    """The answer to BuildProposal."""
+    """The reply to `BuildProposal`."""
 
     epoch: Epoch
     view: View
@@ -35,7 +35,7 @@ class ProposalBuilt(Value, frozen=True):
 
 
 class ProposalChecked(Value, frozen=True):
-    """The answer to CheckProposal: the block is good and its bodies are held. Bad blocks get no answer."""
+    """The reply to `CheckProposal`: the block is valid and we hold its bodies. An invalid block gets no reply."""
 
     epoch: Epoch
     view: View
@@ -44,58 +44,58 @@ class ProposalChecked(Value, frozen=True):
 
 
 class BlockHeld(Value, frozen=True):
-    """A header that was asked for, or already known, with all its bodies at hand."""
+    """The reply to `FetchBodies`: we now hold all of the block's bodies."""
 
     header: Header
 
 
 class HeaderLearned(Value, frozen=True):
-    """A header that was asked for by its hash; its bodies may still be missing."""
+    """The reply to `FetchHeader`. The block's bodies may still be missing."""
 
     header: Header
 
 
 class CaughtUp(Value, frozen=True):
-    """Block sync committed blocks up to here through the apply path; `certificate` certifies the last."""
+    """Block sync has committed and applied the blocks up to `header`, which `certificate` certifies."""
 
     header: Header
     certificate: Certificate
 
 
 class TimerFired(Value, frozen=True):
-    """A timer that the replica set. Another generation than the current one is stale."""
+    """A timer has expired. The event is stale unless `generation` is the timer's current one."""
 
     timer: Literal["progress", "retransmit"]
     generation: int
 
 
 class LastHeightKnown(Value, frozen=True):
-    """The epoch ends with this height (P17): so says the state, to whoever has executed what ended it."""
+    """Execution has adopted an epoch change, so the current epoch ends at this height (P17)."""
 
     height: Height
 
 
 class WorkChanged(Value, frozen=True):
-    """Whether transactions, unsealed roots or a due heartbeat wait for a block (P8)."""
+    """A change in whether a block is needed: for transactions, roots not yet in a header, or a heartbeat (P8)."""
 
     has_work: bool
 
 
 class PrimaryUnfair(Value, frozen=True):
-    """The primary left a batch unordered for four timeouts while heights committed (P24)."""
+    """The primary has left a batch unordered for four timeouts without a backlog to excuse it (P24)."""
 
     view: View
 
 
 class ValidatorWaits(Value, frozen=True):
-    """A validator that is up to date has waited long enough in the view after this one (P10b)."""
+    """An up-to-date validator has waited in the next view for long enough that we should join it (P10b)."""
 
     view: View
     author: ValidatorId
 
 
 class PeerStatus(Value, frozen=True):
-    """Where another validator says it stands (P16)."""
+    """The epoch, view and committed height that another validator reports (P16)."""
 
     author: ValidatorId
     epoch: Epoch
@@ -105,7 +105,7 @@ class PeerStatus(Value, frozen=True):
 
 
 class InquiryAnswered(Value, frozen=True):
-    """What another validator knows of us (P20): the newest messages it holds that we signed, verified."""
+    """A validator's answer to our inquiry: the newest messages of ours that it holds, verified (P20)."""
 
     author: ValidatorId
     own: tuple[Verified, ...]

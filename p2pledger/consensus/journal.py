@@ -1,7 +1,7 @@
-"""What a replica must not forget: the records of its vote journal (P19).
+"""The records of the vote journal: the state that a replica must not lose in a crash (P19).
 
-Each record has a key in the store's journal table. The store refuses a vote that differs from the one it has, so guard
-and journal are one. Integers in keys are big-endian.
+Each record has a key in the store's journal table. The store refuses a vote that differs from the recorded one, so the
+journal is also the double-sign guard. Integers in keys are big-endian.
 
 | record         | key                                                | a later one with this key                     |
 |----------------|----------------------------------------------------|-----------------------------------------------|
@@ -14,7 +14,7 @@ and journal are one. Integers in keys are big-endian.
 | ForkRecord     | `fork`                                             | replaces it                                   |
 | ClosedRecord   | `closed`                                           | must be the same                              |
 
-No ViewRecord, VoteRecord or LockRecord is taken after a ClosedRecord (L1).
+No ViewRecord, VoteRecord or LockRecord is accepted after a ClosedRecord (L1).
 """
 
 from typing import TypeAlias
@@ -26,7 +26,7 @@ from p2pledger.primitives.ids import BlockHash, Epoch, Height, View
 
 
 class ViewRecord(Record, frozen=True, tag=1):
-    """Where the replica stands."""
+    """The replica's current view and the block on which that view builds."""
 
     epoch: Epoch
     view: View
@@ -35,59 +35,59 @@ class ViewRecord(Record, frozen=True, tag=1):
     base_height: Height
     base_hash: BlockHash
     new_view: Signed | None
-    """The NEW-VIEW by which it entered; None in view 0 and while changing."""
+    """The NEW-VIEW by which the replica entered the view. None in view 0 and during a view change."""
 
 
 class VoteRecord(Record, frozen=True, tag=2):
-    """A message that it signed or is about to sign. Keyed by (kind, view, height); never replaced by another."""
+    """A message that we signed or are about to sign. A different message never replaces it in its slot."""
 
     message: PrePrepare | Prepare | Commit | ViewChange | NewView
 
 
 class LockRecord(Record, frozen=True, tag=3):
-    """The highest certificate it acted on."""
+    """The highest certificate on which the replica has acted."""
 
     certificate: Certificate
 
 
 class BlockRecord(Record, frozen=True, tag=4):
-    """A header above the committed height that it prepared or must be able to serve."""
+    """A header above the committed height that the replica prepared or must be able to serve."""
 
     header: Header
 
 
 class HaltRecord(Record, frozen=True, tag=5):
-    """It stopped itself and must not run again: diverged from the chain (P22), or saw more than f liars (P7, P12)."""
+    """The node halted and must not restart: it diverged from the chain (P22) or detected a fork (P7, P12)."""
 
     reason: str
     disputed: Header | None = None
-    """The committed header whose root is not its own; None where the halt is no divergence."""
+    """The committed header that lists a root different from ours, or None if the cause was a fork."""
 
 
 class EvidenceRecord(Record, frozen=True, tag=6):
-    """Two different signed statements of one author for one slot (P14). One pair an author; never pruned."""
+    """Two different messages that one author signed for one slot (P14). One pair per author is kept for ever."""
 
     first: Signed
     second: Signed
 
 
 class ForkRecord(Record, frozen=True, tag=7):
-    """Why a replica halted that saw more than f liars: anybody can check it, with the validators' keys alone."""
+    """Proof that more than f validators are Byzantine. Anybody can verify it with the validators' public keys."""
 
     first: Certificate | None
-    """The commit certificate of our block, or one of two with equal rank (P12); None for the genesis."""
+    """Our block's commit certificate, or one of two certificates of equal rank (P12). None for the genesis."""
     second: Certificate
     headers: tuple[Header, ...]
-    """From the height above `first` up to the block of `second`: linked by hash, and not on the block of `first`."""
+    """The hash-linked headers from above `first` up to the block of `second`. They do not extend `first`."""
     new_view: NewView | None
-    """By which `second` became a tip: if that is of a lower view than `first`, no claim that this quotes is as high."""
+    """The NEW-VIEW that made `second` a tip. If `second` has a lower view than `first`, so has every claim here."""
 
 
 class ClosedRecord(Record, frozen=True, tag=8):
-    """It never votes on this chain again, because too few members are left. Final: nothing replaces it."""
+    """The validator will never vote on this chain again, because the chain has lost its quorum. This is final."""
 
     certificate: Certificate
-    """The highest that it has held: what it claims in its closing."""
+    """The highest certificate that the validator has held, which its closing statement claims."""
 
 
 JournalRecord: TypeAlias = (
@@ -96,19 +96,19 @@ JournalRecord: TypeAlias = (
 
 
 class KeyJournal(Record, frozen=True):
-    """What a key has said that several copies of a node share, as its signer keeps it for them (P25)."""
+    """The journal that a remote signer keeps for a consensus key shared by several copies of a node (P25)."""
 
     settled: Height
-    """At and below this height the key says nothing more."""
+    """The height at and below which the key signs nothing more."""
     certificate: Certificate | None
-    """Of that height, where it was at hand: with it a copy gets there, even if no other node has it."""
+    """The certificate of that height, if available. It lets a copy get there even if no other node has it."""
     records: tuple[JournalRecord, ...]
-    """View, lock, votes and open blocks."""
+    """The view, lock, votes and uncommitted blocks."""
 
 
 class CommittedRecord(Record, frozen=True):
-    """A committed block: appended to the ledger and the floor of the journal in one write."""
+    """A committed block. One write appends it to the ledger and prunes the journal up to its height."""
 
     header: Header
     certificate: Certificate | None
-    """None where the block committed as an ancestor of a certified one."""
+    """None if the block was committed as an ancestor of a certified block."""

@@ -1,6 +1,7 @@
-"""What each validator said last, for one that is put back to an older copy and asks (P20).
+"""Each validator's most recent messages, kept to answer its inquiry after a restart from an old backup (P20).
 
-Votes are counted elsewhere, and forgotten once their height is committed or their view is over. This is kept on.
+Votes are counted in `ballots`, which drops them once their height is committed or their view is over. The messages here
+are kept until newer ones replace them.
 """
 
 from p2pledger.consensus.messages import Signed, slot
@@ -8,13 +9,13 @@ from p2pledger.primitives.ids import ValidatorId
 
 
 class LastWords:
-    """The newest message of each kind by each validator; five kinds, so it does not grow."""
+    """The newest message of each kind from each validator. There are five kinds, so memory is bounded."""
 
     def __init__(self) -> None:
         self._newest: dict[tuple[ValidatorId, int], tuple[tuple[int, ...], Signed]] = {}
 
     def hear(self, signed: Signed) -> None:
-        """A verified message: the newest is that of the highest view, then height."""
+        """Keep a verified message if it is its author's newest of that kind, by view and then height."""
         kind, *place = slot(signed.message)
         key = (signed.message.author, kind)
         kept = self._newest.get(key)
@@ -22,7 +23,7 @@ class LastWords:
             self._newest[key] = (tuple(place), signed)
 
     def of(self, author: ValidatorId) -> list[Signed]:
-        """In the order of kinds: proposal, PREPARE, COMMIT, VIEW-CHANGE, NEW-VIEW."""
+        """Return a validator's messages in the order PRE-PREPARE, PREPARE, COMMIT, VIEW-CHANGE, NEW-VIEW."""
         return [signed for (by, _), (_, signed) in sorted(self._newest.items(), key=_by_key) if by == author]
 
 

@@ -1,7 +1,7 @@
-"""What validators say to each other about a block or a view, and the exact bytes they sign.
+"""The consensus messages and certificates, and the exact bytes that validators sign.
 
-Every statement covers purpose ‖ chain ‖ epoch ‖ canonical bytes. Certificates that travel beside a VIEW-CHANGE and
-headers that travel beside a NEW-VIEW prove themselves and are not part of what is signed.
+Every signature covers purpose ‖ chain ‖ epoch ‖ canonical bytes. The certificates attached to a VIEW-CHANGE and the
+headers attached to a NEW-VIEW can be verified by themselves, so they are not signed.
 """
 
 from typing import Annotated, Literal, TypeAlias
@@ -24,11 +24,11 @@ from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.ids import BlockHash, ChainId, Epoch, Height, Signature, ValidatorId, View
 
 Kind = Literal["prepare", "commit"]
-"""What a certificate certifies."""
+"""The kind of vote that a certificate contains."""
 
 
 class Vote(Record, frozen=True):
-    """One signature inside a certificate: the voter's seat number and its signature."""
+    """One vote in a certificate: the voter's index in the validator set, and its signature."""
 
     seat: Annotated[int, Meta(ge=0, lt=limits.VALIDATORS_MAX)]
     signature: Signature
@@ -43,16 +43,16 @@ class Certificate(Record, frozen=True):
     height: Height
     block_hash: BlockHash
     votes: Annotated[tuple[Vote, ...], Meta(max_length=limits.VALIDATORS_MAX)]
-    """In strictly ascending order of seats."""
+    """The votes, in strictly ascending order of validator index."""
 
     @property
     def rank(self) -> tuple[int, int]:
-        """Locks are ordered by view, then height; never the other way round."""
+        """The key by which locks are ordered: view first, then height, never the other way round."""
         return (self.view, self.height)
 
 
 class PrePrepare(Record, frozen=True, tag=1):
-    """The primary proposes a block for its height."""
+    """The primary's proposal of a block."""
 
     epoch: Epoch
     view: View
@@ -69,7 +69,7 @@ class PrePrepare(Record, frozen=True, tag=1):
 
 
 class Prepare(Record, frozen=True, tag=2):
-    """A validator says: I accept this block in this view."""
+    """A validator's vote that it accepts this block in this view."""
 
     epoch: Epoch
     view: View
@@ -79,7 +79,7 @@ class Prepare(Record, frozen=True, tag=2):
 
 
 class Commit(Record, frozen=True, tag=3):
-    """A validator says: a quorum accepted this block in this view, and I hold it."""
+    """A validator's vote that a quorum has accepted this block in this view, and that it holds the block."""
 
     epoch: Epoch
     view: View
@@ -89,17 +89,17 @@ class Commit(Record, frozen=True, tag=3):
 
 
 class ViewChange(Record, frozen=True, tag=4):
-    """A validator leaves for a later view and says what it is locked on."""
+    """A validator's request to move to a later view, with the block on which it is locked."""
 
     epoch: Epoch
     view: View
     claim: Claim | None
-    """None: nothing was ever prepared in this epoch."""
+    """The sender's lock, or None if it has seen nothing prepared in this epoch."""
     author: ValidatorId
     lock: Certificate | None
-    """The certificate of the claim. Beside the statement, not signed."""
+    """The certificate that proves the claim. It is attached, not signed."""
     committed: Certificate | None
-    """The highest commit certificate of the sender. Beside the statement, not signed."""
+    """The sender's highest commit certificate. It is attached, not signed."""
 
 
 class SignedClaim(Record, frozen=True):
@@ -111,20 +111,20 @@ class SignedClaim(Record, frozen=True):
 
 
 class NewView(Record, frozen=True, tag=5):
-    """The primary of a later view shows a quorum that wants it, and the tip that it must build on."""
+    """A new primary's proof that a quorum wants its view, with the tip on which the view must build."""
 
     epoch: Epoch
     view: View
     claims: Annotated[tuple[SignedClaim, ...], Meta(max_length=limits.VALIDATORS_MAX)]
     certificate: Certificate | None
-    """Of the highest claim; None when all claim nothing."""
+    """The certificate of the highest claim, or None if no validator claims a lock."""
     headers: Annotated[tuple[Header, ...], Meta(max_length=limits.WINDOW_MAX)]
-    """From the primary's committed height up to the tip; beside the statement, not signed."""
+    """The headers from the primary's committed height up to the tip. They are attached, not signed."""
     author: ValidatorId
 
     @property
     def tip(self) -> Claim | None:
-        """The highest claim by (view, height), P12."""
+        """The highest claim by (view, height), as P12 requires."""
         claims = [signed.claim for signed in self.claims if signed.claim is not None]
         return max(claims, key=lambda claim: claim.rank, default=None)
 
@@ -134,14 +134,14 @@ Message: TypeAlias = PrePrepare | Prepare | Commit | ViewChange | NewView
 
 
 class Signed(Record, frozen=True):
-    """A message with its author's signature: what travels, and what evidence is made of."""
+    """A message with its author's signature. This is what is sent, and what evidence consists of."""
 
     message: Message
     signature: Signature
 
 
 def statement_of(message: Message) -> Statement:
-    """What the author of `message` says by it; nothing of what travels beside it."""
+    """Return the signed content of a message, without its attachments."""
     match message:
         case Prepare():
             return BlockStatement("prepare", message.epoch, message.view, message.height, message.block_hash)
@@ -156,17 +156,17 @@ def statement_of(message: Message) -> Statement:
 
 
 def statement(chain: ChainId, message: Message) -> bytes:
-    """The bytes that the author of `message` signs."""
+    """Return the bytes that the author of `message` signs."""
     return signing_bytes(statement_of(message), chain, message.author)
 
 
 def view_change_statement(chain: ChainId, epoch: Epoch, view: View, claim: Claim | None, author: ValidatorId) -> bytes:
-    """The bytes behind a quoted claim."""
+    """Return the bytes that were signed for a claim that a NEW-VIEW quotes."""
     return statement(chain, ViewChange(epoch, view, claim, author, None, None))
 
 
 def ballot_statement(chain: ChainId, certificate: Certificate, author: ValidatorId) -> bytes:
-    """The bytes that one voter of a certificate signed."""
+    """Return the bytes that one voter in a certificate signed."""
     kind = Prepare if certificate.kind == "prepare" else Commit
     return statement(
         chain,
@@ -175,7 +175,7 @@ def ballot_statement(chain: ChainId, certificate: Certificate, author: Validator
 
 
 def slot(message: Message) -> tuple[int, int, int, int]:
-    """(kind, epoch, view, height): an honest author signs at most one message for each."""
+    """Return a message's slot: (kind, epoch, view, height). An honest validator signs one message per slot at most."""
     match message:
         case Prepare():
             return (2, message.epoch, message.view, message.height)
@@ -190,12 +190,12 @@ def slot(message: Message) -> tuple[int, int, int, int]:
 
 
 def same_statement(first: Message, second: Message) -> bool:
-    """Whether two messages of one author and slot say the same; what travels beside them does not count."""
+    """Tell whether two messages have the same author and signed content, ignoring their attachments."""
     if first is second:
         return True
     return first.author == second.author and statement_of(first) == statement_of(second)
 
 
 def contradicts(first: Message, second: Message) -> bool:
-    """Whether one author says two things at one place (P14); a statement said again says nothing new."""
+    """Tell whether two messages are an equivocation: same author and slot, but different signed content (P14)."""
     return first.author == second.author and contradict(statement_of(first), statement_of(second))

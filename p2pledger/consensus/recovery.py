@@ -1,160 +1,154 @@
-"""Taking up the journal, and asking whether anybody holds something of ours that it forgot (P19, P20)."""
+"""Protection against double signing after a restart with an old or lost journal (P19, P20).
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+A validator that starts asks the others for the newest messages that it has signed, and signs nothing until enough of
+them have answered. If an answer shows a message that the journal lacks, the validator stays silent until the chain has
+passed that height and view.
+"""
+
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, assert_never
 
-from p2pledger.chain.block import Header
+from p2pledger.chain.epoch_config import Charter
 from p2pledger.consensus import effects as do
 from p2pledger.consensus.effects import Effect
-from p2pledger.consensus.journal import (
-    BlockRecord,
-    ClosedRecord,
-    CommittedRecord,
-    EvidenceRecord,
-    ForkRecord,
-    HaltRecord,
-    JournalRecord,
-    LockRecord,
-    ViewRecord,
-    VoteRecord,
-)
 from p2pledger.consensus.messages import (
-    Certificate,
-    Commit,
     Message,
     NewView,
-    Prepare,
     ViewChange,
     same_statement,
     slot,
 )
 from p2pledger.consensus.statements import Slot
-from p2pledger.consensus.view_change import entered_by
+from p2pledger.moved import names_of
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import Epoch, Height, ValidatorId, View
 
-if TYPE_CHECKING:
-    from p2pledger.consensus.replica import Replica
-
-
 FLOOR_LAG_HEIGHTS = 64
-"""The sign floor is raised every so many heights, so votes may lie as far above it."""
+"""The sign floor is raised only once in this many heights, so our votes may be this far above it."""
 
 
 class Mark(Record, frozen=True):
-    """The highest committed height, and the highest (epoch, view)."""
+    """A high-water mark: the highest committed height, and the highest (epoch, view)."""
 
     height: Height
     epoch: Epoch
     view: View
 
     def raised(self, other: "Mark") -> "Mark":
-        """The higher one of each."""
+        """Return the mark with the higher height and the higher (epoch, view) of the two."""
         epoch, view = max((self.epoch, self.view), (other.epoch, other.view))
         return Mark(max(self.height, other.height), epoch, view)
 
 
 class FirstStart(Record, frozen=True):
-    """What the journal knew at the first start that nobody has answered yet: what was caught up since tells nothing."""
+    """The journal's contents at the earliest start whose inquiry is still unanswered.
+
+    Answers are compared with this record, because blocks synced since then say nothing about what our key has signed.
+    """
 
     epoch: Epoch
     height: Height
     view: View
     said: tuple[Slot, ...]
-    """The places of its own statements above that."""
+    """The slots of our own messages that the journal held."""
 
 
 @dataclass(slots=True)
 class Recovery:
-    """Collects the answers, and how far we may have signed beyond our journal."""
+    """The answers to our inquiry, and how far we may have signed beyond our journal."""
 
     answers_needed: int
     is_waiting: bool = True
     answered: set[ValidatorId] = field(default_factory=set)
     goal: Height | None = None
-    """What was committed elsewhere when enough had answered: below it their memory of our votes may end."""
+    """The chain's height when enough peers had answered. Below it, they may have forgotten our votes."""
     first_start: FirstStart | None = None
-    """Kept across restarts for as long as we wait."""
+    """Kept across restarts until the wait is over."""
     _journal: tuple[Height, View, Mapping[Slot, Message | None]] | None = None
-    """Height, view and statements as the journal had them then; None: one that it has outgrown."""
-    _spoke_above: tuple[Height, View] = Height(0), View(0)
-    """Where we stood when the wait ended: what lies below was not said in this life."""
+    """The journal's height, view and messages at the first start. None stands for a message since pruned."""
+    _resumed_at: tuple[Height, View] = Height(0), View(0)
+    """Our height and view when the wait ended. Anything below was signed before the restart."""
     _lost: Mark | None = None
     found: tuple[Height, View] | None = None
-    """How far forgotten statements reach while they silence us."""
+    """The highest height and view of the forgotten messages, for as long as they keep us silent."""
     silent_height: int = 0
     silent_view: int = 0
     left_view: int = -1
-    """When a silence is over: in this view and below nothing is said, a VIEW-CHANGE out of it may be forgotten (P9)."""
+    """After a silence, the last view in which we never sign: we may have left it and forgotten that (P9)."""
     settled: Height = field(default=Height(0))
-    """Another copy of this node, with the same key and journal, has come so far (P25)."""
+    """The height reached by another copy of this node that shares our key and journal (P25)."""
     is_silent: bool = False
-    """The journal was rolled back: no PREPARE, COMMIT or VIEW-CHANGE until a later certificate is held."""
+    """Whether the journal was rolled back. If so, we sign nothing until we hold a later commit certificate."""
 
     @property
     def quiet_up_to(self) -> int:
-        """The last view in which nothing will ever be said again; -1 where there is none."""
+        """The last view in which we will never sign again, or -1 if there is none."""
         return max(self.left_view, self.silent_view if self.is_silent else -1)
 
     def allows(self, view: View) -> bool:
-        """P20: not while others are still being asked, nor after a rolled-back journal, nor ever in its views."""
+        """Tell whether we may sign in a view: not while waiting or silent, and never in a silenced view (P20)."""
         return view > self.left_view and not self.is_waiting and not self.is_silent
 
-    def recall(self, replica: "Replica", lost: Mark | None, first_start: FirstStart | None) -> None:
-        """What stands beside the key: how far it may have signed with a journal that is gone, and an earlier start."""
+    def recall(self, charter: Charter, lost: Mark | None, first_start: FirstStart | None) -> None:
+        """Load the records that are stored beside the consensus key.
+
+        `lost` is the sign floor of a journal that has been lost, and `first_start` is an earlier start whose inquiry
+        was never answered.
+        """
         self.first_start, self._lost = first_start, lost
         if lost is not None:
-            height = lost.height + replica.parameters.window + FLOOR_LAG_HEIGHTS
-            self.stay_silent(height, self._view_lost_in(replica.epoch))
+            height = lost.height + charter.parameters.window + FLOOR_LAG_HEIGHTS
+            self.stay_silent(height, self._view_lost_in(charter.epoch))
 
     def follow(self, before: "Recovery", epoch: Epoch) -> None:
-        """The next epoch begins: neither lock nor vote goes along (P18), but a silence does."""
+        """Carry a silence over from the previous epoch. Locks and votes do not carry over (P18)."""
         self._lost, self.settled = before._lost, before.settled
         if before.is_silent:
             self.stay_silent(before.silent_height, self._view_lost_in(epoch))
             self.found = None if before.found is None else (before.found[0], View(0))
 
     def _view_lost_in(self, epoch: Epoch) -> View:
-        """Views count anew in each epoch."""
+        """Return the view that the lost journal had reached in an epoch. Views restart at 0 in each epoch."""
         return self._lost.view if self._lost is not None and self._lost.epoch == epoch else View(0)
 
-    def begin(self, replica: "Replica") -> None:
-        """Ask, and sign nothing meanwhile. An earlier start that nobody has answered knows better what was said."""
+    def begin(self, charter: Charter, committed: Height, view: View, cast: Mapping[Slot, Message]) -> None:
+        """Start waiting for answers, and note what the journal holds so that they can be compared with it.
+
+        If an earlier start was never answered, its record is kept, because it is closer to what we last signed.
+        """
         self.is_waiting = True
-        cast = replica.own.cast
-        now = FirstStart(replica.epoch, max(replica.committed, self.settled), replica.view, tuple(cast))
+        now = FirstStart(charter.epoch, max(committed, self.settled), view, tuple(cast))
         first = self.first_start
         if first is None or now.height < first.height or (now.epoch, now.view) < (first.epoch, first.view):
-            first = now  # perhaps an even older journal
-        elif first.epoch < now.epoch:  # P18: by then it had said nothing in this epoch
-            first = FirstStart(now.epoch, replica.charter.base[0], View(0), ())
+            first = now  # The first start, or the journal is now an even older copy.
+        elif first.epoch < now.epoch:  # At that start we had signed nothing in this epoch (P18).
+            first = FirstStart(now.epoch, charter.base[0], View(0), ())
         self.first_start = first
         self._journal = first.height, first.view, {**dict.fromkeys(first.said), **cast}
 
     def answer(self, author: ValidatorId, decided: Height) -> None:
-        """Somebody has answered; `decided` is the greatest height of which we have seen a commit certificate."""
+        """Count a peer's answer. `decided` is the highest height for which we have seen a commit certificate."""
         self.answered.add(author)
         if self.is_complete() and self.goal is None:
             self.goal = decided
 
     def ends_waiting(self, committed: Height, view: View) -> bool:
-        """Whether the wait ends now: enough have answered, and we are where they were then."""
+        """End the wait if enough peers have answered and we have caught up with them. Return whether it ended now."""
         if not self.is_waiting or self.goal is None or committed < max(self.goal, self.settled):
             return False
         self.is_waiting, self.first_start = False, None
-        self._spoke_above = committed, view
+        self._resumed_at = committed, view
         return True
 
     def compare(
         self, message: Message, committed: Height, view: View, cast: Mapping[Slot, Message]
     ) -> Iterator[Effect]:
-        """A signed message of ours: if it lies above the journal, that was rolled back, or somebody has our key.
+        """Go silent if a message signed with our key is missing from the journal.
 
-        What was not said in this life is compared with the journal as it was at the start: what was caught up since
-        then says nothing of it.
+        Either the journal was rolled back or somebody else has our key. A message from before the restart is compared
+        with the journal as it was at the start, because blocks synced since then say nothing about it.
         """
-        then = self._journal if self._is_of_earlier_life(message) else None
+        then = self._journal if self._is_from_before_restart(message) else None
         if not is_forgotten(message, *(then or (committed, view, cast))):
             return
         if not self.is_silent:
@@ -164,31 +158,24 @@ class Recovery:
         self.found = max(at, height), max(message.view, view)
         self.stay_silent(*self.found)
 
-    def _is_of_earlier_life(self, message: Message) -> bool:
-        height, view = self._spoke_above
+    def _is_from_before_restart(self, message: Message) -> bool:
+        height, view = self._resumed_at
         if isinstance(message, ViewChange | NewView):
             return self.is_waiting or message.view < view
         return self.is_waiting or message.height <= height
 
     def stay_silent(self, height: int, view: int) -> None:
-        """Everything up to here may have been signed with a journal that is lost."""
+        """Go silent, because anything up to this height and view may have been signed with a journal now lost."""
         self.is_silent = True
         self.silent_height = max(self.silent_height, height)
         self.silent_view = max(self.silent_view, view)
 
     def is_complete(self) -> bool:
+        """Tell whether enough peers have answered."""
         return len(self.answered) >= self.answers_needed
 
-    def weigh(self, certificate: Certificate, replica: "Replica") -> Iterator[Effect]:
-        """A commit certificate is held: it may show a vote of ours that we forgot, or end a silence."""
-        me = replica.me
-        if me is not None and replica.validators.index(me) in {vote.seat for vote in certificate.votes}:
-            vote = Commit(certificate.epoch, certificate.view, certificate.height, certificate.block_hash, me)
-            yield from self.compare(vote, replica.committed, replica.view, replica.own.cast)
-        self.lift(certificate.height, certificate.view)
-
     def lift(self, height: Height, view: View) -> bool:
-        """A commit certificate of (view, height) is held: whether that ends a silence."""
+        """End the silence if a commit certificate with this height and view is beyond it. Return whether it ended."""
         if self.is_silent and height > self.silent_height and view > self.silent_view:
             self.is_silent, self.found = False, None
             self.left_view = self.silent_view
@@ -197,7 +184,7 @@ class Recovery:
 
 
 def is_forgotten(message: Message, committed: Height, view: View, cast: Mapping[Slot, Message | None]) -> bool:
-    """Whether a signed message of ours lies above the journal: a slot that it does not know, or knows otherwise."""
+    """Tell whether a message of ours is newer than the journal, or differs from the journal's for its slot."""
     if slot(message) in cast:
         known = cast[slot(message)]
         return known is not None and not same_statement(known, message)
@@ -206,86 +193,4 @@ def is_forgotten(message: Message, committed: Height, view: View, cast: Mapping[
     return message.height > committed
 
 
-def restore(
-    replica: "Replica",
-    records: Sequence[JournalRecord],
-    committed: CommittedRecord | None,
-    is_held: Callable[[Header], bool] = lambda _: True,
-) -> None:
-    """Put a fresh replica where its journal says it stood; nothing is sent, no timer set.
-
-    A block that is not `is_held` here is in the journal of another copy (P25): it is journalled again with its bodies.
-    """
-    if committed is not None and committed.header.epoch == replica.epoch:
-        replica.window.advance(committed.header)
-        replica.committed_certificate = committed.certificate
-    for record in records:
-        if _epoch_of(record) not in {None, replica.epoch}:
-            continue  # P18: neither lock nor vote goes along
-        match record:
-            case ViewRecord():
-                replica.view, replica.is_active = record.view, record.is_active
-                replica.accepted.reset(record.view, (record.base_height, record.base_hash))
-                replica.new_view = record.new_view
-                if record.new_view is not None:
-                    replica.last_words.hear(record.new_view)
-            case VoteRecord():
-                replica.own.restore_vote(record.message)
-            case LockRecord():
-                replica.raise_lock(record.certificate)
-            case BlockRecord():
-                replica.window.add(record.header)
-                if is_held(record.header):
-                    replica.own.restore_block(record.header)
-            case EvidenceRecord() | ForkRecord():
-                pass  # about others
-            case HaltRecord():
-                replica.is_halted = True
-            case ClosedRecord():
-                raise AssertionError("a validator that has closed does not start")
-            case _:
-                assert_never(record)
-    _restore_certificates(replica)
-    replica.ballots.move_to(replica.committed, replica.view)
-    if replica.is_active:
-        _restore_accepted(replica)
-
-
-def _epoch_of(record: JournalRecord) -> Epoch | None:
-    """In which epoch it counts; None: in all."""
-    match record:
-        case ViewRecord():
-            return record.epoch
-        case VoteRecord():
-            return record.message.epoch
-        case LockRecord():
-            return record.certificate.epoch
-        case BlockRecord():
-            return record.header.epoch
-        case EvidenceRecord() | ForkRecord() | HaltRecord() | ClosedRecord():
-            return None
-        case _:
-            assert_never(record)
-
-
-def _restore_certificates(replica: "Replica") -> None:
-    """P5: whatever certificate the stores hold counts for the lock."""
-    entered = entered_by(replica.new_view)
-    quoted = None if entered is None else entered.certificate
-    for certificate in (replica.committed_certificate, quoted):
-        if certificate is not None:
-            replica.raise_lock(certificate)
-
-
-def _restore_accepted(replica: "Replica") -> None:
-    """What was prepared in the journalled view was accepted in it, and so were the blocks below it from the base up.
-
-    Those need not have been prepared: certified elsewhere, they may have been vouched for without being found good
-    here. Without them another block could be prepared at their heights, beside what stands on them (P2, P19).
-    """
-    for message in replica.own.cast.values():
-        if isinstance(message, Prepare) and message.view == replica.view and message.height > replica.committed:
-            header = replica.window.headers.get(message.block_hash)
-            while header is not None and header.height >= replica.base[0]:
-                replica.accepted.blocks[header.height] = header
-                header = replica.window.headers.get(header.parent)
+__getattr__ = names_of(__name__)

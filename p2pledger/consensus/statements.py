@@ -1,4 +1,4 @@
-"""What this replica itself has said, or may have said: journalled before it is signed, never contradicted (P19)."""
+"""The replica's own messages. Each is journalled before it is signed, and is never contradicted (P19)."""
 
 from collections.abc import Iterable, Iterator
 from typing import TypeAlias
@@ -17,7 +17,7 @@ PRE_PREPARE, PREPARE, COMMIT, VIEW_CHANGE, NEW_VIEW = 1, 2, 3, 4, 5
 
 
 class OwnStatements:
-    """Own messages by slot, and the headers that were journalled for them."""
+    """Our own messages by slot, and the headers that were journalled for them."""
 
     def __init__(self) -> None:
         self.cast: dict[Slot, Message] = {}
@@ -25,23 +25,25 @@ class OwnStatements:
         self._blocks: dict[bytes, Height] = {}
 
     def restore_vote(self, message: Message) -> None:
+        """Load one of our messages from the journal."""
         self.cast[slot(message)] = message
 
     def restore_block(self, header: Header) -> None:
+        """Note that a block is already in the journal."""
         self._blocks[header.hash] = header.height
 
     def __contains__(self, place: Slot) -> bool:
         return place in self.cast
 
     def journal_blocks(self, headers: Iterable[Header]) -> Iterator[Effect]:
-        """Keep blocks from the first vote for them or for what stands on them (P16b)."""
+        """Journal the blocks that are not journalled yet, before we vote for them or a descendant (P16b)."""
         for header in headers:
             if header.hash not in self._blocks:
                 self._blocks[header.hash] = header.height
                 yield do.Persist(BlockRecord(header))
 
     def say(self, message: Message) -> Iterator[Effect]:
-        """Journal, then say: once per slot, and never something else for it (P4, P6, P19)."""
+        """Journal a message and then broadcast it, unless we already have a message for its slot (P4, P6, P19)."""
         place = slot(message)
         if place not in self.cast:
             self.cast[place] = message
@@ -49,19 +51,19 @@ class OwnStatements:
             yield do.Broadcast(message)
 
     def keep_signed(self, signed: Signed) -> None:
-        """Own words came back from the signer: for resending."""
+        """Keep one of our messages that has come back from the signer, so that it can be resent."""
         place = slot(signed.message)
         if place in self.cast:
             self._signed[place] = signed
 
     def repeat(self, view: View) -> Iterator[Effect]:
-        """All own statements of a view (P16); signing again gives the same bytes."""
+        """Broadcast all our messages of a view again (P16). Signing them again gives the same bytes."""
         for place in sorted(self.cast):
             if place[2] == view:
                 yield do.Broadcast(self.cast[place])
 
     def votes_above(self, view: View, height: Height) -> list[Signed]:
-        """Own signed PREPAREs and COMMITs of a view above a height."""
+        """Return our signed PREPAREs and COMMITs of a view above a height."""
         return [
             signed
             for place, signed in sorted(self._signed.items())
@@ -69,12 +71,12 @@ class OwnStatements:
         ]
 
     def forget_up_to(self, committed: Height) -> None:
-        """What lies at or below the committed height is never voted on again (P2)."""
+        """Drop the votes and blocks at or below the committed height, where we never vote again (P2)."""
         self.cast = {place: said for place, said in self.cast.items() if place[0] > COMMIT or place[3] > committed}
         self._signed = {place: signed for place, signed in self._signed.items() if place in self.cast}
         self._blocks = {block: height for block, height in self._blocks.items() if height > committed}
 
     def forget_views_below(self, view: View) -> None:
-        """VIEW-CHANGEs and NEW-VIEWs of views that were left behind; P20 compares views instead."""
+        """Drop the VIEW-CHANGEs and NEW-VIEWs of earlier views. Recovery compares view numbers instead (P20)."""
         self.cast = {place: said for place, said in self.cast.items() if place[0] <= COMMIT or place[2] >= view}
         self._signed = {place: signed for place, signed in self._signed.items() if place in self.cast}

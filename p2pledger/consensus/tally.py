@@ -1,7 +1,7 @@
-"""Counts ballots: distinct validators per (view, height, block hash), each signature verified before it counts.
+"""Count verified votes from distinct validators for each (view, height, block hash).
 
-Votes are kept per block hash, so an equivocator's first vote does not keep a replica from a certificate that others
-can form (P14); at most two differing ones of an author and slot are kept (P23).
+Votes are kept per block hash, so an equivocator's first vote cannot stop this replica from forming a certificate that
+others can form (P14). At most two differing votes are kept per author and slot (P23).
 """
 
 from dataclasses import dataclass, field
@@ -17,13 +17,13 @@ class _Slot:
 
 
 class VoteTally:
-    """The ballots of one kind above the committed height."""
+    """The votes of one kind, PREPARE or COMMIT, above the committed height."""
 
     def __init__(self) -> None:
         self._slots: dict[tuple[View, Height], _Slot] = {}
 
     def add(self, signed: Signed, ballot: Ballot) -> Signed | None:
-        """Count a verified ballot; the author's earlier, different one for this slot if there is one."""
+        """Count a verified vote. Return its author's earlier, different vote for the same slot, if there is one."""
         place, author = (ballot.view, ballot.height), ballot.author
         slot = self._slots.get(place)
         if slot is None:
@@ -42,21 +42,21 @@ class VoteTally:
         return None if earlier is None else earlier[0]
 
     def signatures(self, view: View, height: Height, block_hash: BlockHash) -> dict[ValidatorId, Signature]:
-        """Who voted for this block at this place, with their signatures."""
+        """Return the signatures for a block at a view and height, by voter."""
         slot = self._slots.get((view, height))
         return {} if slot is None else slot.by_hash.get(block_hash, {})
 
     def has(self, ballot: Ballot) -> bool:
-        """Whether this very ballot was counted."""
+        """Tell whether this exact vote has been counted."""
         return ballot.author in self.signatures(ballot.view, ballot.height, ballot.block_hash)
 
     def knows_equivocation(self, ballot: Ballot) -> bool:
-        """Whether two differing votes of this author are kept for this slot: a third would only cost time (P23)."""
+        """Tell whether we hold two differing votes by this author for this slot, so a third is useless (P23)."""
         slot = self._slots.get((ballot.view, ballot.height))
         return slot is not None and len(slot.seen.get(ballot.author, ())) >= 2
 
     def quorums(self, view: View, q: int) -> list[tuple[Height, BlockHash]]:
-        """Every height and block with at least q votes in a view, in order of heights."""
+        """Return the height and hash of every block with at least q votes in a view, lowest height first."""
         return sorted(
             (place[1], block_hash)
             for place, slot in self._slots.items()

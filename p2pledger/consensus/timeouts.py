@@ -1,4 +1,7 @@
-"""When to lose patience (P8) and when to repeat oneself (P16), as timers asked for; the clock is somebody else's."""
+"""The replica's view change timeout (P8) and retransmission timer (P16), with exponential backoff.
+
+This module only returns the effects that set and stop timers. The engine owns the clock.
+"""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -10,23 +13,24 @@ from p2pledger.consensus.effects import Effect
 
 @dataclass(slots=True)
 class Timer:
-    """One named timer: setting it again voids the earlier one."""
+    """One timer. Starting it again invalidates the earlier run."""
 
     generation: int = 0
     is_running: bool = False
 
     def start(self) -> int:
-        """The generation of a new run."""
+        """Start a new run and return its generation."""
         self.generation += 1
         self.is_running = True
         return self.generation
 
     def stop(self) -> None:
+        """Stop the timer, so that a late firing is ignored."""
         self.generation += 1
         self.is_running = False
 
     def fires(self, generation: int) -> bool:
-        """Whether this firing is of the current run; the run is over then."""
+        """End the current run if this firing belongs to it, and return whether it did."""
         if not self.is_running or generation != self.generation:
             return False
         self.is_running = False
@@ -34,28 +38,28 @@ class Timer:
 
 
 def progress_delay_ms(base_ms: int, cap_ms: int, failures: int) -> int:
-    """base × 2^k, capped; k = consecutive views without a commit."""
+    """Return the view change timeout: the base doubled for each consecutive view without a commit, up to the cap."""
     return int(min(cap_ms, base_ms * 2 ** min(failures, 32)))
 
 
 def retransmit_delay_ms(base_ms: int, cap_ms: int, repeats: int) -> int:
-    """Half the base timeout at first, doubling, capped."""
+    """Return the retransmission delay: half the base timeout, doubled for each repeat, up to the cap."""
     return int(min(cap_ms, max(1, base_ms // 2) * 2 ** min(repeats, 32)))
 
 
 @dataclass(slots=True)
 class ViewTimers:
-    """The two timers of a replica and how often each was in vain."""
+    """A replica's two timers and their backoff counters."""
 
     parameters: Parameters
     progress: Timer = field(default_factory=Timer)
     retransmit: Timer = field(default_factory=Timer)
     failures: int = 0
-    """Consecutive views without a commit."""
+    """The number of consecutive views without a commit."""
     repeats: int = 0
 
     def demand_progress(self, is_wanted: bool) -> Iterator[Effect]:
-        """The progress timer runs exactly while it is wanted (P8)."""
+        """Start or stop the progress timer, so that it runs exactly while it is wanted (P8)."""
         if is_wanted and not self.progress.is_running:
             base_ms, cap_ms = self.parameters.timeout_ms, self.parameters.timeout_cap_ms
             yield do.SetTimer("progress", self.progress.start(), progress_delay_ms(base_ms, cap_ms, self.failures))
@@ -63,29 +67,31 @@ class ViewTimers:
             yield from self.stop_progress()
 
     def stop_progress(self) -> Iterator[Effect]:
-        """What it waited for has happened, or is another matter now."""
+        """Stop the progress timer if it is running."""
         if self.progress.is_running:
             self.progress.stop()
             yield do.StopTimer("progress")
 
     def rearm(self) -> Iterator[Effect]:
-        """The next repetition, later each time (P16)."""
+        """Schedule the next retransmission, with backoff (P16)."""
         base_ms, cap_ms = self.parameters.timeout_ms, self.parameters.timeout_cap_ms
         yield do.SetTimer("retransmit", self.retransmit.start(), retransmit_delay_ms(base_ms, cap_ms, self.repeats))
 
     def height_committed(self) -> Iterator[Effect]:
-        """There was progress: everything starts anew."""
+        """Reset both timers and their backoff after a commit in which we took part."""
         self.failures = self.repeats = 0
         yield from self.stop_progress()
         yield from self.rearm()
 
     def others_committed(self) -> Iterator[Effect]:
-        """There was progress without us: who has no part in it goes on repeating where it stands (P16)."""
+        """Reset only the progress timer after a commit without our votes, so that we keep resending our
+        status (P16).
+        """
         self.failures = 0
         yield from self.stop_progress()
 
     def view_left(self) -> Iterator[Effect]:
-        """A view ended without success."""
+        """Double the next timeout after a failed view, and restart retransmission."""
         self.failures += 1
         self.repeats = 0
         yield from self.stop_progress()

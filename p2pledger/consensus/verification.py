@@ -1,6 +1,6 @@
-"""The door of the core: what is signed, by whom, and whether what travels beside it proves itself.
+"""Verify consensus messages before they reach the replica: author, signature and attached certificates.
 
-Each message is judged by its own content alone, never by which loose messages were seen before (P11).
+Each message is verified on its own content alone, regardless of which other messages have been seen (P11).
 """
 
 from p2pledger.chain.block import Header
@@ -27,7 +27,7 @@ from p2pledger.primitives.ids import ChainId, Epoch
 
 
 def verify_message(signed: Signed, charters: Charters, is_signed: Verifier = verify) -> Verified:
-    """`signed` as something the core accepts; raises InvalidInput naming the rule that it breaks."""
+    """Verify a message so that the replica will accept it. Raise InvalidInput, naming the rule that it breaks."""
     message, chain = signed.message, charters.chain
     validators = charters.of(message.epoch).validators
     if message.author not in validators:

@@ -1,4 +1,4 @@
-"""The blocks above the committed height: which headers are known, whose bodies are held, how they hang together."""
+"""The blocks above the committed height: which headers we know, whose bodies we hold, and how they are linked."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, field
@@ -11,23 +11,23 @@ from p2pledger.primitives.ids import BlockHash, Height
 
 @dataclass(frozen=True, slots=True)
 class Missing:
-    """The next thing to fetch before a chain is complete: a header by its hash, or the bodies of a header."""
+    """The next thing to fetch to complete a chain: a header, or the bodies of a known header."""
 
     height: Height
     block_hash: BlockHash
     header: Header | None
-    """None: not even the header is known."""
+    """The header whose bodies are missing, or None if the header itself is missing."""
 
 
 @dataclass(frozen=True, slots=True)
 class Conflict:
-    """The chain does not hang on the committed block; whether that proves more than f liars, the caller knows."""
+    """A chain that does not extend the committed block. The caller decides whether that proves a fork."""
 
     committed: Header
     found: BlockHash
-    """What the chain has at the committed height."""
+    """The hash that the other chain has at the committed height."""
     chain: tuple[Header, ...]
-    """From the height above that up to the certified block."""
+    """The other chain's headers, from above the committed height up to the certified block."""
 
     def __str__(self) -> str:
         return (
@@ -38,31 +38,31 @@ class Conflict:
 
 @dataclass(slots=True)
 class Window:
-    """Headers by hash, from the committed one up."""
+    """The committed header, and the known headers above it by hash."""
 
     committed: Header
     headers: dict[BlockHash, Header] = field(default_factory=dict)
     held: set[BlockHash] = field(default_factory=set)
-    """Vouched for (checked here, or certified) and all bodies at hand."""
+    """The blocks that were checked here or are certified, and whose bodies we hold."""
     _asked: set[tuple[bool, BlockHash]] = field(default_factory=set)
 
     def add(self, header: Header) -> None:
-        """Know a header above the committed height."""
+        """Remember a header above the committed height."""
         if header.height > self.committed.height:
             self.headers[header.hash] = header
 
     def hold(self, header: Header) -> None:
-        """Know a header that was checked or is certified, and whose bodies are at hand."""
+        """Remember a header that was checked or is certified, and whose bodies we hold."""
         if header.height > self.committed.height:
             self.headers[header.hash] = header
             self.held.add(header.hash)
 
     def vouches_for(self, header: Header) -> bool:
-        """Whether what follows this block may be checked: it is committed, or held (P3)."""
+        """Tell whether a block is committed or held, so that its children may be checked (P3)."""
         return header.hash == self.committed.hash or header.hash in self.held
 
     def chain_to(self, block_hash: BlockHash, height: Height) -> list[Header] | Missing | Conflict:
-        """The headers above the committed one up to this block, oldest first, all held; or what keeps it from that."""
+        """Return the uncommitted headers up to a block, oldest first, or else what is missing or in conflict."""
         chain: list[Header] = []
         while height > self.committed.height:
             header = self.headers.get(block_hash)
@@ -79,7 +79,7 @@ class Window:
         return chain
 
     def ask(self, missing: Missing) -> Iterator[Effect]:
-        """Fetch what is missing, unless that was asked for already."""
+        """Request a missing header or missing bodies, unless they have been requested already."""
         key = (missing.header is None, missing.block_hash)
         if key in self._asked:
             return
@@ -90,11 +90,11 @@ class Window:
             yield do.FetchBodies(missing.header)
 
     def ask_again(self) -> None:
-        """Answers may have been lost: the next need asks anew."""
+        """Allow requests to be repeated, because their replies may have been lost."""
         self._asked.clear()
 
     def advance(self, committed: Header) -> None:
-        """Move up; what lies at or below the new height is forgotten."""
+        """Move up to a new committed block, and drop everything at or below its height."""
         self.committed = committed
         self.headers = {key: header for key, header in self.headers.items() if header.height > committed.height}
         self.held &= self.headers.keys()

@@ -14,9 +14,7 @@ from p2pledger.chain.epoch_config import Charter
 from p2pledger.chain.genesis import Founding
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as replica_event
-from p2pledger.consensus.bounds import is_wanted
 from p2pledger.consensus.journal import BlockRecord, CommittedRecord, EvidenceRecord, HaltRecord
-from p2pledger.consensus.recovery import restore
 from p2pledger.consensus.replica import Replica
 from p2pledger.engine import events as on
 from p2pledger.engine.admission import Admission
@@ -142,7 +140,7 @@ class Engine:
         except RootMismatch as error:
             return self._halt(error)
         missed = list(self._ending.missed(self.executor.last, self._succeed))
-        restore(self.replica, records, self._ledger.block(tip), lambda header: self._batches.bodies(header) is not None)
+        self.replica.restore(records, self._ledger.block(tip), lambda header: self._batches.bodies(header) is not None)
         self.replica.ballots.last = self._ending.last
         open_headers = [record.header for record in records if isinstance(record, BlockRecord)]
         self._batches.resume(tip == self.founding.header.height, open_headers)
@@ -354,7 +352,7 @@ class Engine:
         self.pulse.hears(origin, message)
         match message:
             case wire.Agreement():
-                if is_wanted(self.replica, message.signed):
+                if self.replica.wants_message(message.signed):
                     yield VerifyMessage(origin, message.signed)
             case wire.Certified():
                 yield from self._heads.on_certificate(link, message.certificate)

@@ -6,7 +6,6 @@ from typing import TypeAlias, assert_never
 
 from p2pledger.consensus import effects as do
 from p2pledger.consensus.messages import Signed
-from p2pledger.consensus.repetition import awaited, standing
 from p2pledger.consensus.replica import Replica
 from p2pledger.engine.dissemination import transmit
 from p2pledger.engine.events import EngineEffect, OwnSigned, Transmit
@@ -55,14 +54,14 @@ class Speech:
     def greet(self, node: NodeId) -> Iterator[EngineEffect]:
         """A new neighbour hears where we stand, and then what we ask everybody: it shows us first what it has (P20)."""
         replica = self.replica
-        yield from self._stand(node, Status(replica.epoch, *standing(replica)))
+        yield from self._stand(node, Status(replica.epoch, *replica.status()))
         if replica.recovery.is_waiting:
             yield from transmit(self.router.send(node, self.inquiries.own))
 
     def _stand(self, to: NodeId | None, status: Status) -> Iterator[EngineEffect]:
         """Where we stand, and which height we need before we vote again, if we do (P15)."""
         yield from self._pass(to, status)
-        height = awaited(self.replica)
+        height = self.replica.awaited_height()
         if height is not None:
             yield from self._pass(to, HeaderRequest(height, AWAITED))
 

@@ -4,7 +4,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from p2pledger.chain.epoch_config import Charters
-from p2pledger.consensus.bounds import is_news
 from p2pledger.consensus.certificates import check_certificate
 from p2pledger.consensus.events import CertificateReceived, PeerStatus
 from p2pledger.consensus.messages import Certificate
@@ -36,7 +35,7 @@ class Heads:
     def on_certificate(self, node: NodeId, certificate: Certificate) -> Iterator[EngineEffect]:
         """Raises InvalidInput for a forged one."""
         replica, syncer = self.replica, self.catchup.syncer
-        if is_news(replica, certificate):
+        if replica.wants_certificate(certificate):
             check_certificate(certificate, self.charters.chain, replica.validators)
             syncer.shows(node, certificate.height)
             if syncer.follows and certificate.height > replica.committed:

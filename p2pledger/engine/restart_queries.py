@@ -2,7 +2,6 @@
 
 from p2pledger.chain.epoch_config import Charters
 from p2pledger.consensus.events import InquiryAnswered
-from p2pledger.consensus.repetition import newest_by
 from p2pledger.consensus.replica import Replica
 from p2pledger.consensus.verification import verify_message
 from p2pledger.messages import Inquiry, InquiryAnswer
@@ -30,7 +29,7 @@ class Inquiries:
         author = self._replica.validators.of_node(node)
         if author is None:
             return None
-        return InquiryAnswer(inquiry.serial, tuple(newest_by(self._replica, author))[:STATEMENTS_MAX])
+        return InquiryAnswer(inquiry.serial, tuple(self._replica.latest_messages_of(author))[:STATEMENTS_MAX])
 
     def heard(self, node: NodeId, answer: InquiryAnswer) -> InquiryAnswered | None:
         """A validator's first answer to our question, its statements verified; None for any other.

@@ -375,7 +375,7 @@ def _engine(home: Home, stores: Stores, surroundings: Surroundings) -> Engine:
         is_observer=bool(home.config.observers.sources),
     )
     if not home.config.signer.at:
-        engine.replica.recovery.recall(engine.replica, stores.floor.lost, stores.floor.first_start)
+        engine.replica.recall(stores.floor.lost, stores.floor.first_start)
     engine.flushing.letting_go.retention = retention_of(home.config)
     return engine
 

@@ -197,7 +197,7 @@ class SimNode:
         self.engine.flushing.letting_go.retention = self._world.retentions.get(self.index, Retention())
         if self.adversary is not None:
             make_heedless(replica)
-        replica.recovery.recall(replica, self.memory.floor.lost, self.memory.first_start)
+        replica.recall(self.memory.floor.lost, self.memory.first_start)
         if self._world.relays_remembered is not None:
             self.engine.router.remembered_max = self._world.relays_remembered
         try:

@@ -157,7 +157,7 @@ def test_who_is_upgraded_late_goes_on_from_the_last_block(tmp_path: Path) -> Non
     with stopped(late, BOTH) as stores:
         stores.rebuild(lambda *_: None)
     with lone_node(late, 20_000_000, rules=BOTH) as other:
-        other.engine.replica.recovery.recall(other.engine.replica, Mark(last, Epoch(0), View(0)), None)
+        other.engine.replica.recall(Mark(last, Epoch(0), View(0)), None)
         other.engine.start()
         assert other.engine.replica.epoch == 1
         assert other.engine.replica.recovery.is_silent, "what a lost journal has signed may lie in this epoch, too"

@@ -15,7 +15,6 @@ from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.statement import Claim
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
-from p2pledger.consensus.bounds import is_wanted
 from p2pledger.consensus.certificates import build_certificate
 from p2pledger.consensus.journal import VoteRecord
 from p2pledger.consensus.messages import (
@@ -32,7 +31,6 @@ from p2pledger.consensus.messages import (
     ballot_statement,
     statement,
 )
-from p2pledger.consensus.recovery import restore
 from p2pledger.consensus.replica import Replica
 from p2pledger.consensus.verification import verify_message
 from p2pledger.engine.ports import AppendBlock, PutJournal
@@ -155,7 +153,7 @@ class Stage:
         """The replica receives each of these, if it wants them at all (P23) and they verify."""
         for message in messages:
             signed = self.signed(message)
-            if is_wanted(self.replica, signed):
+            if self.replica.wants_message(signed):
                 verified = verify_message(signed, self.charters)
                 self.happens(on.Received(verified))
 
@@ -180,7 +178,7 @@ class Stage:
         self.replica = Replica(self.charter, self.id(self.me))
         self.replica.recovery.first_start = first_start
         tip = self.store.tip()
-        restore(self.replica, self.store.journal(), self.store.block(tip) if tip else None)
+        self.replica.restore(self.store.journal(), self.store.block(tip) if tip else None)
         self.sent, self.effects, self.checked = [], [], []
         self._perform(self.replica.start())
 

@@ -9,7 +9,6 @@ from p2pledger.chain.epoch_config import Charters
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
 from p2pledger.consensus.messages import Commit, Message, Prepare, PrePrepare
-from p2pledger.consensus.repetition import newest_by
 from p2pledger.engine.restart_queries import Inquiries
 from p2pledger.messages import InquiryAnswer
 from tests.scenarios.stage import Stage
@@ -28,7 +27,7 @@ def test_what_was_said_is_remembered_when_the_chain_has_gone_on() -> None:
     other.reaches_view(1)
     other.sees(*other.commits("bcd", second, view=1))
     assert other.committed == 2
-    held = [signed.message for signed in newest_by(other.replica, other.id("d"))]
+    held = [signed.message for signed in other.replica.latest_messages_of(other.id("d"))]
     assert held == [other.prepare("d", first), other.commit("d", second, view=1), change]
 
 
@@ -212,7 +211,7 @@ def test_the_newest_statement_is_that_of_the_latest_view() -> None:
     other.sees(other.prepare("d", second), other.prepare("d", first))
     other.reaches_view(1)
     other.sees(newest, other.prepare("d", third))
-    held = [signed.message for signed in newest_by(other.replica, other.id("d"))]
+    held = [signed.message for signed in other.replica.latest_messages_of(other.id("d"))]
     assert newest in held and not {other.prepare("d", second), other.prepare("d", third)} & {*held}
     stage.restarts()
     answer(stage, "a", *held)

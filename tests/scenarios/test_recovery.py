@@ -5,7 +5,6 @@ import pytest
 from p2pledger.chain.validators import quorum
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
-from p2pledger.consensus.bounds import is_wanted
 from p2pledger.consensus.journal import VoteRecord
 from p2pledger.consensus.messages import Commit, Message, Prepare, ViewChange
 from p2pledger.engine.events import Now
@@ -225,17 +224,17 @@ def test_a_node_whose_execution_differs_halts_and_stays_halted() -> None:
 def test_votes_outside_the_window_or_far_from_the_view_are_not_even_verified(stage: Stage) -> None:
     """P23: W heights above c, 8 views ahead."""
     blocks = stage.chain_of(5)
-    assert is_wanted(stage.replica, stage.signed(stage.prepare("a", blocks[3])))
-    assert not is_wanted(stage.replica, stage.signed(stage.prepare("a", blocks[4])))
-    assert is_wanted(stage.replica, stage.signed(stage.commit("a", blocks[0], view=8)))
-    assert not is_wanted(stage.replica, stage.signed(stage.commit("a", blocks[0], view=9)))
+    assert stage.replica.wants_message(stage.signed(stage.prepare("a", blocks[3])))
+    assert not stage.replica.wants_message(stage.signed(stage.prepare("a", blocks[4])))
+    assert stage.replica.wants_message(stage.signed(stage.commit("a", blocks[0], view=8)))
+    assert not stage.replica.wants_message(stage.signed(stage.commit("a", blocks[0], view=9)))
 
 
 def test_of_each_author_two_differing_votes_are_kept_and_no_more(stage: Stage) -> None:
     """P23: a third costs not even its verification."""
     variants = [stage.block(variant=number) for number in range(3)]
     stage.sees(stage.prepare("a", variants[0]), stage.prepare("a", variants[1]))
-    assert not is_wanted(stage.replica, stage.signed(stage.prepare("a", variants[2])))
+    assert not stage.replica.wants_message(stage.signed(stage.prepare("a", variants[2])))
     assert len(stage.replica.ballots) == 2
 
 
@@ -243,15 +242,15 @@ def test_votes_past_the_quorum_are_dropped_unverified(stage: Stage) -> None:
     """P23: identical and superfluous ones; a differing one is still looked at."""
     block, rival = stage.block(), stage.block(variant=1)
     stage.sees(*stage.prepares("abc", block))
-    assert not is_wanted(stage.replica, stage.signed(stage.prepare("a", block)))
-    assert is_wanted(stage.replica, stage.signed(stage.prepare("a", rival)))
+    assert not stage.replica.wants_message(stage.signed(stage.prepare("a", block)))
+    assert stage.replica.wants_message(stage.signed(stage.prepare("a", rival)))
 
 
 def test_a_stranger_is_not_listened_to(stage: Stage) -> None:
     """P23: only validators of the epoch have a quota at all."""
     stranger = Commit(stage.replica.epoch, View(0), Height(1), stage.block().hash, stage.founding.genesis.cards[0].node)  # type: ignore[arg-type]
     signed = stage.signed(stage.commit("a", stage.block()))
-    assert not is_wanted(stage.replica, type(signed)(stranger, signed.signature))
+    assert not stage.replica.wants_message(type(signed)(stranger, signed.signature))
 
 
 # P24

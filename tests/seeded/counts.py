@@ -353,7 +353,7 @@ def _locks(voices: Voices, reached: Counter[str]) -> None:
     for _ in range(5):
         view = voices.random.randrange(4)
         certificate = voices.certificate("prepare", view, voices.random.choice(voices.branch(view)))
-        replica.raise_lock(certificate)
+        replica._raise_lock(certificate)
         reached["lower lock"] += (certificate.view, certificate.height) < highest
         highest = max(highest, (certificate.view, certificate.height))
         assert replica.lock is not None

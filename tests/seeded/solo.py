@@ -14,10 +14,8 @@ from p2pledger.chain.epoch_config import Charters, first_charter
 from p2pledger.chain.genesis import Parameters
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
-from p2pledger.consensus.bounds import is_wanted
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.consensus.messages import Message, Prepare, Signed
-from p2pledger.consensus.recovery import restore
 from p2pledger.consensus.replica import Replica
 from p2pledger.consensus.verification import verify_message
 from p2pledger.engine.ports import AppendBlock, LedgerWrite, PutJournal
@@ -83,7 +81,7 @@ class Solo:
         self.pending, self.syncs, self.timers, self.fired = [], [], {}, []
         self.replica = Replica(first_charter(self.voices.founding), self.id)
         tip = self.store.tip()
-        restore(self.replica, self.store.journal(), self.store.block(tip) if tip else None)
+        self.replica.restore(self.store.journal(), self.store.block(tip) if tip else None)
         self.witness.started(is_empty=not self.store.journal() and not tip)
         self._guarded(self.replica.start())
         self.happens(on.WorkChanged(self.has_work))
@@ -134,7 +132,7 @@ class Solo:
 
     def hears(self, signed: Signed) -> None:
         """If it wants it at all (P23), through the real door."""
-        if is_wanted(self.replica, signed):
+        if self.replica.wants_message(signed):
             founding = self.voices.founding
             verified = verify_message(signed, Charters(founding), self.voices.signatures.verify)
             self.happens(on.Received(verified))
@@ -209,7 +207,7 @@ class Solo:
         else:
             stranger = Prepare(EPOCH, self.replica.view, Height(1), BlockHash(bytes(32)), ValidatorId(bytes(32)))
             signed = Signed(stranger, self.voices.said(self._of(self.me, stranger)).signature)
-            require(not is_wanted(self.replica, signed), "P23", "what a stranger says is verified")
+            require(not self.replica.wants_message(signed), "P23", "what a stranger says is verified")
 
     def _of(self, seat: int, vote: Prepare) -> Prepare:
         return Prepare(vote.epoch, vote.view, vote.height, vote.block_hash, self.voices.ids[seat])

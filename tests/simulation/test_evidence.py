@@ -109,7 +109,7 @@ def test_a_key_with_a_lost_journal_stays_silent_and_the_others_go_on() -> None:
         life=1,
     )
     replica = node.engine.replica
-    replica.recovery.recall(replica, Mark(Height(500), Epoch(0), View(0)), None)
+    replica.recall(Mark(Height(500), Epoch(0), View(0)), None)
     node.engine.start()
     for _ in range(20):
         world.submit(1)

@@ -1,6 +1,7 @@
 """The import paths of earlier releases keep working, and warn with the new path."""
 
 import importlib
+import pkgutil
 import subprocess
 import sys
 import warnings
@@ -40,10 +41,10 @@ def test_every_old_module_gives_all_that_its_new_module_defines():
 def test_every_renamed_name_is_forwarded_under_each_released_path_of_its_module():
     for old, new in NAMES.items():
         where, _, name = old.rpartition(".")
-        home, _, new_name = new.rpartition(".")
+        target = pkgutil.resolve_name(f"p2pledger.{new}")
         for path in [path for path, homes in MODULES.items() if homes[:1] == (where,)] or [where]:
             with pytest.deprecated_call(match=f"p2pledger.{path}.{name} is now p2pledger.{new}"):
-                assert getattr(module(path), name) is getattr(module(home), new_name)
+                assert getattr(module(path), name) is target
 
 
 def test_a_module_of_a_moved_package_is_imported_by_its_old_path():

@@ -24,7 +24,6 @@ from p2pledger.chain.transaction import Body
 from p2pledger.consensus.certificates import check_certificate
 from p2pledger.consensus.epoch_change import Passage, follow
 from p2pledger.consensus.journal import CommittedRecord, HaltRecord, ViewRecord
-from p2pledger.consensus.recovery import restore
 from p2pledger.consensus.replica import Replica
 from p2pledger.engine.epochs import charters_of, entering
 from p2pledger.engine.ports import (
@@ -411,9 +410,9 @@ def _note_start(home: Home, ledger: LmdbLedgerStore, floor: SignFloor) -> None:
     """P20: the blocks of others say nothing of what this key has signed, so this counts as a start without answers."""
     tip = ledger.tip()
     replica = Replica(charters_of(home.founding, ledger).at(Height(tip + 1)), home.validator)
-    restore(replica, ledger.journal(), ledger.block(tip) if tip > 0 else None)
+    replica.restore(ledger.journal(), ledger.block(tip) if tip > 0 else None)
     replica.recovery.first_start = floor.first_start
-    replica.recovery.begin(replica)
+    replica.begin_recovery()
     floor.note_first_start(replica.recovery.first_start)
 
 

@@ -119,7 +119,7 @@ class Voice:
         if self.is_speaking and given.journal is not None:
             raise _superseded()
         if not self.is_speaking:
-            self.engine.replica.recovery.recall(self.engine.replica, given.lost, None)
+            self.engine.replica.recall(given.lost, None)
         if given.journal is not None:
             await self._inherit(given.journal)
 

@@ -16,12 +16,9 @@ from p2pledger.chain.epoch_config import Charters, first_charter
 from p2pledger.chain.genesis import Founding
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
-from p2pledger.consensus.bounds import is_wanted
 from p2pledger.consensus.certificates import check_certificate
 from p2pledger.consensus.journal import BlockRecord, CommittedRecord, EvidenceRecord, VoteRecord
 from p2pledger.consensus.messages import Certificate, Message, Signed, slot, statement
-from p2pledger.consensus.recovery import restore
-from p2pledger.consensus.repetition import newest_by
 from p2pledger.consensus.replica import Replica
 from p2pledger.consensus.verification import verify_message
 from p2pledger.engine.ports import AppendBlock, LedgerWrite, PutJournal
@@ -191,7 +188,7 @@ class Host:
         records = self.store.journal()
         self.held = self.kept([record.header.hash for record in records if isinstance(record, BlockRecord)])
         self.held.update(self.ledger())
-        restore(self.replica, records, self.store.block(tip) if tip else None, lambda each: each.hash in self.held)
+        self.replica.restore(records, self.store.block(tip) if tip else None, lambda each: each.hash in self.held)
         self.replica.recovery.settled = self.settled
         self._evidence = {record.first.message.author for record in records if isinstance(record, EvidenceRecord)}
         self.perform([], self.replica.start())
@@ -221,7 +218,7 @@ class Host:
         """A message came through the network from `author`."""
         match wire:
             case Signed():
-                if is_wanted(self.replica, wire):
+                if self.replica.wants_message(wire):
                     received = self._around.door.received(wire)
                     if received is not None:
                         self.turn(received)
@@ -233,7 +230,7 @@ class Host:
                 if wire.height > self.replica.committed and self._around.door.is_good(wire):
                     self.turn(on.CertificateReceived(wire))
             case HostInquiry():
-                own = tuple(newest_by(self.replica, author))[:8]
+                own = tuple(self.replica.latest_messages_of(author))[:8]
                 self._around.send(self, author, HostAnswer(wire.serial, own))
             case HostAnswer():
                 if wire.serial == self.incarnation and self.replica.recovery.is_waiting:

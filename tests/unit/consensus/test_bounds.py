@@ -4,7 +4,6 @@ import msgspec
 import pytest
 
 from p2pledger.consensus import events as on
-from p2pledger.consensus.bounds import is_wanted
 from p2pledger.consensus.messages import Message, Signed
 from p2pledger.primitives.ids import Epoch, Signature
 from tests.scenarios.stage import Stage
@@ -16,7 +15,7 @@ def stage() -> Stage:
 
 
 def wanted(stage: Stage, message: Message) -> bool:
-    return is_wanted(stage.replica, stage.signed(message))
+    return stage.replica.wants_message(stage.signed(message))
 
 
 def loses_patience(stage: Stage) -> None:
@@ -30,7 +29,7 @@ def test_another_epoch_is_not_listened_to(stage: Stage) -> None:
     change = stage.view_change("a", 1)
     assert wanted(stage, change)
     stranger = msgspec.structs.replace(change, epoch=Epoch(1))
-    assert is_wanted(stage.replica, Signed(stranger, Signature(bytes(64)))) is False
+    assert stage.replica.wants_message(Signed(stranger, Signature(bytes(64)))) is False
 
 
 def test_a_view_change_is_wanted_for_later_views_only(stage: Stage) -> None:

@@ -6,7 +6,6 @@ from p2pledger.consensus import effects as do
 from p2pledger.consensus.journal import BlockRecord
 from p2pledger.consensus.messages import Commit, Message, Prepare, slot
 from p2pledger.consensus.recovery import FLOOR_LAG_HEIGHTS, FirstStart, Mark, Recovery, is_forgotten
-from p2pledger.consensus.repetition import newest_by
 from p2pledger.primitives.ids import Epoch, Height, View
 from tests.scenarios.stage import Stage
 
@@ -61,7 +60,7 @@ def test_the_oldest_start_without_answers_counts(stage: Stage, height: int, view
     stage.sees(*stage.commits("bcd", stage.block(), 1))
     first = FirstStart(Epoch(0), Height(height), View(view), ((2, 0, 0, 9),))
     replica.recovery.first_start = first
-    replica.recovery.begin(replica)
+    replica.begin_recovery()
     kept = replica.recovery.first_start
     assert kept is not None and (kept == first) == is_kept
     assert is_kept or (kept.height, kept.view) == (1, 1)
@@ -74,7 +73,7 @@ def test_only_what_this_life_may_have_said_is_compared_with_its_journal(stage: S
     changes: list[tuple[Message, bool]] = [(stage.view_change("a", 2), True), (stage.view_change("a", 3), False)]
     for message, is_told in votes + changes:
         recovery = Recovery(answers_needed=2)
-        recovery.begin(stage.replica)
+        recovery.begin(stage.replica.charter, stage.replica.committed, stage.replica.view, stage.replica.own.cast)
         recovery.goal = Height(5)
         assert [*recovery.compare(message, Height(9), View(6), {})], "it has said nothing in this life yet"
         recovery.is_silent = False
@@ -122,7 +121,7 @@ def test_a_lost_journal_silences_as_far_as_it_went_in_each_epoch(
     recovery, following = stage.replica.recovery, Recovery(answers_needed=2)
     following.follow(recovery, Epoch(1))
     assert not following.is_silent
-    recovery.recall(stage.replica, Mark(Height(9), Epoch(epoch), View(7)), None)
+    recovery.recall(stage.replica.charter, Mark(Height(9), Epoch(epoch), View(7)), None)
     following.follow(recovery, Epoch(1))
     height = 9 + stage.charter.parameters.window + FLOOR_LAG_HEIGHTS
     assert (recovery.silent_height, recovery.silent_view) == (height, now)
@@ -184,7 +183,7 @@ def test_a_restart_keeps_what_others_may_need(voter: Stage) -> None:
     voter.restarts()
     assert voter.replica.committed_certificate == voter.certificate("commit", block, 1, "abc")
     assert entered is not None and voter.replica.new_view == entered
-    assert newest_by(voter.replica, voter.id("b")) == [entered]
+    assert voter.replica.latest_messages_of(voter.id("b")) == [entered]
     assert (voter.replica.view, voter.replica.committed) == (1, 1)
 
 

@@ -5,7 +5,6 @@ import pytest
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
 from p2pledger.consensus.messages import Message, PrePrepare
-from p2pledger.consensus.repetition import answer_status, newest_by
 from p2pledger.primitives.ids import Epoch, Height, View
 from tests.scenarios.stage import Stage
 
@@ -25,7 +24,7 @@ def ahead() -> Stage:
 def answers(stage: Stage, who: str = "a", view: int = 2, height: int = 1, is_active: bool = True) -> list[str]:
     """To whom what kind of thing goes."""
     status = on.PeerStatus(stage.id(who), Epoch(0), View(view), is_active, Height(height))
-    effects = [*answer_status(stage.replica, status)]
+    effects = [*stage.replica.handle(status)]
     assert all(effect.to == stage.id(who) for effect in effects)  # type: ignore[union-attr]
     return [
         "certificate" if isinstance(effect, do.SendCertificate) else type(effect.signed.message).__name__  # type: ignore[union-attr]
@@ -67,12 +66,12 @@ def test_nothing_to_show_is_no_answer() -> None:
 
 def test_neither_strangers_of_another_epoch_nor_oneself_are_answered(ahead: Stage) -> None:
     status = on.PeerStatus(ahead.id("a"), Epoch(1), View(0), True, Height(0))
-    assert [*answer_status(ahead.replica, status)] == []
+    assert [*ahead.replica.handle(status)] == []
     assert answers(ahead, who="d", height=0) == []
 
 
 def held(stage: Stage, who: str) -> list[Message]:
-    return [signed.message for signed in newest_by(stage.replica, stage.id(who))]
+    return [signed.message for signed in stage.replica.latest_messages_of(stage.id(who))]
 
 
 def test_an_inquiry_is_answered_with_the_newest_of_each_kind(ahead: Stage) -> None:
