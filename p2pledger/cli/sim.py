@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from p2pledger.cli.common.output import CommandContext, CommandGroup, say, with_session
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:

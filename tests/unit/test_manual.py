@@ -10,7 +10,8 @@ from textwrap import dedent, indent
 import click
 import pytest
 
-from p2pledger.cli.main import NOUNS, root
+from p2pledger.cli.commands import COMMANDS
+from p2pledger.cli.main import root
 
 ROOT = Path(__file__).parents[2]
 FOLDERS = ("docs", "configs", "bench", "examples", "tests")
@@ -73,7 +74,7 @@ def commands(page: Path) -> Iterator[list[str]]:
     yield from examples(page)
     for span in re.findall(r"`([^`]+)`", page.read_text()):
         words = span.removeprefix("p2pledger ").split()
-        if len(words) > 1 and words[0] in NOUNS:
+        if len(words) > 1 and words[0] in COMMANDS:
             yield words
 
 
@@ -81,13 +82,14 @@ def commands(page: Path) -> Iterator[list[str]]:
 def test_every_command_exists_and_has_the_flags_that_are_shown(page):
     """Lines of the manual can be typed as they stand."""
     for words in commands(page):
-        command, known = root, flags(root)
+        command, context, known = root, click.Context(root), flags(root)
         for word in words:
             if word.startswith("--"):
                 assert word.partition("=")[0] in known, f"{word} in: {' '.join(words)}"
             elif isinstance(command, click.Group):
-                command = command.get_command(click.Context(command), word)
+                command = command.get_command(context, word)
                 assert command is not None, f"{word} in: {' '.join(words)}"
+                context = click.Context(command, context, word)
                 known |= flags(command)
 
 
@@ -95,9 +97,11 @@ def test_every_command_exists_and_has_the_flags_that_are_shown(page):
 def test_examples_are_complete(page):
     """They have everything that their command needs, in a form that it takes."""
     for words in examples(page):
-        command, given = root, [filled_in(word) for word in words]
+        command, context, given = root, click.Context(root), [filled_in(word) for word in words]
         while isinstance(command, click.Group):
-            command = command.get_command(click.Context(command), given.pop(0))
+            name = given.pop(0)
+            command = command.get_command(context, name)
+            context = click.Context(command, context, name)
         command.make_context(command.name, given).close()
 
 

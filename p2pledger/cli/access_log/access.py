@@ -7,8 +7,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from p2pledger.cli.access_log.emergency import emergency
 from p2pledger.cli.common.connection import FILE, Connection, cosigner, with_connection
-from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import say
 from p2pledger.cli.common.scopes import scope_options
 from p2pledger.cli.common.values import CompartmentValue, Hex, Span, ref_of
 from p2pledger.client.time_display import moment
@@ -23,7 +25,7 @@ DENIED = 4
 VERDICTS = ("justified", "unjustified", "unclear")
 
 
-@click.group(cls=CommandGroup)
+@click.group(cls=CommandGroup, commands=[emergency])
 def access() -> None:
     """Ask for access to records."""
 
@@ -173,10 +175,10 @@ def review(connection: Connection, access_id: bytes, verdict: Any, note: str) ->
     say(f"the note's salt is {salt.hex()}. Keep it with the note")
 
 
-@access.command("reviews")
+@access.command("unreviewed")
 @click.option("--overdue", is_flag=True, help="Only late ones.")
 @with_connection
-def reviews(connection: Connection, overdue: bool) -> None:
+def unreviewed(connection: Connection, overdue: bool) -> None:
     """List emergency accesses without a review, the first due first. For members; not proven."""
     from p2pledger.audit import words
     from p2pledger.cli.common.clock import now_ms

@@ -6,9 +6,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from p2pledger.cli.access_log.watch import watch
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
+from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.languages import language_option
-from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex, Instant
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
@@ -28,7 +30,7 @@ _VERDICT = ["organisation", "proven up to", "caught", "kind", "epoch", "view", "
 _COLUMNS = ["line", "when", "organisation", "person", "purpose", "decision", "basis", "records", "released", "proven"]
 
 
-@click.group(cls=CommandGroup)
+@click.group(cls=CommandGroup, commands=[watch])
 def audit() -> None:
     """Who accessed what, for what purpose, and when."""
 

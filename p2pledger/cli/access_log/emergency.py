@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
@@ -47,10 +48,10 @@ def seal(connection: Connection, summary: Path, house: str, target: Path) -> Non
     )
 
 
-@emergency.command("keep")
+@emergency.command("store")
 @click.argument("file", type=FILE)
 @with_connection
-def keep(connection: Connection, file: Path) -> None:
+def store(connection: Connection, file: Path) -> None:
     """Keep a patient's capsule FILE in the home, after checking the patient's key on the chain."""
     from p2pledger.node.home.home import read_bounded
     from p2pledger.records.emergency import SUMMARY_BYTES_MAX

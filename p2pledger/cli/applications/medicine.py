@@ -8,7 +8,8 @@ import click
 from p2pledger.cli.applications.medicine_alerts import alerts
 from p2pledger.cli.applications.medicine_server import serve
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
 from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import Code, ConfigError, InvalidInput, Refused
@@ -160,11 +161,11 @@ def ship(connection: Connection, pack: str, to: bytes, is_return: bool) -> None:
     _as_holder(connection, pack, lambda handle: PackShip(handle, AccountKey(to), is_return))
 
 
-@medicine.command("keep")
+@medicine.command("cancel-shipment")
 @PACK
 @with_connection
-def keep(connection: Connection, pack: str) -> None:
-    """Keep a pack that you have sent and that nobody has taken yet."""
+def cancel_shipment(connection: Connection, pack: str) -> None:
+    """Cancel the shipment of a pack that the recipient has not received yet."""
     from p2pledger.health.medicines.contracts import PackShipVoid
 
     _as_holder(connection, pack, PackShipVoid)

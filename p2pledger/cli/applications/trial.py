@@ -8,7 +8,8 @@ import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.exit_statuses import UNPROVEN
-from p2pledger.cli.common.output import CommandContext, CommandGroup, say, with_session
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.cli.common.values import Hex
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment

@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.output import CommandContext, CommandGroup, say, with_session
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.cli.common.values import Hex
 from p2pledger.cli.records.record_ingest import ONE_TIME, WITHOUT_RELEASE
 from p2pledger.client.plurals import counted

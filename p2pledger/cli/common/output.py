@@ -22,8 +22,6 @@ if TYPE_CHECKING:
     from p2pledger.records.vault import Progress
 
 FORMS = ("table", "json", "jsonl")
-SENTENCE_MAX = 400
-"""Characters of a command's first sentence in the help of its group."""
 HOME = click.option("--home", "home_flag", metavar="DIR", help="The member's home. [env: P2PLEDGER_HOME]")
 ORGANISATION_KEYS = click.option(
     "--organisation-keys",
@@ -31,16 +29,6 @@ ORGANISATION_KEYS = click.option(
     metavar="DIR",
     help="Folder of account.key and box.key. [default: in the home; env: P2PLEDGER_ORGANISATION_KEYS]",
 )
-
-
-class CommandGroup(click.Group):
-    """Commands about one thing. Its help shows the first sentence of each in full; click would cut them to one line."""
-
-    def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """One row per command."""
-        rows = [(name, self.commands[name].get_short_help_str(SENTENCE_MAX)) for name in self.list_commands(ctx)]
-        with formatter.section("Commands"):
-            formatter.write_dl(rows)
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import say
 from p2pledger.cli.common.scopes import scope_options
 from p2pledger.cli.common.values import ACTOR_KINDS, CompartmentValue, Hex, Instant, LabelValue, RecordName, Span
 from p2pledger.cli.consents.consent_documents import end_of, import_, names

@@ -6,7 +6,7 @@ from typing import Any
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.output import CommandGroup
+from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.values import Hex, Instant
 from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import InvalidInput

@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from p2pledger.cli.common.connection import Connection, with_connection
-from p2pledger.cli.common.output import CommandContext, CommandGroup
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import CommandContext
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient

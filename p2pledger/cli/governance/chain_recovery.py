@@ -7,7 +7,8 @@ import click
 
 from p2pledger.cli.common.connection import FILE
 from p2pledger.cli.common.exit_statuses import FAILURE
-from p2pledger.cli.common.output import CommandContext, CommandGroup, say, with_session
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import InvalidInput
@@ -29,11 +30,11 @@ _INHERITANCE = click.option(
 
 
 @click.group(cls=CommandGroup)
-def refound() -> None:
+def recover() -> None:
     """Found a chain that goes on from one whose quorum is lost for good."""
 
 
-@refound.command("close")
+@recover.command("close")
 @click.option("--to", "target", type=FILE, default="closing.json", show_default=True)
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @with_session
@@ -57,7 +58,7 @@ def close(session: CommandContext, target: Path, yes: bool) -> None:
     say(f"written to {target}. Next: all who have closed give these papers to one of them, for 'refound assemble'")
 
 
-@refound.command("card")
+@recover.command("card")
 @click.option("--to", "target", type=FILE, default="card.json", show_default=True)
 @with_session
 def card(session: CommandContext, target: Path) -> None:
@@ -71,7 +72,7 @@ def card(session: CommandContext, target: Path) -> None:
     session.show({"member": signed.card.name, "account": signed.card.account})
 
 
-@refound.command("assemble")
+@recover.command("assemble")
 @click.argument("papers", nargs=-1, required=True, type=FILE)
 @click.option("--name", required=True, help="Public name of the consortium.")
 @click.option("--days", type=click.IntRange(8, 365), default=14, show_default=True, help="The new chain begins then.")
@@ -93,7 +94,7 @@ def assemble(
     Run it in the home of a member that has closed with the highest block.
     """
     from p2pledger.cli.common.clock import machine_ms
-    from p2pledger.cli.governance.genesis import parse_pairs
+    from p2pledger.cli.governance.genesis_options import parse_pairs
     from p2pledger.node.chain_recovery.new_chain import prepare, shut_in
     from p2pledger.node.home.home import write_new
     from p2pledger.primitives.codec import encode
@@ -108,7 +109,7 @@ def assemble(
     say(f"written to {target} and {file}. Next: each new member gets both and runs 'refound sign'")
 
 
-@refound.command("sign")
+@recover.command("sign")
 @click.argument("genesis", type=FILE)
 @_INHERITANCE
 @click.option("--to", "target", type=FILE, help="Also write the signature here.")
@@ -139,7 +140,7 @@ def sign(session: CommandContext, genesis: Path, file: Path, target: Path | None
     click.echo(text, nl=False)
 
 
-@refound.command("show")
+@recover.command("show")
 @click.argument("genesis", type=FILE)
 @with_session
 def show(session: CommandContext, genesis: Path) -> None:
@@ -147,7 +148,7 @@ def show(session: CommandContext, genesis: Path) -> None:
     _show(session, read_next(genesis), None)
 
 
-@refound.command("install")
+@recover.command("install")
 @click.argument("genesis", type=FILE)
 @_INHERITANCE
 @with_session
@@ -170,7 +171,7 @@ def install(session: CommandContext, genesis: Path, file: Path) -> None:
     say("installed. Remove lost members from p2p.peers in config.toml, add new ones, and start the node")
 
 
-@refound.command("check")
+@recover.command("check")
 @click.argument("genesis", type=FILE)
 @click.argument("proofs", nargs=-1, required=True, type=FILE)
 @with_session

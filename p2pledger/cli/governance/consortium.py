@@ -4,18 +4,13 @@ from pathlib import Path
 
 import click
 
-from p2pledger.cli.common.output import CommandContext, CommandGroup, say, with_session
-from p2pledger.cli.governance.genesis import RULES, parse_pairs
+from p2pledger.cli.common.output import CommandContext, say, with_session
+from p2pledger.cli.governance.genesis_options import RULES, parse_pairs
 from p2pledger.node.genesis.profiles import BY_NAME, PROFILES, ProfileName
 from p2pledger.primitives.errors import InvalidInput
 
 
-@click.group(cls=CommandGroup)
-def consortium() -> None:
-    """Make all homes of a consortium, for demonstrations."""
-
-
-@consortium.command("create")
+@click.command("create-local")
 @click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
 @click.option(
     "--profile", type=click.Choice(PROFILES), default="full", show_default=True, help="What the consortium begins with."
@@ -29,7 +24,7 @@ def consortium() -> None:
 )
 @RULES
 @with_session
-def create(
+def create_local(
     session: CommandContext,
     folder: Path,
     profile: ProfileName,

@@ -9,25 +9,20 @@ from typing import Any
 
 import click
 
-from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.chain.genesis import GENESIS_BYTES_MAX, Genesis, SignedGenesis, parse_genesis
-from p2pledger.cli.common.output import CommandContext, CommandGroup, say, with_session
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import CommandContext, say, with_session
+from p2pledger.cli.governance.consortium import create_local
+from p2pledger.cli.governance.genesis_options import RULES, parse_pairs
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import InvalidInput
 
 FILE = click.Path(dir_okay=False, path_type=Path)
-RULES = click.option(
-    "--rules",
-    type=click.IntRange(1, PROTOCOL_VERSION),
-    default=PROTOCOL_VERSION,
-    show_default=True,
-    help="The rules that the chain begins with. Nodes and clients of release 0.1.0 need 1.",
-)
 
 
-@click.group(cls=CommandGroup)
+@click.group(cls=CommandGroup, commands=[create_local])
 def genesis() -> None:
     """Assemble, sign, combine, show and install the genesis."""
 
@@ -138,17 +133,6 @@ def install(session: CommandContext, file: Path) -> None:
     founding = install_genesis(session.home, parse_genesis(_read(file)))
     session.show(_summary(session, made))
     say(f"installed; {founding.tolerated_faults} of {counted(founding.validators.n, 'member')} may fail or lie")
-
-
-def parse_pairs(given: tuple[str, ...]) -> dict[str, str]:
-    """KEY=VALUE texts as a mapping; raises InvalidInput."""
-    pairs: dict[str, str] = {}
-    for text in given:
-        key, separator, value = text.partition("=")
-        if not separator or key in pairs:
-            raise InvalidInput(f"{text!r} is not KEY=VALUE, each key once")
-        pairs[key] = value
-    return pairs
 
 
 def _read(path: Path) -> bytes:

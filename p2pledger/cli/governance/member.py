@@ -1,134 +1,124 @@
-"""`p2pledger member`: a member's home, the card made from it, and what the others decide about a member."""
+"""`p2pledger members`: who has a seat, and proposals to change that, the parameters or the rules."""
 
-import re
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
-from p2pledger.chain.genesis import GENESIS_BYTES_MAX
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.output import CommandContext, CommandGroup, say, with_session
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
+from p2pledger.cli.governance.proposals import fetch_membership, propose
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
-    from p2pledger.chain.member_names import NamedMember
-    from p2pledger.primitives.codec import Record
+    from collections.abc import Sequence
 
-KINDS = ("hospital", "insurer", "agency", "manufacturer", "pharmacy", "research")
+    from p2pledger.chain.member_names import NamedMember
+    from p2pledger.chain.new_member import Newcomer
+    from p2pledger.chain.validators import Validator
+    from p2pledger.client.members import Membership
+    from p2pledger.execution.proposals import Change
+    from p2pledger.primitives.codec import Record
+    from p2pledger.primitives.ids import ValidatorId
+
+_GIVE_UP = click.option(
+    "--give-up-records",
+    is_flag=True,
+    help="Go on even if records then stay shut for ever, because too few shares stay.",
+)
+_WITH = click.option(
+    "--with", "others", multiple=True, required=True, metavar="NAME", help="A member that agrees; repeat."
+)
+
+_TO = click.option("--to", "target", type=FILE, help="Write the draft here. [default: stdout]")
 
 
 @click.group(cls=CommandGroup)
 def member() -> None:
-    """Make a member's home and card; suspend, resume and rekey members."""
+    """Show who has a seat, and propose changes. The others vote with 'proposals'."""
 
 
-@member.command("init")
-@click.option("--name", required=True, help="Public name of the organisation, at most 80 characters.")
-@click.option("--kind", required=True, type=click.Choice(KINDS))
-@click.option("--organisation", metavar="HEX", help="Its id, 32 hexadecimal digits. [default: random]")
-@click.option("--card", "card_path", type=click.Path(dir_okay=False, path_type=Path), help="Also write the card here.")
-@with_session
-def init(session: CommandContext, name: str, kind: str, organisation: str | None, card_path: Path | None) -> None:
-    """Make a member's keys, which stay in this home, and print its public card.
+@member.command("list")
+@with_connection
+def list_members(connection: Connection) -> None:
+    """Show who has a seat, and what has been adopted for the next epoch."""
+    found = fetch_membership(connection)
+    rows = [_row(found, seat) for seat in found.present.validators]
+    connection.session.show_all(rows, ["member", "organisation", "validator", "node"])
+    if found.following is not None:
+        names = ", ".join(sorted(found.name(seat.organisation) for seat in found.following.validators))
+        say(f"from height {found.following.first} on, by rules {found.following.rules}: {names}")
 
-    With --organisation-keys, the organisation's own two keys are kept outside the node's home.
+
+@member.command("admit")
+@click.argument("cards", nargs=-1, required=True, type=FILE)
+@with_connection
+def admit(connection: Connection, cards: tuple[Path, ...]) -> None:
+    """Propose a seat for each of CARDS, which new members make with 'member init'."""
+    from p2pledger.chain.member_names import check_names_differ
+    from p2pledger.execution.proposals import SeatsChange
+
+    coming = tuple(_newcomer(card) for card in cards)
+
+    def change(found: "Membership") -> "Change":
+        check_names_differ([*found.names.values(), *(newcomer.name for newcomer in coming)])
+        return SeatsChange((), coming)
+
+    propose(connection, change)
+
+
+@member.command("remove")
+@click.argument("name")
+@_GIVE_UP
+@with_connection
+def remove(connection: Connection, name: str, give_up_records: bool) -> None:
+    """Propose to take the seats of NAME.
+
+    Its people, its accounts and their open accesses go on; 'member suspend' stops those. Where nobody has its vault any
+    more, only patients can open its records, from copies.
     """
-    from p2pledger.node.genesis.ceremony import card_to_json, init_member
-    from p2pledger.node.home.home import write_new
+    from p2pledger.execution.proposals import SeatsChange
 
-    if organisation is not None and not re.fullmatch(r"[0-9a-fA-F]{32}", organisation):
-        raise InvalidInput(f"organisation {organisation!r} is not 32 hexadecimal digits")
-    identifier = bytes.fromhex(organisation) if organisation else None
-    card = init_member(session.home, name, kind, identifier, session.organisation_keys)
-    text = card_to_json(card)
-    if card_path is not None:
-        write_new(card_path, text.encode())
-    click.echo(text, nl=False)
-    layout = session.layout()
-    say(f"home of {name} is in {session.home}. Back up {layout.keys} now, offline")
-    if layout.office != layout.keys:
-        say(f"the organisation's own keys are in {layout.office}. Back them up, too")
-    say("next: send the card above to the member that assembles the genesis")
+    propose(connection, lambda found: SeatsChange(_ids(_seats_of(found, name)), (), give_up_records))
 
 
-@member.command("machine")
-@click.argument("member_card", metavar="CARD", type=FILE)
-@click.option("--card", "card_path", type=click.Path(dir_okay=False, path_type=Path), help="Also write the card here.")
-@with_session
-def machine(session: CommandContext, member_card: Path, card_path: Path | None) -> None:
-    """Make a new home and card for a member whose machine or node keys are to be replaced. CARD is its present card.
+@member.command("leave")
+@_GIVE_UP
+@with_connection
+def leave(connection: Connection, give_up_records: bool) -> None:
+    """Give up the seats of this home's organisation. Nobody votes on that."""
+    from p2pledger.execution.proposals import SeatsChange
 
-    The organisation's own keys stay what they are: say where they lie with --organisation-keys.
+    own = connection.home().card.organisation.hex()
+    propose(connection, lambda found: SeatsChange(_ids(_seats_of(found, own)), (), give_up_records))
+
+
+@member.command("replace")
+@click.argument("card", type=FILE)
+@click.option("--validator", metavar="HEX", help="Which of its seats, if it has several: its consensus key.")
+@_GIVE_UP
+@with_connection
+def replace(connection: Connection, card: Path, validator: str | None, give_up_records: bool) -> None:
+    """Put a member's new machine or new keys, as on CARD, into its seat.
+
+    An organisation replaces its own without a vote, once a day. Its card is from 'member machine', or from 'member
+    consensus-key' to change nothing but that key.
     """
-    from p2pledger.node.genesis.ceremony import card_from_json, card_to_json, init_machine
-    from p2pledger.node.home.home import read_text, write_new
+    from p2pledger.execution.proposals import SeatsChange
 
-    if session.organisation_keys is None:
-        raise InvalidInput("say with --organisation-keys where the organisation's account.key and box.key lie")
-    present = card_from_json(read_text(member_card), str(member_card)).card
-    text = card_to_json(init_machine(session.home, present, session.organisation_keys))
-    if card_path is not None:
-        write_new(card_path, text.encode())
-    click.echo(text, nl=False)
-    say("next: 'member join' and 'start' in this home; 'members replace' with the card above")
+    newcomer = _newcomer(card)
 
+    def change(found: "Membership") -> "Change":
+        seats = _seats_of(found, newcomer.organisation.hex())
+        leaving = [seat for seat in seats if validator is None or seat.id.hex() == validator.lower()]
+        if len(leaving) != 1:
+            keys = ", ".join(seat.id.hex() for seat in seats)
+            raise InvalidInput(f"say with --validator which seat of {newcomer.name!r} to replace: {keys}")
+        return SeatsChange(_ids(leaving), (newcomer,), give_up_records)
 
-@member.command("consensus-key")
-@click.option("--card", "card_path", type=click.Path(dir_okay=False, path_type=Path), help="Also write the card here.")
-@click.option("--yes", is_flag=True, help="Do not ask.")
-@with_session
-def consensus_key(session: CommandContext, card_path: Path | None, yes: bool) -> None:
-    """Make a new consensus key in this home, whose node is stopped, and print the card that shows it.
-
-    The old key is erased, so that the node votes again only once the members have the card: by 'members replace' if it
-    has a seat, and nobody votes on that; else by 'members admit'.
-    """
-    from p2pledger.node.genesis.ceremony import card_to_json
-    from p2pledger.node.home.home import write_new
-    from p2pledger.node.keys.key_erasure import renew_consensus_key
-
-    home = session.load_home()
-    if not yes and not click.confirm("This node will not vote until the members have its new card. Go on?", err=True):
-        raise InvalidInput("nothing was changed")
-    text = card_to_json(renew_consensus_key(home))
-    if card_path is not None:
-        write_new(card_path, text.encode())
-    click.echo(text, nl=False)
-    say("next: back up the new key, start the node, and 'members replace' or 'members admit' with the card above")
-
-
-@member.command("join")
-@click.argument("file", metavar="GENESIS", type=FILE)
-@with_session
-def join(session: CommandContext, file: Path) -> None:
-    """Let this home follow a chain that was founded without it, as GENESIS has it, until the members admit it."""
-    from p2pledger.chain.genesis import parse_genesis
-    from p2pledger.node.genesis.ceremony import install_genesis
-    from p2pledger.node.home.home import read_bounded
-
-    founding = install_genesis(session.home, parse_genesis(read_bounded(file, GENESIS_BYTES_MAX)), joins=True)
-    session.show({"consortium": founding.genesis.name, "chain": founding.chain})
-    say("next: name the members' addresses under [p2p.peers] in config.toml, give a member this home's card, and")
-    say("'p2pledger start'. The node is let in once enough members have agreed to 'members admit'")
-
-
-@member.command("card")
-@with_session
-def card(session: CommandContext) -> None:
-    """Print this home's card again."""
-    from p2pledger.node.genesis.ceremony import card_from_json, card_to_json
-    from p2pledger.node.home.home import Layout, existing_home, read_text
-
-    path = Layout(existing_home(session.home)).card
-    click.echo(card_to_json(card_from_json(read_text(path), str(path))), nl=False)
-
-
-_WITH = click.option(
-    "--with", "others", multiple=True, required=True, metavar="NAME", help="A member that agrees; repeat."
-)
-_TO = click.option("--to", "target", type=FILE, help="Write the draft here. [default: stdout]")
+    propose(connection, change)
 
 
 @member.command("suspend")
@@ -184,3 +174,33 @@ def _draft(
 
     cosigners: list[bytes | NamedMember] = [*(connection.member(other) for other in others), *more]
     make_draft(connection, connection.organisation().account, operation, cosigners, target)
+
+
+def _row(found: "Membership", seat: "Validator") -> dict[str, Any]:
+    return {
+        "member": found.name(seat.organisation),
+        "organisation": seat.organisation,
+        "validator": seat.id,
+        "node": seat.node,
+    }
+
+
+def _seats_of(found: "Membership", text: str) -> "list[Validator]":
+    """Those of the member with this name or id; raises InvalidInput that lists the members."""
+    from p2pledger.chain.member_names import organisation_named
+
+    seated = {seat.organisation: found.name(seat.organisation) for seat in found.present.validators}
+    organisation = organisation_named(seated, text)
+    return [seat for seat in found.present.validators if seat.organisation == organisation]
+
+
+def _ids(seats: "Sequence[Validator]") -> "tuple[ValidatorId, ...]":
+    return tuple(sorted(seat.id for seat in seats))
+
+
+def _newcomer(path: Path) -> "Newcomer":
+    from p2pledger.chain.new_member import Newcomer
+    from p2pledger.node.genesis.ceremony import card_from_json
+    from p2pledger.node.home.home import read_text
+
+    return Newcomer.of(card_from_json(read_text(path), str(path)))

@@ -5,12 +5,14 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from p2pledger.cli.common.connection import Connection, with_connection
-from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import say
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
+from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
     from p2pledger.client.ledger import LedgerClient, Receipt
     from p2pledger.client.members import Membership, StillMissing
@@ -20,25 +22,24 @@ if TYPE_CHECKING:
 _NUMBER = click.argument("number", type=click.IntRange(min=1))
 
 
-@click.group(cls=CommandGroup)
-def proposals() -> None:
+@click.group("proposal", cls=CommandGroup)
+def proposal_group() -> None:
     """Show what the members are to decide, and vote. 'members' makes proposals."""
 
 
-@proposals.command("list")
+@proposal_group.command("list")
 @with_connection
 def list_proposals(connection: Connection) -> None:
     """Show open proposals: what each would change, whose vote or node it waits for, and until when."""
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.cli.governance.members import ask
 
-    found = ask(connection)
+    found = fetch_membership(connection)
     connection.session.show_all(open_proposals(found, now_ms()), ["number", "change", "by", "waits for", "open until"])
     if found.following is not None:
         say(f"the next epoch begins at height {found.following.first}; until then nothing else is decided")
 
 
-@proposals.command("agree")
+@proposal_group.command("agree")
 @_NUMBER
 @with_connection
 def agree(connection: Connection, number: int) -> None:
@@ -46,12 +47,84 @@ def agree(connection: Connection, number: int) -> None:
     _vote(connection, number, agrees=True)
 
 
-@proposals.command("reject")
+@proposal_group.command("reject")
 @_NUMBER
 @with_connection
 def reject(connection: Connection, number: int) -> None:
     """Vote against a proposal; your own is taken back."""
     _vote(connection, number, agrees=False)
+
+
+@proposal_group.command("parameters")
+@click.argument("settings", nargs=-1, required=True, metavar="KEY=VALUE...")
+@with_connection
+def parameters(connection: Connection, settings: tuple[str, ...]) -> None:
+    """Propose other parameters for the chain, as in 'genesis assemble'; those that are not named stay."""
+    from msgspec.structs import asdict
+
+    from p2pledger.execution.proposals import ParametersChange
+    from p2pledger.node.genesis.ceremony import parse_parameters
+
+    given = dict(_setting(text) for text in settings)
+
+    def change(found: "Membership") -> "Change":
+        present = {key: str(value) for key, value in asdict(found.present.parameters).items()}
+        return ParametersChange(parse_parameters(present | given))
+
+    propose(connection, change)
+
+
+def _setting(text: str) -> tuple[str, str]:
+    key, separator, value = text.partition("=")
+    if not separator:
+        raise InvalidInput(f"{text!r} is not KEY=VALUE")
+    return key, value
+
+
+def fetch_membership(connection: Connection) -> "Membership":
+    """Who has a seat and what is proposed, as the last checkpoint proves it."""
+    from p2pledger.client.members import membership
+
+    return connection.ask(connection.organisation().account, membership)
+
+
+def propose(connection: Connection, change: "Callable[[Membership], Change]") -> None:
+    """In the name of this home's organisation; then say how it goes on."""
+    from p2pledger.client.members import lost_by, membership
+    from p2pledger.execution.governance import ProposalMade, Propose
+    from p2pledger.execution.proposals import following, is_own
+    from p2pledger.wallet.consents import events_of
+
+    own = connection.home().card.organisation
+
+    async def work(ledger: "LedgerClient") -> "tuple[Membership, int, bool, LostShares]":
+        found = await membership(ledger)
+        wanted = change(found)
+        following(wanted, found.present, found.present.first)  # says in words what the chain would refuse by a code
+        lost = await lost_by(ledger, found, wanted)
+        receipt = await ledger.submit(Propose(wanted))
+        made = next(event for event in events_of(receipt.executed) if isinstance(event, ProposalMade))
+        return found, made.number, is_own(wanted, own, found.present), lost
+
+    found, number, is_decided, lost = connection.ask(connection.organisation().account, work)
+    connection.session.show({"proposal": number})
+    _tell(found, lost)
+    if is_decided:
+        say("nobody votes on this: it comes once enough nodes are ready. 'proposals list' shows for which it waits")
+    else:
+        say(f"next: the other members vote with 'proposals agree {number}' or 'proposals reject {number}'")
+
+
+def _tell(found: "Membership", lost: "LostShares") -> None:
+    """What has to be done before the change, or is lost by it."""
+    if lost.joint_keys:
+        say("it waits until the members have shared the joint key anew, which they do by themselves after each change")
+    if lost.records:
+        named = ", ".join(f"{count} of {found.name(one)}" for one, count in sorted(lost.records.items()))
+        say(
+            f"records that would stay shut, because too few shares of their one-time secrets are left: {named}. It "
+            "waits until these have run 'record reseal'; only --give-up-records goes on without"
+        )
 
 
 def _vote(connection: Connection, number: int, agrees: bool) -> None:

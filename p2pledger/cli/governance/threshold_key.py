@@ -5,7 +5,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from p2pledger.cli.common.connection import Connection, with_connection
-from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import say
 from p2pledger.primitives.errors import InvalidInput, Unavailable, Unreachable
 
 if TYPE_CHECKING:
@@ -17,11 +18,11 @@ _SEATS = ["validator", "joined", "dealt", "reported", "confirmed"]
 
 
 @click.group(cls=CommandGroup)
-def sharing() -> None:
+def threshold_key() -> None:
     """Show and renew the joint key that records are sealed to."""
 
 
-@sharing.command("status")
+@threshold_key.command("status")
 @with_connection
 def status(connection: Connection) -> None:
     """Show the joint key, this home's share and the running ceremony, as proven by the last checkpoint."""
@@ -78,10 +79,10 @@ def _seats(connection: Connection, ceremony: "Ceremony") -> list[dict[str, Any]]
     return rows
 
 
-@sharing.command("begin")
+@threshold_key.command("create")
 @click.option("--new-key", is_flag=True, help="Make a further key for new records; the old one stays.")
 @with_connection
-def begin(connection: Connection, new_key: bool) -> None:
+def create(connection: Connection, new_key: bool) -> None:
     """Make a joint key. This home's node asks all validators to take part, again and again until it succeeds."""
     active = _standing(connection).active
     if active is not None and not new_key:
@@ -92,7 +93,7 @@ def begin(connection: Connection, new_key: bool) -> None:
     _wish(connection, 1 if active is None else active.key.key_epoch + 1, 0)
 
 
-@sharing.command("refresh")
+@threshold_key.command("refresh")
 @with_connection
 def refresh(connection: Connection) -> None:
     """Give all validators new shares of the newest key. The old shares are then deleted everywhere."""

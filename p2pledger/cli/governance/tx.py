@@ -7,7 +7,8 @@ import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.exit_statuses import REFUSED
-from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
 from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected, Unavailable
@@ -49,7 +50,7 @@ def sign(connection: Connection, draft: Path, target: Path | None) -> None:
     chain = connection.founding().chain
     if read.body.chain != chain:
         raise InvalidInput(f"the draft is for chain {read.body.chain.hex()}, but this is chain {chain.hex()}")
-    from p2pledger.cli.governance.rules import keys_for
+    from p2pledger.cli.governance.upgrade import keys_for
 
     signed = read
     for key in keys_for(connection, read):

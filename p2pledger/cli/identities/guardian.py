@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Instant, Span
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
@@ -112,10 +113,10 @@ def set_(
     say(f"give each guardian their card from {folder}, and {folder / 'copy.card'} to your custodians")
 
 
-@guardian.command("keep")
+@guardian.command("store-card")
 @click.argument("card", type=FILE)
 @with_connection
-def keep(connection: Connection, card: Path) -> None:
+def store_card(connection: Connection, card: Path) -> None:
     """As a custodian, keep a patient's copy.card, in case all other cards are lost."""
     from p2pledger.wallet import guardians
 

@@ -9,8 +9,10 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex, Span
+from p2pledger.cli.identities.patient_identifiers import import_identifiers
 from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected
 
@@ -30,7 +32,7 @@ _FIRST = 1
 """The nonce of a registration: nothing else can be the first transaction of a key."""
 
 
-@click.group(cls=CommandGroup)
+@click.group(cls=CommandGroup, commands=[import_identifiers])
 def identity() -> None:
     """Register people and their roles."""
 

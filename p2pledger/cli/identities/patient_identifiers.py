@@ -5,19 +5,14 @@ from pathlib import Path
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.output import say
 from p2pledger.client.plurals import counted
 
 
-@click.group(cls=CommandGroup)
-def people() -> None:
-    """Tell the house's gateways who a patient is, by the identifiers that hospitals use."""
-
-
-@people.command("import")
+@click.command("import-identifiers")
 @click.argument("table", type=FILE)
 @with_connection
-def import_(connection: Connection, table: Path) -> None:
+def import_identifiers(connection: Connection, table: Path) -> None:
     """Enter the identifiers in the CSV file TABLE: system, value, pid, and if not ours the custodian's name.
 
     Those that are known already are replaced. They are kept sealed in the home.

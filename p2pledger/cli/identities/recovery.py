@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Span
 from p2pledger.cli.identities.guardian import by_anybody, guarded_places, place_row, read_file, standing, write_file
 from p2pledger.client.plurals import counted

@@ -8,7 +8,10 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.output import CommandContext, CommandGroup, say, with_session
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import CommandContext, say, with_session
+from p2pledger.cli.identities.guardian import guardian
+from p2pledger.cli.identities.recovery import recovery
 from p2pledger.cli.identities.wallet_follow import follow
 from p2pledger.cli.identities.wallet_views import consents, log, revoke, who
 from p2pledger.client.plurals import counted
@@ -23,13 +26,9 @@ PATIENT_CARD = "p2pledger/patient-card/1"
 _KNOWN = ["organisation", "kind", "id", "account"]
 
 
-@click.group(cls=CommandGroup)
+@click.group(cls=CommandGroup, commands=[who, consents, log, revoke, follow, guardian, recovery])
 def wallet() -> None:
     """Make, back up, restore and use a person's wallet."""
-
-
-for view in (who, consents, log, revoke, follow):
-    wallet.add_command(view)
 
 
 @wallet.command("init")

@@ -9,7 +9,7 @@ import click
 
 from p2pledger.chain.genesis import GENESIS_BYTES_MAX
 from p2pledger.cli.common.connection import FILE
-from p2pledger.cli.common.output import CommandContext, CommandGroup, say, with_session
+from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 
 if TYPE_CHECKING:
@@ -18,12 +18,7 @@ if TYPE_CHECKING:
     from p2pledger.chain.member_names import NamedMember
 
 
-@click.group(cls=CommandGroup)
-def observer() -> None:
-    """Make a node that follows the chain without a vote. 'start', 'status' and 'doctor' are as for members."""
-
-
-@observer.command("init")
+@click.command("init-observer")
 @click.argument("genesis", metavar="GENESIS", type=FILE)
 @click.option("--name", required=True, help="What its members are to call it, at most 80 characters.")
 @click.option(
@@ -35,7 +30,7 @@ def observer() -> None:
     help="A member that lets it in, by name or id, and where it serves observers; repeat.",
 )
 @with_session
-def init(session: CommandContext, genesis: Path, name: str, sources: tuple[str, ...]) -> None:
+def create_observer(session: CommandContext, genesis: Path, name: str, sources: tuple[str, ...]) -> None:
     """Make a home for an observer of the chain that GENESIS founds, and print the line that lets it in.
 
     Name several members, of whom one at least is honest: then nobody can hide the chain from it.

@@ -6,7 +6,8 @@ from pathlib import Path
 import click
 
 from p2pledger.cli.common.connection import FILE
-from p2pledger.cli.common.output import CommandContext, CommandGroup, say, with_session
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.primitives.errors import InvalidInput
 
 

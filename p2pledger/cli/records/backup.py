@@ -6,7 +6,8 @@ from typing import TYPE_CHECKING
 import click
 
 from p2pledger.cli.common.connection import Connection, vault_of, with_connection
-from p2pledger.cli.common.output import CommandContext, CommandGroup, say, with_session
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
 from p2pledger.client.time_display import moment
 
@@ -25,13 +26,13 @@ _FROM = click.option(
 
 @click.group(cls=CommandGroup)
 def backup() -> None:
-    """Back up the vault, or the home of a running node; check and restore."""
+    """Create, check and restore encrypted backups of the vault."""
 
 
-@backup.command("make")
+@backup.command("create")
 @click.option("--to", "folder", required=True, type=click.Path(path_type=Path), help="The folder for the sets.")
 @with_connection
-def make(connection: Connection, folder: Path) -> None:
+def create(connection: Connection, folder: Path) -> None:
     """Write everything in the vault into a new set, and read it back. The key stays in the home."""
     from p2pledger.cli.common.clock import now_ms
 
@@ -77,35 +78,6 @@ def restore(connection: Connection, set_id: bytes, folder: Path | None) -> None:
     files = backups.restore(_found(backups, set_id, folder), _store(connection))
     connection.session.show({"set": set_id, "files": files})
     say("restored. Next: p2pledger erase recheck, which deletes again what was erased since")
-
-
-@backup.command("home")
-@click.option("--to", "folder", required=True, type=click.Path(path_type=Path), help="A new folder for the copy.")
-@click.option(
-    "--mib-per-s",
-    type=click.IntRange(1),
-    default=50,
-    show_default=True,
-    help="Copy no faster than this.",
-)
-@with_session
-def home_(session: CommandContext, folder: Path, mib_per_s: int) -> None:
-    """Copy this home with its stores while the node runs, and prove that a node can go on from the copy.
-
-    It holds the home's keys: keep it as you keep those. The vault has sets of its own ('backup make').
-    """
-    import os
-
-    from p2pledger.cli.node.resync import progress_shown
-    from p2pledger.node.home.backup import CopyPace, copy_home
-
-    os.nice(10)
-    with progress_shown() as progress:
-        made = copy_home(session.load_home(), folder.absolute(), CopyPace(mib_per_s << 20), progress)
-    proven = made.proven
-    shown = {"folder": made.folder, "bytes": made.bytes, "height": proven.height, "keys of the state": proven.keys}
-    session.show({**shown, "seconds": round(made.seconds, 1)})
-    say("proven. It has neither shares of the joint key nor the vault, and votes only as docs/running.md says")
 
 
 def _found(backups: "Backups", set_id: bytes, folder: Path | None) -> "BackupSet":

@@ -6,8 +6,9 @@ from typing import TYPE_CHECKING
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, vault_of, with_connection
+from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.languages import explainer_for, language_option, show_told
-from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
 from p2pledger.cli.records.erase_request import ERASURE, decide, erasures_of, request, submit
 from p2pledger.client.time_display import moment

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, vault_of, with_connection
-from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex, ref_of
 from p2pledger.cli.records.record_check import check
 from p2pledger.cli.records.record_document import document

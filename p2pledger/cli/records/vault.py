@@ -7,8 +7,10 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, node_at, own_node, with_connection
-from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
+from p2pledger.cli.records.backup import backup
 from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.primitives.ids import Bytes16
@@ -25,7 +27,7 @@ SAMPLE = 100
 """A holder that has lost one object in fifty is found out by a hundred questions in 87 of 100 audits."""
 
 
-@click.group(cls=CommandGroup)
+@click.group(cls=CommandGroup, commands=[backup])
 def vault() -> None:
     """Serve, copy, audit and repair the vault of sealed records."""
 

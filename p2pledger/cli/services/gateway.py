@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.output import CommandContext, CommandGroup, say, with_session
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 
@@ -67,11 +68,11 @@ def check(session: CommandContext, folder: Path) -> None:
         raise click.exceptions.Exit(1)
 
 
-@gateway.command("keep")
+@gateway.command("store-cards")
 @FOLDER
 @click.argument("cards", nargs=-1, required=True, type=FILE)
 @with_session
-def keep(session: CommandContext, folder: Path, cards: tuple[Path, ...]) -> None:
+def store_cards(session: CommandContext, folder: Path, cards: tuple[Path, ...]) -> None:
     """Hand CARDS, consent cards of patients, to the house's office, which shows them for its staff."""
     import trio
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
+from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
 from p2pledger.primitives.errors import ConfigError
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
 USER, PASSWORD = "P2PLEDGER_SMTP_USER", "P2PLEDGER_SMTP_PASSWORD"
 
 
-@click.group()
+@click.group(cls=CommandGroup)
 def notices() -> None:
     """E-mail that tells patients of accesses."""
 

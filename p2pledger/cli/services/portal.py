@@ -6,9 +6,11 @@ from typing import TYPE_CHECKING, TextIO
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, node_at, vault_of, with_connection
+from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
 from p2pledger.cli.services.notices import notices
+from p2pledger.cli.services.staff import staff
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
@@ -19,15 +21,12 @@ _FOLDER = click.Path(file_okay=False, path_type=Path)
 _DAY_MS = 24 * 3600 * 1000
 
 
-@click.group()
-def pages() -> None:
+@click.group(cls=CommandGroup, commands=[notices, staff])
+def portal() -> None:
     """Web pages for patients, privacy officers and operators."""
 
 
-pages.add_command(notices)
-
-
-@pages.command("serve")
+@portal.command("serve")
 @click.option("--listen", default="127.0.0.1:7428", show_default=True, help="Where the browser finds them.")
 @click.option(
     "--names", "files", type=FILE, multiple=True, help="A file from 'pages sign-names' or 'staff names'; repeat."
@@ -95,7 +94,7 @@ def _reach(connection: Connection, vaults: tuple[str, ...], servers: tuple[str, 
     return PagesReach([node_at(text, connection.epochs().charters, "vault") for text in vaults], origins)
 
 
-@pages.command("admit")
+@portal.command("admit")
 @click.argument("slip", type=click.File(errors="replace"), default="-")
 @click.option(
     "--auditor-days",
@@ -125,7 +124,7 @@ def admit(connection: Connection, slip: TextIO, auditor_days: int | None) -> Non
     connection.session.show({"registered": entry.kind, "id": entry.did})
 
 
-@pages.command("copy")
+@portal.command("copy")
 @click.argument("pid", type=Hex(16))
 @click.option("--to", "target", type=FILE, required=True, help="Write the sealed copy here.")
 @with_connection
@@ -138,7 +137,7 @@ def copy(connection: Connection, pid: bytes, target: Path) -> None:
     say(f"written to {target}")
 
 
-@pages.command("reason")
+@portal.command("reason")
 @click.argument("access_id", metavar="ACCESS", type=Hex(16))
 @click.option("--tickets", "folder", type=_FOLDER, required=True, help="The reader's tickets: WALLET.accesses.")
 @click.option("--reason", "text", required=True, help="Exactly as it was given with the request.")
@@ -157,7 +156,7 @@ def reason(access_id: bytes, folder: Path, text: str, target: Path) -> None:
     say(f"written to {target}")
 
 
-@pages.command("sign-names")
+@portal.command("sign-names")
 @click.argument("table", type=FILE)
 @click.option("--to", "target", type=FILE, required=True, help="Write the signed names here.")
 @with_connection

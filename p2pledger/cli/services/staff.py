@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, own_node, vault_of, with_connection
-from p2pledger.cli.common.output import CommandGroup, say
+from p2pledger.cli.common.groups import CommandGroup
+from p2pledger.cli.common.output import say
 from p2pledger.cli.node.doctor import CERTIFICATES, examine
 from p2pledger.primitives.errors import InvalidInput
 

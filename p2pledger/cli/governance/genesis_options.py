@@ -1,0 +1,25 @@
+"""Options shared by the commands that create a genesis."""
+
+import click
+
+from p2pledger.chain.block import PROTOCOL_VERSION
+from p2pledger.primitives.errors import InvalidInput
+
+RULES = click.option(
+    "--rules",
+    type=click.IntRange(1, PROTOCOL_VERSION),
+    default=PROTOCOL_VERSION,
+    show_default=True,
+    help="The rules that the chain begins with. Nodes and clients of release 0.1.0 need 1.",
+)
+
+
+def parse_pairs(given: tuple[str, ...]) -> dict[str, str]:
+    """KEY=VALUE texts as a mapping; raises InvalidInput."""
+    pairs: dict[str, str] = {}
+    for text in given:
+        key, separator, value = text.partition("=")
+        if not separator or key in pairs:
+            raise InvalidInput(f"{text!r} is not KEY=VALUE, each key once")
+        pairs[key] = value
+    return pairs
