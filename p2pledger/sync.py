@@ -96,7 +96,7 @@ def _why_not(block: SyncBlock) -> InvalidInput:
             continue
         return PrunedRange(
             f"block {block.header.height} was pruned by its sender, so nobody can execute it: the node takes the state "
-            "from newer members, or from a file ('p2pledger snapshot install')"
+            "from newer members, or from a file ('p2pledger node snapshot install')"
         )
     return InvalidInput(f"bodies of synced block {block.header.height} do not hash to its batches")
 

@@ -70,7 +70,7 @@ groups:
         for: 30m
         labels: {severity: ticket}
         annotations:
-          summary: A key ceremony has not ended for half an hour; 'p2pledger sharing status' names who is silent.
+          summary: A key ceremony has not ended for half an hour; 'p2pledger chain threshold-key status' names who is silent.
       - alert: P2PLedgerReleasesUnreported
         expr: p2pledger_release_unreported > 0
         for: 30m

@@ -92,7 +92,7 @@ def event(told: AnyEvent) -> str:
             named = f"{told.threshold} of {told.guardians} guardians are enough"
             return f"{named} for a recovery, from {moment(told.from_ms)} on"
         case RecoveryStarted():
-            how = "no veto ends it" if told.is_beyond_veto else "not you? p2pledger recovery veto"
+            how = "no veto ends it" if told.is_beyond_veto else "not you? p2pledger wallet recovery veto"
             return f"guardians have started a recovery: new keys from {moment(told.due_ms)} on; {how}"
         case RecoveryVetoed():
             return f"the present key has vetoed a recovery ({told.vetoes} so far)"

@@ -20,7 +20,7 @@ LAG_HEIGHTS = 64
 """A node of 0.1.0 that is further behind has not just missed the last blocks."""
 CAUGHT_HEIGHTS = 10_000
 """For so long a contradiction on the chain is news."""
-_ALIKE = "nothing if that is meant; else correct its config.toml and run 'p2pledger reload' there"
+_ALIKE = "nothing if that is meant; else correct its config.toml and run 'p2pledger node reload' there"
 _COMMON = frozenset({ProblemKind.QUORUM_MISSING, ProblemKind.CHAIN_STANDS, ProblemKind.CHAIN_TIME_AHEAD})
 """These concern everybody, as long as nobody says that the chain moves."""
 _ABOUT: Mapping[str, str] = {

@@ -1,4 +1,4 @@
-"""How all members' nodes are, as far as they can be asked: `p2pledger doctor`, `status --all` and `top`.
+"""How all members' nodes are, as far as they can be asked: `p2pledger doctor`, `status --all` and `node top`.
 
 The nodes that are named are asked themselves. The first that answers asks the others for us, over its links to them, so
 that one reachable client port is enough. Nobody is waited for longer than `VISIT_S_MAX`.

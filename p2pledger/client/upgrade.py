@@ -32,7 +32,7 @@ def _state(seen: Seen, rules: int, has_begun: bool) -> tuple[bool, str]:
     if seen.promised is None:
         return False, "its node runs release 0.1.0: install this program"
     if seen.promised < rules and not has_begun:
-        return False, "stop its node, run 'p2pledger rules promise', start it"
+        return False, "stop its node, run 'p2pledger chain upgrade promise', start it"
     return True, ""
 
 
@@ -52,7 +52,8 @@ def signers(cards: Sequence[Card], own: Card, ready: Sequence[Card], quorum: int
     """
     if len(ready) < quorum or own not in ready:
         raise Unavailable(
-            f"only {len(ready)} of {quorum} needed nodes are ready, yours must be among them: see 'upgrade status'"
+            f"only {len(ready)} of {quorum} needed nodes are ready, yours must be among them: "
+            "see 'chain upgrade status'"
         )
     others = [card for card in ready if card != own]
     majority = tuple(others[: len(cards) // 2])

@@ -124,7 +124,7 @@ def served_pages(stage: DemoStage, *more: str) -> Iterator[dict[str, str]]:
     """The addresses by whom they are for, from the command that an operator types; raises ProcessFailed."""
     nodes = [f"--node={one.host}:{one.port}={one.key.hex()}" for one in stage.cluster.addresses()]
     options = ["--listen=127.0.0.1:0", "--operator", f"--names={stage.folder / 'names'}", *nodes, *more]
-    command = [sys.executable, "-m", "p2pledger", "pages", "serve", f"--home={stage.cluster.homes[A]}", *options]
+    command = [sys.executable, "-m", "p2pledger", "portal", "serve", f"--home={stage.cluster.homes[A]}", *options]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:  # noqa: S603 -- this interpreter
         assert process.stderr is not None
         try:

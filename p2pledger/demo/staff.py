@@ -74,7 +74,18 @@ def served_consoles(stage: DemoStage, house: str, listen: str, options: Sequence
     people.enter({("", PATIENT_NUMBER): Person(Bytes16(patient.organisation), Bytes16(patient.did))})
     nodes = [f"--node={one.host}:{one.port}={one.key.hex()}" for one in stage.cluster.addresses()]
     own = [f"--listen={listen}", f"--client-id={CLIENT}", f"--operator={OPERATOR}", f"--names={stage.folder / 'names'}"]
-    command = [sys.executable, "-m", "p2pledger", "staff", "serve", f"--home={layout.root}", *own, *nodes, *options]
+    command = [
+        sys.executable,
+        "-m",
+        "p2pledger",
+        "portal",
+        "staff",
+        "serve",
+        f"--home={layout.root}",
+        *own,
+        *nodes,
+        *options,
+    ]
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:  # noqa: S603 -- this interpreter
         assert process.stderr is not None
         try:

@@ -90,7 +90,7 @@ async def _play(stage: DemoStage) -> None:
 async def _found(stage: DemoStage) -> None:
     narrator, cluster = stage.narrator, stage.cluster
     narrator.step(1, "Four organisations found a consortium")
-    narrator.say("Demo only: one machine sees all keys. For real, each member runs `p2pledger member init` at home.")
+    narrator.say("Demo only: one machine sees all keys. For real, each member runs `p2pledger node init` at home.")
     for name, member in cluster.members.items():
         keys = [path for folder in (member.layout.keys, member.layout.office) for path in folder.iterdir()]
         modes = {oct(path.stat().st_mode & 0o777) for path in keys}
@@ -209,6 +209,6 @@ async def _leave_running(stage: DemoStage) -> None:
         office = f"--organisation-keys {member.layout.office}"
         narrator.say(f"  p2pledger --home {member.home} {office} status      # {name}")
     first = cluster.member(A)
-    narrator.say(f"  p2pledger --home {first.home} --organisation-keys {first.layout.office} block tail")
+    narrator.say(f"  p2pledger --home {first.home} --organisation-keys {first.layout.office} chain block tail")
     pids = " ".join(str(pid) for pid in cluster.let_go())
     narrator.say(f"Stop it: kill {pids}; then remove {stage.folder}")

@@ -222,14 +222,14 @@ def _votes(condition: Condition) -> Iterator[Problem]:
         yield Problem(
             ProblemKind.NO_SEAT,
             "this node has no seat: it follows the chain, and does not vote",
-            "nothing if the members have decided so; 'p2pledger proposals list' shows what they decide next",
+            "nothing if the members have decided so; 'p2pledger proposal list' shows what they decide next",
             Check.VOTING,
         )
     elif condition.unsigned:
         yield Problem(
             ProblemKind.SIGNER_AWAY,
             f"nobody signs this node's votes: {condition.unsigned}",
-            "start 'p2pledger signer' at the home that has the key, or mend the way to it",
+            "start 'p2pledger node signer' at the home that has the key, or mend the way to it",
             Check.VOTING,
         )
     elif condition.is_asking:
@@ -265,7 +265,7 @@ def _stores(condition: Condition) -> Iterator[Problem]:
             ProblemKind.BEHIND,
             f"this node is at height {condition.height} and fetches blocks up to {condition.fetching}"
             + (f", but cannot take what it gets: {condition.refused}" if condition.refused else ""),
-            "wait if they were pruned: it takes the state from the others, or from a 'p2pledger snapshot'"
+            "wait if they were pruned: it takes the state from the others, or from a 'p2pledger node snapshot'"
             if condition.refused
             else "wait; if the height does not rise, read the log lines 'sync_refused'",
             Check.CAUGHT_UP,
@@ -280,7 +280,7 @@ def _stores(condition: Condition) -> Iterator[Problem]:
         yield Problem(
             ProblemKind.ARCHIVE_FAILED,
             f"old blocks stay in the stores, since they cannot be archived: {condition.unarchived}",
-            "make the folder 'retention.archives' writable, or name another one and run 'p2pledger reload'",
+            "make the folder 'retention.archives' writable, or name another one and run 'p2pledger node reload'",
         )
 
 

@@ -145,7 +145,7 @@ class Executor:
         if body is None and self._ledger.pruned(key) is not None:  # type: ignore[arg-type]
             raise UnusableStore(
                 f"batch {key.hex()} was pruned, so its block cannot be executed again: install another member's "
-                "snapshot ('p2pledger snapshot install')"
+                "snapshot ('p2pledger node snapshot install')"
             )
         if body is None:
             raise UnusableStore(f"ledger lacks the body of committed batch {key.hex()}")

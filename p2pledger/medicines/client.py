@@ -283,5 +283,5 @@ def _judged(
     if whole.owner is None or trader.key_of(whole.owner, time_ms) is None:
         return Code.E_NOT_OWNER, "genuine, and in other hands for the chain: receive it first, or report it"
     if whole.to is not None:
-        return Code.E_STATE, "genuine, and sent by you: 'medicine keep' takes its pack back"
+        return Code.E_STATE, "genuine, and sent by you: 'medicine cancel-shipment' takes its pack back"
     return Code.OK, "genuine, and yours"

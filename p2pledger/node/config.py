@@ -100,9 +100,9 @@ class SignerSection(_Section, frozen=True):
     """Who signs this validator's votes; as it stands, keys/consensus.key does."""
 
     at: str = ""
-    """host:port or unix:PATH of its signer, a process that serves several copies of this node ('p2pledger signer')."""
+    """host:port or unix:PATH of its signer, which serves several copies of this node ('p2pledger node signer')."""
     listen: str = ""
-    """Where 'p2pledger signer' listens, in either form."""
+    """Where 'p2pledger node signer' listens, in either form."""
     module: str = ""
     """The PKCS#11 library of a device that holds the key; its PIN stands in keys/pin."""
     token: str = ""
@@ -159,7 +159,7 @@ class ReleaseSection(_Section, frozen=True):
 
     begin: Literal["auto", "manual"] = "auto"
     """auto: begin the ceremony for the first joint key once this node is linked to its peers; a later key, or new
-    shares, only 'p2pledger sharing' begins. What others begin, this validator joins either way."""
+    shares, only 'p2pledger chain threshold-key' begins. What others begin, this validator joins either way."""
 
 
 class ObserversSection(_Section, frozen=True):

@@ -1,6 +1,6 @@
 """Settings that change while the node runs: what `config.toml` says now, compared with what holds.
 
-SIGHUP (received in `node.py`) and `p2pledger reload` both lead here.
+SIGHUP (received in `node.py`) and `p2pledger node reload` both lead here.
 """
 
 from collections.abc import Mapping

@@ -129,7 +129,7 @@ class Code(IntEnum):
     E_CAPACITY = 53, "This proxy may not do that for the patient. Check its powers and its end."
     E_UNENFORCEABLE = 54, "The chain cannot enforce an element of this FHIR Consent. Change the element that is named."
     E_DECEASED = 55, "The patient is marked as deceased. Two organisations can take back a mistake."
-    E_OFFLINE_UNANCHORED = 58, "An offline opening is not on the chain yet. Run `emergency anchor`."
+    E_OFFLINE_UNANCHORED = 58, "An offline opening is not on the chain yet. Run `access emergency anchor`."
     # Records
     E_FHIR_INVALID = 60, "The FHIR file breaks a rule. Correct the entry that is named."
     E_COMMIT_MISMATCH = 61, "These bytes were changed. Do not use them; the custodian runs `vault repair`."
@@ -140,13 +140,13 @@ class Code(IntEnum):
     # Keys that open through shares
     E_DEAL = 85, "Too few validators hold good shares of this key. The custodian runs `record deposit`."
     E_STALE = 86, "This node is behind. Try again in a few seconds."
-    E_KEY_EPOCH = 87, "No joint key, or another one than the request needs. See `sharing status`."
+    E_KEY_EPOCH = 87, "No joint key, or another one than the request needs. See `chain threshold-key status`."
     E_CAPSULE = 88, "The sealed key does not belong to this record. Ask the custodian for a new index."
-    E_NO_SHARE = 89, "This validator has no share of the key. If too few have one, run `sharing refresh`."
+    E_NO_SHARE = 89, "This validator has no share of the key. If too few have one, run `chain threshold-key refresh`."
     # Guardians and recovery
     E_THRESHOLD = 96, "Too few guardians have approved. Collect more approvals."
-    E_TIMELOCK = 97, "A delay is not over, or outside of its limits. See `recovery status`."
-    E_GUARDIANS = 98, "The patient has no guardians, or these terms are impossible. See `guardian status`."
+    E_TIMELOCK = 97, "A delay is not over, or outside of its limits. See `wallet recovery status`."
+    E_GUARDIANS = 98, "The patient has no guardians, or these terms are impossible. See `wallet guardian status`."
     E_APPROVAL = 99, "An approval is not a guardian's, or is for something else. Have it made again."
     E_VETO = 100, "`--beyond-veto` needs two vetoes first, and cannot be vetoed itself."
     # Erasure

@@ -282,7 +282,7 @@ class EmergencyShelf:
                 Code.E_OFFLINE_UNANCHORED,
                 f"{counted(len(late), 'emergency opening is', 'emergency openings are')} "
                 f"older than {ANCHOR_WITHIN_MS // 3_600_000} h, not anchored, "
-                f"the first is number {late[0].number}; run: p2pledger emergency anchor",
+                f"the first is number {late[0].number}; run: p2pledger access emergency anchor",
             )
 
     def _anchored(self) -> int:

@@ -1,7 +1,7 @@
 """A validator's seeds and shares, each in a small file in `shares/` of its home, and what is to be begun.
 
     seed-1-0-0  share-1-0-0   kind, key epoch, share epoch, attempt; 0600 in a 0700 folder
-    wish-1-1                  key epoch, share epoch; written by 'p2pledger sharing', removed by the node
+    wish-1-1                  key epoch, share epoch; written by 'p2pledger chain threshold-key', removed by the node
 
 Not in the state store and not in the ledger: a store keeps what was deleted in its freed pages and its copies, and an
 old share must be gone once there are new ones (I-10). How far a file can be erased is said in `files.erase_private`.

@@ -368,7 +368,7 @@ def freezing(pid: bytes, files: Sequence[GuardianApproval]) -> Freeze | Unfreeze
     first = files[0]
     _demand(first.kind, first.until_ms, files)
     if first.kind == "recover":
-        raise InvalidInput("these approvals are of a recovery, not of a freeze; next: p2pledger recovery start")
+        raise InvalidInput("these approvals are of a recovery, not of a freeze; next: p2pledger wallet recovery start")
     operation = Freeze if first.kind == "freeze" else Unfreeze
     return operation(Bytes16(pid), first.until_ms, _some(pid, files))
 

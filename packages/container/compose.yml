@@ -24,7 +24,7 @@ services:
     image: p2pledger
     build: {context: ../.., dockerfile: packages/container/Containerfile}
     volumes: ["homes:/var/lib/p2pledger"]
-    entrypoint: ["sh", "-c", "test -e /var/lib/p2pledger/net || exec p2pledger consortium create /var/lib/p2pledger/net"]
+    entrypoint: ["sh", "-c", "test -e /var/lib/p2pledger/net || exec p2pledger genesis create-local /var/lib/p2pledger/net"]
     command: []
     healthcheck: {disable: true}
 

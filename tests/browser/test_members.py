@@ -31,7 +31,7 @@ def test_a_browser_believes_new_validators_and_registers_with_the_newcomer(visit
             card = run(joins, Terminal(cluster, tmp_path), tmp_path, NEW, "init", "--name", NEW, "--kind", "hospital")
             number = world.types("members", "admit", card)["proposal"]
             operator = visit(addresses["operator"])
-            operator.can_use(f"p2pledger proposals agree {number}")
+            operator.can_use(f"p2pledger proposal agree {number}")
             operator.page.close()
             for name in founders[1:3]:
                 world.types("proposals", "agree", number, at=name)

@@ -43,7 +43,7 @@ def log(connection: Connection, pid: bytes | None) -> None:
 
     'released' says whether validators report that they gave the reader the keys, with the same proof.
 
-    Integrity alerts about the records follow without proof; `watch --kinds integrity` prints them with proof.
+    Integrity alerts about the records follow without proof; `audit watch --kinds integrity` prints them with proof.
     """
     from p2pledger.audit import words
     from p2pledger.client.releases import NOT_YET

@@ -1,4 +1,4 @@
-"""`p2pledger emergency`: a summary that a house can open when there is no ledger to ask, and must account for after."""
+"""`p2pledger access emergency`: open a summary while the ledger is unreachable, and log the access afterwards."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -88,7 +88,7 @@ def open_(connection: Connection, pid: bytes, reason: str) -> None:
     sys.stdout.flush()
     say(
         f"opening {shown.entry.number} is recorded; the summary was made {moment(shown.made_ms)}. "
-        "Put it onto the chain within a day: p2pledger emergency anchor"
+        "Put it onto the chain within a day: p2pledger access emergency anchor"
     )
 
 

@@ -1,4 +1,4 @@
-"""`p2pledger watch`: what happens to a patient's data, line by line as it happens, from one node or the next."""
+"""`p2pledger audit watch`: what happens to a patient's data, line by line as it happens, from one node or the next."""
 
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, get_args

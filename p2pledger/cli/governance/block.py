@@ -1,4 +1,4 @@
-"""`p2pledger block`: committed blocks, as a node shows them."""
+"""`p2pledger chain block`: committed blocks, as a node shows them."""
 
 from collections.abc import AsyncGenerator
 from typing import TYPE_CHECKING, Any

@@ -1,4 +1,4 @@
-"""`p2pledger refound`: the way back after a lost quorum, by papers as the genesis was founded."""
+"""`p2pledger chain recover`: the way back after a lost quorum, by papers as the genesis was founded."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -55,14 +55,16 @@ def close(session: CommandContext, target: Path, yes: bool) -> None:
     paper = close_home(home)
     write_new(target, closing_to_json(paper).encode())
     session.show({"member": paper.member, "chain": paper.chain, "highest block": paper.closing.claim.height})
-    say(f"written to {target}. Next: all who have closed give these papers to one of them, for 'refound assemble'")
+    say(
+        f"written to {target}. Next: all who have closed give these papers to one of them, for 'chain recover assemble'"
+    )
 
 
 @recover.command("card")
 @click.option("--to", "target", type=FILE, default="card.json", show_default=True)
 @with_session
 def card(session: CommandContext, target: Path) -> None:
-    """Write this member's card for the new chain, with its present keys. New members have theirs from 'member init'."""
+    """Write this member's card for the new chain, with its present keys. New members have theirs from 'node init'."""
     from p2pledger.node.chain_recovery.new_chain import member_card
     from p2pledger.node.genesis.ceremony import card_to_json
     from p2pledger.node.home.home import write_new
@@ -106,7 +108,7 @@ def assemble(
     prepared.write_inheritance(file)
     write_new(target, encode(prepared.genesis))
     _show(session, prepared.genesis, shut_in(prepared.end.rows))
-    say(f"written to {target} and {file}. Next: each new member gets both and runs 'refound sign'")
+    say(f"written to {target} and {file}. Next: each new member gets both and runs 'chain recover sign'")
 
 
 @recover.command("sign")
@@ -195,7 +197,7 @@ def check(session: CommandContext, genesis: Path, proofs: tuple[Path, ...]) -> N
             )
     session.show({"last block": continued.tip.height, "void": bool(rivals), "rivals": rivals})
     if rivals:
-        say("this genesis is void: make it again with 'refound assemble', and add the proof to its papers")
+        say("this genesis is void: make it again with 'chain recover assemble', and add the proof to its papers")
         click.get_current_context().exit(FAILURE)
 
 

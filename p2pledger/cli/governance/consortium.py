@@ -1,4 +1,4 @@
-"""`p2pledger consortium`: everybody's home at once, for demonstrations."""
+"""`p2pledger genesis create-local`: everybody's home at once, for demonstrations."""
 
 from pathlib import Path
 
@@ -38,7 +38,7 @@ def create_local(
     """DEMO ONLY: make all members' homes in FOLDER. This machine then sees every key.
 
     Without names: two hospitals, an insurer and an agency, then further hospitals. `audit`, `trial` and `drug` begin
-    without sealed records: no vault, no joint key. To found a real consortium each member runs `member init` on its own
+    without sealed records: no vault, no joint key. To found a real consortium each member runs `node init` on its own
     machine; see docs/running.md.
     """
     from p2pledger.cli.common.clock import now_ms

@@ -173,7 +173,7 @@ def is_first(made: Genesis) -> bool:
 def _check_is_first(made: Genesis, command: str) -> None:
     """Raises InvalidInput for a genesis that takes more than others do."""
     if not is_first(made):
-        raise InvalidInput(f"this genesis goes on from another chain: use 'p2pledger refound {command}'")
+        raise InvalidInput(f"this genesis goes on from another chain: use 'p2pledger chain recover {command}'")
 
 
 def _summary(session: CommandContext, made: Genesis) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""`p2pledger members`: who has a seat, and proposals to change that, the parameters or the rules."""
+"""`p2pledger member`: who has a seat, and proposals to change that, the parameters or the rules."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -56,7 +56,7 @@ def list_members(connection: Connection) -> None:
 @click.argument("cards", nargs=-1, required=True, type=FILE)
 @with_connection
 def admit(connection: Connection, cards: tuple[Path, ...]) -> None:
-    """Propose a seat for each of CARDS, which new members make with 'member init'."""
+    """Propose a seat for each of CARDS, which new members make with 'node init'."""
     from p2pledger.chain.member_names import check_names_differ
     from p2pledger.execution.proposals import SeatsChange
 
@@ -103,8 +103,8 @@ def leave(connection: Connection, give_up_records: bool) -> None:
 def replace(connection: Connection, card: Path, validator: str | None, give_up_records: bool) -> None:
     """Put a member's new machine or new keys, as on CARD, into its seat.
 
-    An organisation replaces its own without a vote, once a day. Its card is from 'member machine', or from 'member
-    consensus-key' to change nothing but that key.
+    An organisation replaces its own without a vote, once a day. Its card is from 'node init-replacement', or from
+    'node new-consensus-key' to change nothing but that key.
     """
     from p2pledger.execution.proposals import SeatsChange
 

@@ -1,4 +1,4 @@
-"""`p2pledger proposals`: what the members are to decide, what each decision waits for, and votes."""
+"""`p2pledger proposal`: what the members are to decide, what each decision waits for, and votes."""
 
 from typing import TYPE_CHECKING, Any
 
@@ -110,9 +110,9 @@ def propose(connection: Connection, change: "Callable[[Membership], Change]") ->
     connection.session.show({"proposal": number})
     _tell(found, lost)
     if is_decided:
-        say("nobody votes on this: it comes once enough nodes are ready. 'proposals list' shows for which it waits")
+        say("nobody votes on this: it comes once enough nodes are ready. 'proposal list' shows for which it waits")
     else:
-        say(f"next: the other members vote with 'proposals agree {number}' or 'proposals reject {number}'")
+        say(f"next: the other members vote with 'proposal agree {number}' or 'proposal reject {number}'")
 
 
 def _tell(found: "Membership", lost: "LostShares") -> None:

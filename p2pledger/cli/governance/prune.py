@@ -1,4 +1,4 @@
-"""`p2pledger prune`: a draft by which the members take operations and events out of old blocks."""
+"""`p2pledger chain prune`: a draft by which the members take operations and events out of old blocks."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""`p2pledger sharing`: the joint key that records are sealed to, and this validator's share of it."""
+"""`p2pledger chain threshold-key`: the joint key that records are sealed to, and this validator's share of it."""
 
 from typing import TYPE_CHECKING, Any
 
@@ -88,7 +88,7 @@ def create(connection: Connection, new_key: bool) -> None:
     if active is not None and not new_key:
         raise InvalidInput(
             f"key epoch {active.key.key_epoch} is active: use --new-key for a further key, or "
-            "'p2pledger sharing refresh' for new shares of this one"
+            "'p2pledger chain threshold-key refresh' for new shares of this one"
         )
     _wish(connection, 1 if active is None else active.key.key_epoch + 1, 0)
 
@@ -99,7 +99,7 @@ def refresh(connection: Connection) -> None:
     """Give all validators new shares of the newest key. The old shares are then deleted everywhere."""
     active = _standing(connection).active
     if active is None:
-        raise InvalidInput("there is no joint key yet; make one with 'p2pledger sharing begin'")
+        raise InvalidInput("there is no joint key yet; make one with 'p2pledger chain threshold-key create'")
     _wish(connection, active.key.key_epoch, active.key.share_epoch + 1)
 
 
@@ -108,7 +108,10 @@ def _wish(connection: Connection, key_epoch: int, share_epoch: int) -> None:
 
     _files(connection).wish(Wish(key_epoch, share_epoch))
     connection.session.show({"key epoch": key_epoch, "share epoch": share_epoch, "wished": True})
-    say("this home's node starts it, now or when it runs next. 'p2pledger sharing status' shows the progress")
+    say(
+        "this home's node starts it, now or when it runs next. "
+        "'p2pledger chain threshold-key status' shows the progress"
+    )
 
 
 def _standing(connection: Connection) -> "KeysStanding":

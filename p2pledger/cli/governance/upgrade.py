@@ -1,4 +1,4 @@
-"""`p2pledger upgrade`: how far the members are on the way to the next rules."""
+"""`p2pledger chain upgrade`: how far the members are on the way to the next rules."""
 
 import os
 from pathlib import Path
@@ -56,7 +56,10 @@ def status(connection: Connection) -> None:
     elif ready < found.q:
         say(f"{ready} of {found.n} nodes are ready for rules {rules}; {found.q} are needed, better all")
     else:
-        say(f"{ready} of {found.n} nodes are ready for rules {rules}. Next: one member runs 'p2pledger rules adopt'")
+        say(
+            f"{ready} of {found.n} nodes are ready for rules {rules}. "
+            "Next: one member runs 'p2pledger chain upgrade adopt'"
+        )
 
 
 @upgrade.command("promise")
@@ -152,7 +155,7 @@ def _require_promise(home: "Home") -> None:
     from p2pledger.node.home.stores import has_promised
 
     if not has_promised(home):
-        raise ConfigError("this node is not ready: stop it, run 'p2pledger rules promise', and start it")
+        raise ConfigError("this node is not ready: stop it, run 'p2pledger chain upgrade promise', and start it")
 
 
 def next_rules(connection: Connection) -> int | None:

@@ -1,4 +1,4 @@
-"""`p2pledger usage`: what each member has used, to share the cost."""
+"""`p2pledger chain usage`: what each member has used, to share the cost."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""`p2pledger guardian`: people who together can give a patient a new key, or freeze a stolen one (F-23, F-25)."""
+"""`p2pledger wallet guardian`: people who together can give a patient a new key, or freeze a stolen one."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -45,7 +45,7 @@ def invite(connection: Connection, target: Path) -> None:
     invitation = guardians.invite([one.persona for one in found], connection.founding().chain)
     write_file(target, invitation.dump())
     connection.session.show({"invitation": target, "places": len(found)})
-    say("give it to one guardian, who runs: p2pledger guardian accept INVITATION --wallet FILE --to FILE")
+    say("give it to one guardian, who runs: p2pledger wallet guardian accept INVITATION --wallet FILE --to FILE")
 
 
 @guardian.command("accept")
@@ -144,7 +144,7 @@ def approve(connection: Connection, request: Path, card: Path, yes: bool, target
         raise InvalidInput("nothing was approved. Call the person on a number that you already know")
     write_file(target, approval.dump())
     connection.session.show({"approval": target, "word": asked.word, "places": len(approval.places)})
-    say("give it to the person, who runs: p2pledger recovery start REQUEST APPROVAL...")
+    say("give it to the person, who runs: p2pledger wallet recovery start REQUEST APPROVAL...")
 
 
 @guardian.command("freeze")
@@ -183,7 +183,7 @@ def freeze(
                 f"{len(signers)} of {own.threshold} guardians have signed. Use --to FILE for the next one"
             )
         connection.session.show({"approval": target, "signed": len(signers), "needed": own.threshold})
-        say("give it to the next guardian, who runs: p2pledger guardian freeze CARD --with APPROVAL")
+        say("give it to the next guardian, who runs: p2pledger wallet guardian freeze CARD --with APPROVAL")
         return
     connection.session.show_all(_send_freeze(connection, own, files), ["organisation", "pid", "height", "until"])
 
@@ -216,10 +216,10 @@ def status(connection: Connection, card: Path | None) -> None:
         rows = connection.ask_as_many(work)
     connection.session.show_all(rows, _STATUS)
     if not rows:
-        say("you have no guardians yet. Next: p2pledger guardian invite --to FILE, for each guardian")
+        say("you have no guardians yet. Next: p2pledger wallet guardian invite --to FILE, for each guardian")
 
 
-# Shared with `p2pledger recovery` and `p2pledger erase`
+# Shared with `p2pledger wallet recovery` and `p2pledger erase`
 
 
 def cards_in(connection: Connection) -> "GuardianCards":

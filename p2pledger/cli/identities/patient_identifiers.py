@@ -1,4 +1,4 @@
-"""`p2pledger people`: which identifiers of a house's patients stand for whom on the ledger."""
+"""`p2pledger identity import-identifiers`: which identifiers of a house's patients stand for whom on the ledger."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""`p2pledger recovery`: a new wallet in place of a lost one, with the guardians' approval and after a delay (F-23)."""
+"""`p2pledger wallet recovery`: replace a lost wallet, with the approval of the guardians and after a delay."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -84,7 +84,7 @@ def start(
         return rows
 
     connection.session.show_all(connection.ask_as_many(work), ["organisation", "pid", "final from"])
-    say("until then the lost wallet can veto. Afterwards: p2pledger recovery finalize, then recovery open")
+    say("until then the lost wallet can veto. Afterwards: p2pledger wallet recovery finalize, then recovery open")
 
 
 @recovery.command("veto")
@@ -112,7 +112,9 @@ def veto(connection: Connection, yes: bool) -> None:
         return rows
 
     connection.session.show_all(connection.ask_as_many(work), ["organisation", "pid", "height"])
-    say("if you do not trust your guardians, name others: p2pledger guardian set. They can override a third veto")
+    say(
+        "if you do not trust your guardians, name others: p2pledger wallet guardian set. They can override a third veto"
+    )
 
 
 @recovery.command("finalize")
@@ -125,7 +127,7 @@ def finalize(connection: Connection) -> None:
     found = [one for one in guarded_places(connection) if one[2].guardianship.pending is not None]
     if not found:
         raise InvalidInput(
-            "there is no recovery to this wallet. See 'recovery status', or begin with 'recovery request'"
+            "there is no recovery to this wallet. See 'wallet recovery status', or begin with 'wallet recovery request'"
         )
     early = [one for one in found if one[2].recovery is not None and now_ms() < one[2].recovery.due_ms]
     if early:
@@ -137,7 +139,10 @@ def finalize(connection: Connection) -> None:
         for (organisation, pid, _), receipt in zip(found, receipts, strict=True)
     ]
     connection.session.show_all(rows, ["organisation", "pid", "height"])
-    say("the old key is invalid now. Next: p2pledger recovery open CARD; then check 'wallet consents' and 'wallet log'")
+    say(
+        "the old key is invalid now. Next: p2pledger wallet recovery open CARD; then "
+        "check 'wallet consents' and 'wallet log'"
+    )
 
 
 @recovery.command("status")
@@ -159,7 +164,7 @@ def status(connection: Connection) -> None:
 @click.argument("card", type=FILE)
 @with_connection
 def open_(connection: Connection, card: Path) -> None:
-    """After 'recovery finalize', get the old box keys into --wallet, so that it opens old records.
+    """After 'wallet recovery finalize', get the old box keys into --wallet, so that it opens old records.
 
     Do it before 'wallet rotate', because validators seal to the key that the guardians approved. CARD: any guardian's,
     or the custodian's copy.
@@ -184,7 +189,7 @@ def open_(connection: Connection, card: Path) -> None:
         row = place_row(connection, place.organisation, place.pid)
         rows.append({**row, "box keys": len(opened.boxes), "wrong shares of": list(opened.wrong)})
     connection.session.show_all(rows, ["organisation", "pid", "box keys", "wrong shares of"])
-    say(f"{file.path} opens old records again. Next: p2pledger guardian set, for cards with the new keys")
+    say(f"{file.path} opens old records again. Next: p2pledger wallet guardian set, for cards with the new keys")
 
 
 async def _waits(ledger: "LedgerClient", place: "RequestedPlace") -> bool:

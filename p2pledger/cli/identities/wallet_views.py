@@ -92,7 +92,7 @@ def log(connection: Connection, cards: tuple[Path, ...], language: str | None) -
     'released' says whether validators report that they gave the reader the keys, and of how many records.
 
     The owner's requests for erasure are listed, too, with their outcome. Integrity alerts about the records follow
-    without proof; `watch --kinds integrity` prints them with proof.
+    without proof; `audit watch --kinds integrity` prints them with proof.
     """
     names = _known_readers(connection, cards)
     if explainer := explainer_for(connection, language):
@@ -243,7 +243,7 @@ def _warnings(found: "Guarding | None") -> list[str]:
         return []
     held, recovery, told = found.guardianship, found.recovery, []
     if recovery is not None and recovery.progress == "pending":
-        end = "no veto ends it" if recovery.is_beyond_veto else "not you? p2pledger recovery veto"
+        end = "no veto ends it" if recovery.is_beyond_veto else "not you? p2pledger wallet recovery veto"
         told.append(f"A RECOVERY WAITS: other keys take the place of yours from {moment(recovery.due_ms)} on; {end}")
     if held.proposed is not None and now_ms() < held.proposed.from_ms:
         told.append(f"OTHER GUARDIANS from {moment(held.proposed.from_ms)} on; not by you? have your guardians freeze")

@@ -1,4 +1,4 @@
-"""`p2pledger archive`: old blocks that nodes have let go, in files that anybody can check."""
+"""`p2pledger node archive`: old blocks that nodes have let go, in files that anybody can check."""
 
 import os
 from pathlib import Path

@@ -20,7 +20,7 @@ from p2pledger.cli.common.output import CommandContext, say, with_session
 def backup(session: CommandContext, folder: Path, mib_per_s: int) -> None:
     """Copy this home with its stores while the node runs, and prove that a node can go on from the copy.
 
-    It holds the home's keys: keep it as you keep those. The vault has sets of its own ('backup make').
+    It holds the home's keys: keep it as you keep those. The vault has sets of its own ('vault backup create').
     """
     import os
 

@@ -1,4 +1,4 @@
-"""`p2pledger compact`: give freed pages back, so that what was pruned or erased is in no file any more."""
+"""`p2pledger node compact`: give freed pages back, so that what was pruned or erased is in no file any more."""
 
 import os
 from collections.abc import Sequence

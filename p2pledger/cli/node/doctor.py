@@ -137,7 +137,7 @@ def _show(connection: Connection, found: "Diagnosis", decisions: list[dict[str, 
         for row in decisions:
             click.echo()
             number = row["number"]
-            to_do = f"'p2pledger proposals agree {number}' or 'reject {number}'"
+            to_do = f"'p2pledger proposal agree {number}' or 'reject {number}'"
             session.show({"proposal": f"{number}: {row['change']}", "waits for": row["waits for"], "to do": to_do})
     unasked = sum(row["answers"] is None for row in members)
     if unasked:

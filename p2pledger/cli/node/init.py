@@ -65,7 +65,7 @@ def init_replacement(session: CommandContext, member_card: Path, card_path: Path
     if card_path is not None:
         write_new(card_path, text.encode())
     click.echo(text, nl=False)
-    say("next: 'member join' and 'start' in this home; 'members replace' with the card above")
+    say("next: 'node join' and 'start' in this home; 'member replace' with the card above")
 
 
 @click.command("new-consensus-key")
@@ -75,8 +75,8 @@ def init_replacement(session: CommandContext, member_card: Path, card_path: Path
 def new_consensus_key(session: CommandContext, card_path: Path | None, yes: bool) -> None:
     """Make a new consensus key in this home, whose node is stopped, and print the card that shows it.
 
-    The old key is erased, so that the node votes again only once the members have the card: by 'members replace' if it
-    has a seat, and nobody votes on that; else by 'members admit'.
+    The old key is erased, so that the node votes again only once the members have the card: by 'member replace' if it
+    has a seat, and nobody votes on that; else by 'member admit'.
     """
     from p2pledger.node.genesis.ceremony import card_to_json
     from p2pledger.node.home.home import write_new
@@ -89,7 +89,7 @@ def new_consensus_key(session: CommandContext, card_path: Path | None, yes: bool
     if card_path is not None:
         write_new(card_path, text.encode())
     click.echo(text, nl=False)
-    say("next: back up the new key, start the node, and 'members replace' or 'members admit' with the card above")
+    say("next: back up the new key, start the node, and 'member replace' or 'member admit' with the card above")
 
 
 @click.command("join")
@@ -104,7 +104,7 @@ def join(session: CommandContext, file: Path) -> None:
     founding = install_genesis(session.home, parse_genesis(read_bounded(file, GENESIS_BYTES_MAX)), joins=True)
     session.show({"consortium": founding.genesis.name, "chain": founding.chain})
     say("next: name the members' addresses under [p2p.peers] in config.toml, give a member this home's card, and")
-    say("'p2pledger start'. The node is let in once enough members have agreed to 'members admit'")
+    say("'p2pledger start'. The node is let in once enough members have agreed to 'member admit'")
 
 
 @click.command("card")

@@ -1,4 +1,4 @@
-"""`p2pledger observer`: the home of a node that follows the chain without a vote."""
+"""`p2pledger node init-observer`: the home of a node that follows the chain without a vote."""
 
 import json
 import re

@@ -1,4 +1,4 @@
-"""`p2pledger reload`."""
+"""`p2pledger node reload`."""
 
 from typing import TYPE_CHECKING
 

@@ -1,4 +1,4 @@
-"""`p2pledger resync`: what to do with a node that halted itself, or whose state store is damaged (P22)."""
+"""`p2pledger node resync`: what to do with a node that halted itself, or whose state store is damaged (P22)."""
 
 import os
 import sys

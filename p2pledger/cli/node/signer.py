@@ -1,4 +1,4 @@
-"""`p2pledger signer`: the process that signs a validator's votes for several copies of its node."""
+"""`p2pledger node signer`: the process that signs a validator's votes for several copies of its node."""
 
 import click
 

@@ -1,4 +1,4 @@
-"""`p2pledger sizes`: what fills the disk."""
+"""`p2pledger node sizes`: what fills the disk."""
 
 import click
 

@@ -1,4 +1,4 @@
-"""`p2pledger snapshot`: a member's stores as one file that proves itself, for who cannot execute what was pruned."""
+"""`p2pledger node snapshot`: copy a stopped node's ledger and state to another node, as one verifiable file."""
 
 import os
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""`p2pledger top`."""
+"""`p2pledger node top`."""
 
 from typing import TYPE_CHECKING
 

@@ -1,4 +1,4 @@
-"""`p2pledger backup`: sealed sets of the home's vault, each with a key of its own, which an erasure can end."""
+"""`p2pledger vault backup`: sealed sets of the home's vault, each with a key of its own, which an erasure can end."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING

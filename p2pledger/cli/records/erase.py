@@ -45,7 +45,7 @@ def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts
     """Delete what was decided from this home's vault and backups. After a crash, run it again.
 
     Deleted data stays in free pages of the node's stores until they are compacted: use --compact while this house's
-    node is stopped, or run 'p2pledger compact' later.
+    node is stopped, or run 'p2pledger node compact' later.
     """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.cli.identities.guardian import cards_in
@@ -88,7 +88,7 @@ def _compact(connection: Connection, following: str, is_now: bool) -> None:
     from p2pledger.cli.node.compact import compacted_stores
 
     if not is_now:
-        say(f"{following}; then stop the node, run 'p2pledger compact', and start it")
+        say(f"{following}; then stop the node, run 'p2pledger node compact', and start it")
         return
     for store in compacted_stores(connection.session):
         say(f"done: {store['store']} compacted, {store['before']} bytes before, {store['after']} after")

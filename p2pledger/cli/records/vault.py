@@ -148,7 +148,7 @@ def audit(connection: Connection, sample: int) -> None:
         for name in one.missing:
             say(f"{one.holder} does not hold {name.hex()}")
     if not all(one.is_good for one in findings):
-        restore = " --restore, or p2pledger backup restore: whole batches are gone" if unlisted else ""
+        restore = " --restore, or p2pledger vault backup restore: whole batches are gone" if unlisted else ""
         say(f"to repair it: p2pledger vault repair{restore}")
         raise click.exceptions.Exit(1)
 

@@ -1,4 +1,4 @@
-"""`p2pledger pages notices`: e-mail for patients who want to hear when somebody has asked for their records."""
+"""`p2pledger portal notices`: e-mail for patients who want to hear when somebody has asked for their records."""
 
 import os
 import re
@@ -46,7 +46,7 @@ def notices() -> None:
     show_default=True,
     help="A patient gets at most one notice in this time.",
 )
-@click.option("--listen", default="127.0.0.1:7429", show_default=True, help="For 'pages serve --notices'.")
+@click.option("--listen", default="127.0.0.1:7429", show_default=True, help="For 'portal serve --notices'.")
 @with_connection
 def serve(
     connection: Connection,

@@ -1,4 +1,4 @@
-"""`p2pledger pages`: the web pages of patients and staff, and what the desk does for them."""
+"""`p2pledger portal`: the web pages of patients and staff, and what the desk does for them."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
@@ -29,13 +29,17 @@ def portal() -> None:
 @portal.command("serve")
 @click.option("--listen", default="127.0.0.1:7428", show_default=True, help="Where the browser finds them.")
 @click.option(
-    "--names", "files", type=FILE, multiple=True, help="A file from 'pages sign-names' or 'staff names'; repeat."
+    "--names",
+    "files",
+    type=FILE,
+    multiple=True,
+    help="A file from 'portal sign-names' or 'portal staff names'; repeat.",
 )
 @click.option("--operator", is_flag=True, help="Also serve the operator's console, at a secret address.")
 @click.option("--proxied", is_flag=True, help="All come through one proxy, which adds X-Forwarded-For.")
 @click.option("--vault", "vaults", multiple=True, metavar="HOST:PORT=NAME", help="Where patients fetch their records.")
 @click.option("--server", "servers", multiple=True, metavar="NAME=URL", help="A member's server of pages; repeat.")
-@click.option("--notices", "sender", metavar="URL", help="Offer e-mail: where 'pages notices serve' listens.")
+@click.option("--notices", "sender", metavar="URL", help="Offer e-mail: where 'portal notices serve' listens.")
 @with_connection
 def serve(
     connection: Connection,
@@ -172,7 +176,7 @@ def sign(connection: Connection, table: Path, target: Path) -> None:
     house = connection.organisation()
     people = dict(people_in(text_of(_read(table), str(table), FILE_BYTES_MAX)))
     write_new(target, sign_names(house.account, house.organisation, connection.founding().chain, people.items()), 0o600)
-    say(f"written to {target}; serve it with 'pages serve --names'")
+    say(f"written to {target}; serve it with 'portal serve --names'")
 
 
 def _read(path: Path) -> bytes:

@@ -1,4 +1,4 @@
-"""`p2pledger staff`: the consoles of one organisation, behind its identity provider."""
+"""`p2pledger portal staff`: the consoles of one organisation, behind its identity provider."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -35,9 +35,15 @@ def staff() -> None:
 @click.option("--client-secret", "secret_file", type=FILE, help="A private file with the secret, if it has one.")
 @click.option("--operator", "operators", multiple=True, metavar="SUBJECT", help="Who approves devices; repeat.")
 @click.option("--vault", "vaults", multiple=True, metavar="HOST:PORT=NAME", help="A vault to read from; repeat.")
-@click.option("--people", default="", metavar="SYSTEM", help="Of patients' numbers, as in 'people import'.")
 @click.option(
-    "--names", "files", type=FILE, multiple=True, help="A file from 'pages sign-names' or 'staff names'; repeat."
+    "--people", default="", metavar="SYSTEM", help="Of patients' numbers, as in 'identity import-identifiers'."
+)
+@click.option(
+    "--names",
+    "files",
+    type=FILE,
+    multiple=True,
+    help="A file from 'portal sign-names' or 'portal staff names'; repeat.",
 )
 @click.option("--proxied", is_flag=True, help="All come through one proxy, which adds X-Forwarded-For.")
 @CERTIFICATES
@@ -124,7 +130,7 @@ def names(connection: Connection, target: Path) -> None:
     devices = all_devices(Tables(connection.home().layout.office_tables, house.custodian))
     people = [(one.did, one.name) for one in devices if one.state != "waiting"]
     write_new(target, sign_names(house.account, house.organisation, chain, people), 0o600)
-    say(f"written to {target}; serve it with 'pages serve --names'")
+    say(f"written to {target}; serve it with 'portal serve --names'")
 
 
 def _employer(connection: Connection, node: "OwnNode", people: str) -> "Employer":

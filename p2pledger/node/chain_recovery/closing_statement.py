@@ -48,7 +48,7 @@ def close(home: Home) -> ClosingPaper:
     if home.layout.ended.exists():
         raise ConfigError(
             "the seat of this home has ended and its key is erased, so it has nothing to close. If the member has "
-            "another machine now, close there; if not, 'p2pledger member machine' makes a home for the new chain"
+            "another machine now, close there; if not, 'p2pledger node init-replacement' makes a home for the new chain"
         )
     if isinstance(home.keys.consensus, KeyElsewhere):
         raise ConfigError("a signer has the key of this home, and what it said: close where both are")

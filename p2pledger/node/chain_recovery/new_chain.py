@@ -211,7 +211,7 @@ def _check_is_left(layout: Layout, installed: ChainId, genesis: NextGenesis) -> 
     if installed != genesis.continues.chain:
         raise InvalidInput(f"chain {installed.hex()} is installed in this home, not the one that goes on")
     if SignFloor(layout.sign_floor).closed != installed:
-        raise ConfigError("this home has not closed its part in the old chain: 'p2pledger refound close' does")
+        raise ConfigError("this home has not closed its part in the old chain: 'p2pledger chain recover close' does")
 
 
 def _take_present_account(layout: Layout, genesis: NextGenesis) -> None:

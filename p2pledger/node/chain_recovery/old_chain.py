@@ -64,7 +64,9 @@ def execute_old(home: Home, claim: Certificate, brought: Blocks | None = None, f
         ledger = stack.enter_context(stopped_ledger(home))
         closed = closing_mark(ledger)
         if closed is None:
-            raise ConfigError("this home has not closed its part in the old chain: 'p2pledger refound close' does")
+            raise ConfigError(
+                "this home has not closed its part in the old chain: 'p2pledger chain recover close' does"
+            )
         own = closed.certificate
         if (own.epoch, *own.rank) > (claim.epoch, *claim.rank):
             raise InvalidInput(f"this member has closed with block {own.height} of the old chain, which is left out")

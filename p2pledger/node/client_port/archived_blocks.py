@@ -37,4 +37,6 @@ class OldBlocks:
         engine = self.engine
         keepers = [node for node in engine.pulse.keepers_of(height) if node != engine.me]
         names = ", ".join(sorted(map(engine.charters.name, keepers)))
-        return f"ask the node of {names}" if names else "the members have it in their archives ('p2pledger archive')"
+        return (
+            f"ask the node of {names}" if names else "the members have it in their archives ('p2pledger node archive')"
+        )

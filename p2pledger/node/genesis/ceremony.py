@@ -255,7 +255,7 @@ def install_genesis(root: Path, signed: SignedGenesis, *, joins: bool = False) -
     if not joins and not is_founder:
         raise InvalidInput(
             f"genesis is foreign: node key {keys.node.public.hex()} is not among its members. A new member uses "
-            "'member join'"
+            "'node join'"
         )
     write_new(layout.genesis, encode(signed))
     if joins:

@@ -237,7 +237,7 @@ class Home:
             if not re.fullmatch("[0-9a-fA-F]{64}", text):
                 raise ConfigError(
                     f"observers.admitted.{name} = {text!r} is not the key of a node: 64 hexadecimal digits, which "
-                    "'p2pledger observer init' prints there"
+                    "'p2pledger node init-observer' prints there"
                 )
             found[NodeId(bytes.fromhex(text))] = name
         return found
@@ -280,7 +280,7 @@ def existing_home(root: Path) -> Path:
     """The folder; raises ConfigError where there is none."""
     if not root.is_dir():
         raise ConfigError(
-            f"there is no member's home at {root}; name yours with --home DIR, or make one with 'p2pledger member init'"
+            f"there is no member's home at {root}; name yours with --home DIR, or make one with 'p2pledger node init'"
         )
     return root
 
@@ -320,7 +320,7 @@ def load_seed(path: Path) -> bytes:
         text = read_private(path, 128)
     except FileNotFoundError as error:
         raise ConfigError(
-            f"key file {path} is missing; restore it from the backup ('p2pledger member init' makes new ones)"
+            f"key file {path} is missing; restore it from the backup ('p2pledger node init' makes new ones)"
         ) from error
     except ConfigError as error:
         raise ConfigError(f"key file {error}") from error
@@ -338,7 +338,7 @@ def _check_secret_folder(path: Path) -> None:
         status = path.lstat()
     except FileNotFoundError as error:
         raise ConfigError(
-            f"key folder {path} is missing; make a home with 'p2pledger member init' or restore it"
+            f"key folder {path} is missing; make a home with 'p2pledger node init' or restore it"
         ) from error
     if not stat.S_ISDIR(status.st_mode):
         raise ConfigError(f"key folder {path} must be a folder, not a link or file")

@@ -144,7 +144,7 @@ def has_promised(home: Home) -> bool:
         return ledger.has_promised
 
 
-_ANOTHERS_STATE = "Install another member's state with 'p2pledger snapshot install'"
+_ANOTHERS_STATE = "Install another member's state with 'p2pledger node snapshot install'"
 
 
 def _ledger(home: Home, may_create: bool) -> LmdbLedgerStore:
@@ -158,7 +158,7 @@ def _state(home: Home) -> LmdbStateStore:
     try:
         return LmdbStateStore(home.state, home.founding.chain, home.map_size)
     except UnusableStore as error:
-        raise UnusableStore(f"{error}. 'p2pledger resync --home {home.layout.root}' makes it anew") from error
+        raise UnusableStore(f"{error}. 'p2pledger node resync --home {home.layout.root}' makes it anew") from error
 
 
 def _shelf(home: Home) -> LmdbShelf:
@@ -193,7 +193,7 @@ def _check_not_halted(home: Home, ledger: LmdbLedgerStore) -> None:
     """P22: a halt needs a person; starting again would only halt again."""
     halt = halt_mark(ledger)
     if halt is not None:
-        remedy = f"'p2pledger resync --home {home.layout.root}' finds out whether it may run again"
+        remedy = f"'p2pledger node resync --home {home.layout.root}' finds out whether it may run again"
         if has_fork(ledger):
             remedy = "its journal proves that more than f validators have lied, and the members must decide what holds"
         raise ConfigError(f"this node halted itself and stays halted: {halt.reason}; {remedy}")

@@ -207,7 +207,8 @@ class StoppedNode:
         except (ConfigError, ProofError, StoreError, Unavailable) as error:
             raise ConfigError(
                 "the members have pruned blocks, so nobody can execute the whole ledger, and this node's own state "
-                f"does not stand in for them: {error}. Install another member's state with 'p2pledger snapshot install'"
+                f"does not stand in for them: {error}. Install another member's state with "
+                "'p2pledger node snapshot install'"
             ) from error
 
     def _compare_disputed(self, executor: Executor, disputed: Header) -> None:

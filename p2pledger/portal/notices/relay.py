@@ -37,7 +37,7 @@ async def short_body(request: Request) -> bytes:
 
 
 def forwarding_route(service: str, visitor: Callable[[HTTPConnection], str]) -> Route:
-    """`service` is what `pages notices serve` prints, or an HTTPS proxy before it. Raises ConfigError."""
+    """`service` is what `portal notices serve` prints, or an HTTPS proxy before it. Raises ConfigError."""
     _require_private(service)
     allowance, tls = Allowance(REQUESTS_PER_MINUTE, 60.0), httpx2.create_ssl_context()
 

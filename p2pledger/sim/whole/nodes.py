@@ -372,7 +372,7 @@ def _founded(n: int, parameters: Parameters) -> Consortium:
 
 
 def _homes(consortium: Consortium, folder: Path) -> list[Home]:
-    """One home for each member, as `member init` and the ceremony would leave it, but for the files of the keys."""
+    """One home for each member, as `node init` and the ceremony would leave it, but for the files of the keys."""
     homes = []
     cards = {card.node: card for card in consortium.founding.genesis.cards}
     for i, node in enumerate(consortium.nodes):

@@ -101,12 +101,12 @@ def _journal_lost(home):
 def _halted(home):
     with opened_stores(home) as stores:
         stores.ledger.apply([PutJournal(HaltRecord("its state differs"))])
-    return f"p2pledger resync --home {home.layout.root}"
+    return f"p2pledger node resync --home {home.layout.root}"
 
 
 def _state_damaged(home):
     (home.state / "data.mdb").write_bytes(bytes(100_000))
-    return "p2pledger resync"
+    return "p2pledger node resync"
 
 
 def _no_volume(home):

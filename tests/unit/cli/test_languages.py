@@ -101,5 +101,5 @@ def test_warnings_are_translated(family: Town) -> None:
     run("guardian", "freeze", card(town, "brother"), "--with", freeze, *owner(town, "brother"))
     run("recovery", "start", *approved(town, "new", "aunt", "brother"), *owner(town, "new"))
     told = run("wallet", "log", *owner(town, "patient.wallet"), "--language", "fr").stderr
-    assert "Votre accès passe à un nouvel appareil le" in told and "p2pledger recovery veto" in told
+    assert "Votre accès passe à un nouvel appareil le" in told and "p2pledger wallet recovery veto" in told
     assert "Vos personnes de confiance ont bloqué toute nouvelle autorisation." in told

@@ -47,7 +47,7 @@ def test_doctor_tells_which_proposal_waits_for_whose_vote(governed: Town) -> Non
     run("members", "remove", AGENCY, *governed.as_organisation())
     (row,) = shown(governed, "doctor")["proposals"]
     assert (row["change"], row["waits for"]) == (f"remove {AGENCY}", f"2 more votes; not heard from {LAKE}, {FUND}")
-    assert "'p2pledger proposals agree 1'" in run("doctor", *governed.as_organisation()).stdout
+    assert "'p2pledger proposal agree 1'" in run("doctor", *governed.as_organisation()).stdout
 
 
 @pytest.mark.slow
@@ -55,7 +55,7 @@ def test_doctor_tells_which_proposal_waits_for_whose_vote(governed: Town) -> Non
 def test_a_member_is_removed_by_the_others(governed: Town, word: str) -> None:
     """Each step says what comes next and who is missing."""
     done = run("members", word, AGENCY, *governed.as_organisation())
-    assert "proposals agree 1" in done.stderr
+    assert "proposal agree 1" in done.stderr
     (row,) = shown(governed, "proposals", "list")
     assert (row["change"], row["by"]) == (f"remove {AGENCY}", CITY)
     assert row["waits for"] == f"2 more votes; not heard from {LAKE}, {FUND}"
@@ -73,7 +73,7 @@ def test_a_member_is_removed_by_the_others(governed: Town, word: str) -> None:
 
 @pytest.mark.slow
 def test_a_new_member_is_admitted_by_its_card(governed: Town) -> None:
-    """The card is that of 'member init'; the notice has a date."""
+    """The card is that of 'node init'; the notice has a date."""
     card = governed.folder / "card.json"
     run(
         "member",

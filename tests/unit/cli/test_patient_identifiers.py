@@ -1,4 +1,4 @@
-"""`people import`: a hospital's identifiers, sealed in its home."""
+"""`identity import-identifiers`: a hospital's identifiers, sealed in its home."""
 
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person

@@ -56,7 +56,7 @@ def missing(town):
 def test_members_adopt_the_next_rules_without_one_that_was_forgotten(upgraded, tmp_path):
     """Each node promises first; then the members sign one transaction, and each for its node."""
     homes, draft = [home.layout.root for home in upgraded.homes], tmp_path / "draft"
-    assert "rules promise" in missing(upgraded)[NAMES[1]]
+    assert "chain upgrade promise" in missing(upgraded)[NAMES[1]]
     assert "this node is not ready" in said(run("rules", "adopt", "--home", homes[0], expect=78))
     run("rules", "promise", "--yes", "--home", homes[0])
     assert "only 1 of 3 needed nodes" in said(run("rules", "adopt", "--home", homes[0], expect=75))

@@ -38,7 +38,7 @@ def test_status_without_a_key_says_that_nothing_can_be_sealed(town: Town) -> Non
 
 def test_a_wish_is_written_for_the_node_and_shown(town: Town) -> None:
     done = run("sharing", "begin", "--home", town.home())
-    assert "sharing status" in done.stderr
+    assert "chain threshold-key status" in done.stderr
     assert {str(wish) for wish in files_of(town).wishes()} == {"wish-1-0"}
     shown = json.loads(run("sharing", "status", "--home", town.home(), "--output", "json").stdout)
     assert shown["wished"] == ["wish-1-0"]
@@ -47,7 +47,7 @@ def test_a_wish_is_written_for_the_node_and_shown(town: Town) -> None:
 def test_new_shares_of_no_key_cannot_be_wished(town: Town) -> None:
     before = files_of(town).wishes()
     done = run("sharing", "refresh", "--home", town.home(), expect=2)
-    assert "'p2pledger sharing begin'" in said(done)
+    assert "'p2pledger chain threshold-key create'" in said(done)
     assert files_of(town).wishes() == before
 
 

@@ -38,7 +38,7 @@ def process_of(town: Town) -> VaultProcess:
 
 
 def test_a_gateway_enrols_staff_and_finds_patients(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """With `vault.gateways`, `staff.csv` and `people import`; what is for our gateways is not for other houses'."""
+    """With `vault.gateways`, `staff.csv` and `identity import-identifiers`; other members' gateways are refused."""
     with town_in(tmp_path, monkeypatch) as town:
         config = town.home() / "config.toml"
         config.write_text(config.read_text() + SETTINGS)

@@ -220,7 +220,7 @@ def test_a_peer_that_the_genesis_does_not_know_is_refused(homes):
 
 def test_no_home_is_said_plainly(tmp_path):
     """With the command that makes one."""
-    assert "member init" in refusal(tmp_path / "nothing")
+    assert "node init" in refusal(tmp_path / "nothing")
 
 
 def test_a_second_daemon_on_one_home_is_refused(homes):

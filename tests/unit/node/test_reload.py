@@ -86,7 +86,7 @@ def test_a_home_that_has_become_unfit_does_not_end_its_node(node: MemberNode) ->
 
 
 async def test_the_log_level_alone_holds_until_the_next_reload(node: MemberNode) -> None:
-    """`p2pledger reload --log-level`."""
+    """`p2pledger node reload --log-level`."""
     add(node, "[node]\nfree_mib_min = 0\n")
     own = Session(AccountKey(bytes(node.home.node)), "stranger", "127.0.0.1")
     assert await node.server.handle(own, Reload(3, "debug")) == ReloadReply(3, ("node.log_level",), ())

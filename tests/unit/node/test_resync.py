@@ -105,7 +105,7 @@ def test_a_damaged_value_halts_the_node_and_the_mark_keeps_it_halted(home: Home)
     mark = halted(home)
     assert mark.disputed is not None
     assert "our own is" in mark.reason
-    expected = f"stays halted: header {mark.disputed.height} .*p2pledger resync --home"
+    expected = f"stays halted: header {mark.disputed.height} .*p2pledger node resync --home"
     with pytest.raises(ConfigError, match=expected), opened(home):
         pass
     run("start", "--home", home.layout.root, expect=78)
@@ -149,7 +149,7 @@ def test_resync_rebuilds_the_state_and_the_node_takes_part_again(home: Home) -> 
 
 def test_a_start_from_a_damaged_store_says_what_to_do(home: Home) -> None:
     """Status 78: starting again does not help."""
-    for store, remedy in ((home.state, "p2pledger resync --home"), (home.ledger, "Restore the newest journal")):
+    for store, remedy in ((home.state, "p2pledger node resync --home"), (home.ledger, "Restore the newest journal")):
         whole = (store / "data.mdb").read_bytes()
         (store / "data.mdb").write_bytes(b"not a database at all" * 400)
         assert remedy in str(run("start", "--home", home.layout.root, expect=78).exception)
@@ -248,7 +248,7 @@ def test_a_halt_without_proof_is_lifted(home: Home) -> None:
     """P22: release 0.1.0 took a missing certificate for a fork; `start` names the command that helps."""
     with lone_node(home) as node:
         node.ledger.apply([PutJournal(HaltRecord("two blocks were committed at height 3"))])
-    with pytest.raises(ConfigError, match="p2pledger resync --home"), opened(home):
+    with pytest.raises(ConfigError, match="p2pledger node resync --home"), opened(home):
         pass
     resynchronised(home)
     runs(home, 5)

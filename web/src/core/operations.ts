@@ -83,7 +83,7 @@ export async function transaction(chain: Bytes, sender: Signer, nonce: number, e
   return { id, data: pack([[await sender.sign(body)], body, inner]) }
 }
 
-/** A registration for the organisation to sign, as `p2pledger pages admit` reads it (p2pledger/portal/registration_requests.py). */
+/** A registration for the organisation to sign, as `p2pledger portal admit` reads it (p2pledger/portal/registration_requests.py). */
 export async function slip(chain: Bytes, person: Persona, kind: 'patient' | 'auditor' | 'practitioner', expiresMs: number, cosigner: Bytes): Promise<string> {
   const operation = [2, person.did, kind, person.account, person.box, person.organisation, random(32)]
   const { body, inner } = bodyOf(chain, person, 1, expiresMs, [operation], [cosigner])

@@ -1,4 +1,4 @@
-/** What a patient wants one hospital to know in an emergency, as `emergency keep` takes it (records/emergency.py). */
+/** What a patient wants one hospital to know in an emergency, as `access emergency store` takes it (records/emergency.py). */
 
 import { type Bytes, random } from './bytes'
 import { pack } from './codec'

@@ -75,7 +75,7 @@
   {#each report.findings as one}{@render item(one.member, one.reason, one.remedy, true)}{:else}<p>Nothing is wrong.</p>{/each}
   {#if report.proposals.length}<h2>To decide</h2>{/if}
   {#each report.proposals as one}
-    {@render item(one.change, `Waits for ${one['waits for']}`, `'p2pledger proposals agree ${one.number}' or 'reject ${one.number}'`, false)}
+    {@render item(one.change, `Waits for ${one['waits for']}`, `'p2pledger proposal agree ${one.number}' or 'reject ${one.number}'`, false)}
   {/each}
   {#if report.certificates}<h2>Certificates</h2>{/if}
   {#each report.certificates ?? [] as one}

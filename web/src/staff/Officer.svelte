@@ -61,7 +61,7 @@
   {:else if found?.persona}
     {@const house = memberOf(found.houses, found.persona.organisation)}
     <p class="lead">This device is not approved. Your operator approves a new key with:</p>
-    <code>p2pledger pages admit FILE --auditor-days DAYS</code>
+    <code>p2pledger portal admit FILE --auditor-days DAYS</code>
     {#if house}<Slip ledger={found.ledger} persona={found.persona} {house} kind="auditor" />{/if}
     <Form action={words.looked.renew} work={find} />
     <p class="actions"><button onclick={() => forget('officer').then(find)}>Make a new key</button></p>

@@ -1,4 +1,4 @@
-<!-- The consortium for whoever has the secret that `pages serve --operator` prints. -->
+<!-- The consortium for whoever has the secret that `portal serve --operator` prints. -->
 <script lang="ts">
   import Consortium from './Consortium.svelte'
   import { Declined } from './server'
@@ -11,7 +11,7 @@
     const headers = { authorization: `Bearer ${sessionStorage.getItem('operator')}` }
     const answer = await fetch('./doctor.json', { headers, signal: AbortSignal.timeout(30_000) })
     if (answer.ok) return answer.json()
-    const wrong = "open the address that 'p2pledger pages serve --operator' prints"
+    const wrong = "open the address that 'p2pledger portal serve --operator' prints"
     throw new Declined(answer.status, answer.status < 500 ? wrong : await answer.text())
   }
 </script>
