@@ -20,6 +20,7 @@ from p2pledger.wallet.keyring import Custodian
 _WAIT_S = 30.0
 """For another process that writes."""
 _NONCE_BYTES = 24
+_PAGE_BYTES = 512 * 1024
 ROW_BYTES_MAX = 128 * 1024 * 1024
 _creating = Lock()
 
@@ -63,10 +64,26 @@ class Tables:
             store.executemany("INSERT OR REPLACE INTO entries (name, kind, value) VALUES (?, ?, ?)", sealed)
 
     def all(self, table: str) -> Iterator[tuple[bytes, bytes]]:
-        """Every (name, value). Raises StoreError."""
-        with self._opened() as store:
-            for place, value in store.execute("SELECT name, value FROM entries WHERE kind = ?", (table,)):
-                yield self._read(place, value)
+        """Yield every (name, value) of a table. Raises StoreError.
+
+        Rows are read in pages, and no lock is held between pages: a writer would wait for a slow reader, and every new
+        reader for that writer. A row that is added meanwhile may or may not be yielded, but none is yielded twice.
+        """
+        after = b""
+        while page := self._page(table, after):
+            yield from (self._read(place, value) for place, value in page)
+            after = page[-1][0]
+
+    def _page(self, table: str, after: bytes) -> list[tuple[bytes, bytes]]:
+        page, size = [], 0
+        query = "SELECT name, value FROM entries WHERE kind = ? AND name > ? ORDER BY name"
+        with self._opened() as store, closing(store.execute(query, (table, after))) as rows:
+            for place, value in rows:
+                page.append((place, value))
+                size += len(value)
+                if size >= _PAGE_BYTES:
+                    break
+        return page
 
     def count(self, table: str) -> int:
         """How many names it has."""
