@@ -16,7 +16,7 @@ from p2pledger.network.bulk_read_api import AffairsQuery, ValuesReply
 from p2pledger.network.dry_run_api import ForeseeReply, JudgeQuery
 from p2pledger.network.epoch_api import GetPassages, PassagesReply
 from p2pledger.network.feed_api import FeedReply, Subscribe
-from p2pledger.network.medicine_api import HoldersReply, MedicineQuery
+from p2pledger.network.medicine_api import HoldersReply, MedicineQuery, PackContentsReply
 from p2pledger.network.settings_api import Compact, CompactReply, Reload, ReloadReply
 from p2pledger.network.status_api import ConditionReply, GetCondition, GetMember, GetStatus, MemberReply, StatusReply
 from p2pledger.primitives import limits
@@ -488,6 +488,7 @@ Reply: TypeAlias = (
     | PassagesReply
     | ForeseeReply
     | HoldersReply
+    | PackContentsReply
     | Outcomes
 )
 

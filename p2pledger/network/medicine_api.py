@@ -4,10 +4,12 @@ from typing import Annotated, TypeAlias
 
 from msgspec import Meta
 
-from p2pledger.health.medicines.stock import Contact, ShortHandle
+from p2pledger.health.medicines.stock import Contact, ContentKind, ShortHandle
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, AccountKey
 
+CONTENTS_PACKS_MAX = 1_024
+"""The most packs that one GetPackContents may name."""
 HOLDERS_MAX = 5_000
 """In one reply, some 3 MB at most; `after` asks for more."""
 
@@ -37,4 +39,26 @@ class HoldersReply(Record, frozen=True, tag=67):
     """By pack; fewer than HOLDERS_MAX: these are all."""
 
 
-MedicineQuery: TypeAlias = GetHolders
+class GetPackContents(Record, frozen=True, tag=84):
+    """A request for the packs or units that are directly inside some packs; members only. Reply: PackContentsReply.
+
+    Nodes of release 0.2.0 and earlier end the session when they receive it.
+    """
+
+    id: U64
+    packs: Annotated[tuple[ShortHandle, ...], Meta(min_length=1, max_length=CONTENTS_PACKS_MAX)]
+    kind: ContentKind
+    after: Annotated[bytes, Meta(max_length=16)] = b""
+    """The `after` of the previous reply."""
+
+
+class PackContentsReply(Record, frozen=True, tag=85):
+    """The matches in one page of the state; a page without any is not the end."""
+
+    id: U64
+    handles: tuple[bytes, ...]
+    after: bytes | None
+    """Where the next page starts, or None after the last page."""
+
+
+MedicineQuery: TypeAlias = GetHolders | GetPackContents

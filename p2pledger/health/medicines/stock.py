@@ -7,9 +7,10 @@ All are called by keyed hashes of what is printed on them (`client.medicines`): 
 for that cannot tell which product it is.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from enum import IntEnum
-from typing import Annotated, TypeAlias
+from itertools import islice
+from typing import Annotated, Literal, TypeAlias
 
 from msgspec import Meta
 from msgspec.structs import replace
@@ -28,6 +29,11 @@ LEVELS_MAX = 4
 """Bundles in cases on pallets in containers."""
 Contact = Annotated[bytes, Meta(min_length=64, max_length=64)]
 """An organisation's id, sealed to whoever may recall what it holds."""
+
+
+ContentKind: TypeAlias = Literal["packs", "units"]
+SEARCH_ROWS_MAX = 4_000
+"""The most state values that one call of `search_contents` reads, because it runs on the thread that votes."""
 
 
 class Fate(IntEnum):
@@ -77,6 +83,11 @@ class Unit(Record, frozen=True):
     """Where it is, or was last."""
     fate: Fate
     since: Height
+
+
+_PACK_AT = encode(Unit(bytes(8), b"\xff" * 8, Fate.THERE, Height(0))).index(b"\xff" * 8)
+_PACK_IN_UNIT = slice(_PACK_AT, _PACK_AT + 8)
+"""The position of `Unit.pack` in a unit's state value, so that a search need not decode every unit."""
 
 
 def lot_of(handle: bytes, state: StateView) -> Lot | None:
@@ -157,6 +168,29 @@ def holders(lot: bytes, state: StateView, after: bytes = b"") -> Iterator[tuple[
         pack = pack_of(key[-8:], state)
         assert pack is not None, "packs are never taken away"
         yield key[-8:], pack, count(key[-8:], lot, state)
+
+
+def search_contents(
+    packs: Iterable[ShortHandle], kind: ContentKind, state: StateView, after: bytes = b""
+) -> tuple[tuple[bytes, ...], bytes | None]:
+    """Search one page of the state for the packs, or the remaining units, that are directly inside these packs.
+
+    Return their handles, and the `after` for the next page (None after the last). A unit names its pack, but a pack
+    only counts its units, so listing them means going through all units.
+    """
+    wanted, prefix = set(packs), state_keys.PACK if kind == "packs" else state_keys.UNIT
+    rows = list(islice(state.scan(prefix, after + b"\0" if after else b""), SEARCH_ROWS_MAX))
+    if kind == "packs":
+        found = [key for key, data in rows if decode_pack(data).inside in wanted]
+    else:
+        found = [key for key, data in rows if data[_PACK_IN_UNIT] in wanted and not has_ended(decode_unit(data))]
+    last = rows[-1][0].removeprefix(prefix) if len(rows) == SEARCH_ROWS_MAX else None
+    return tuple(key.removeprefix(prefix) for key in found), last
+
+
+def has_ended(unit: Unit) -> bool:
+    """Return whether a unit was dispensed, destroyed or decommissioned."""
+    return unit.fate > Fate.HELD_BACK
 
 
 def add(pack: ShortHandle, lot: ShortHandle, units: int, changed: Overlay) -> None:

@@ -132,6 +132,8 @@ class Server:
                 return self._erasures(session, request)
             case medicine_api.GetHolders():
                 return self._holders(session, request)
+            case medicine_api.GetPackContents():
+                return self._pack_contents(session, request)
             case epoch_api.GetPassages():
                 return self._passages(request)
             case settings_api.Reload():
@@ -222,6 +224,12 @@ class Server:
         elif not queries.may_see_all(session.account, state):
             raise Rejected(Code.E_ROLE, f"key {session.account.hex()} is no member's: say about which pid")
         return api.ErasuresReply(request.id, queries.erasures(request.pid, state))
+
+    def _pack_contents(self, session: Session, request: medicine_api.GetPackContents) -> api.Reply:
+        if not self._is_member(session):
+            raise Rejected(Code.E_ROLE, f"key {session.account.hex()} is not a member's: only members may list a pack")
+        page = stock.search_contents(request.packs, request.kind, self.engine.executor.state, request.after)
+        return medicine_api.PackContentsReply(request.id, *page)
 
     def _holders(self, session: Session, request: medicine_api.GetHolders) -> api.Reply:
         if not self._is_member(session):
