@@ -11,7 +11,7 @@ SCENARIO ?= standard
 HOURS ?= 1
 MINUTES ?= 2
 IN_FIREFOX ?= first_visit.py or patient.py or guardians.py or lies.py or breaks_the_glass or doctor_command
-SOURCES := p2pledger tests bench $(wildcard examples) packages native web
+SOURCES := p2pledger tests bench $(wildcard examples) docs packages native web
 # tests/browser imports Playwright, which only `make test-pages` installs.
 PYTEST = $(PY) -m pytest -q -n $(WORKERS) --dist loadfile tests --ignore=tests/browser
 
@@ -19,7 +19,7 @@ PYTEST = $(PY) -m pytest -q -n $(WORKERS) --dist loadfile tests --ignore=tests/b
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help demo gateway test test-fast test-full check format lint types imports unit consent-reference process first-step renewals observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages test-pages requirements clean
+.PHONY: help docs reference demo gateway test test-fast test-full check format lint types imports unit consent-reference process first-step renewals observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages test-pages requirements clean
 
 help:  ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | sort | expand -t 16
@@ -68,6 +68,17 @@ test-pages: $(VENV)/.pages $(VENV)/.dev build/peers/.npm  ## their types and tes
 	$(PY) web/check.py
 	$(PY) -m pytest -q tests/browser -m pages
 	PAGES_BROWSER=firefox $(PY) -m pytest -q --timeout 900 tests/browser -k "$(IN_FIREFOX)"
+
+$(VENV)/.docs: $(VENV)/.dev requirements/docs.txt
+	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/docs.txt
+	@touch $@
+
+reference: $(VENV)/.dev  ## regenerate docs/reference from the code
+	$(PY) -m docs.generate
+
+docs: $(VENV)/.docs reference  ## build the manual as a site with search, in build/site; fails on a broken link
+	$(BIN)/sphinx-build --quiet --fail-on-warning --fresh-env --conf-dir docs --doctree-dir build/doctrees . build/site
+	@echo "Open build/site/index.html"
 
 $(VENV)/.gateway: $(VENV)/.runtime requirements/gateway.txt
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/gateway.txt
@@ -201,7 +212,7 @@ packages: $(VENV)/.dev  ## dist/: wheel, source, and where dpkg-deb is there a D
 	! command -v dpkg-deb >/dev/null || packages/debian/build $(PY)
 
 requirements:  ## pin requirements/*.in with hashes and without host names (needs uv)
-	for f in runtime gateway pages package dev bench fuzz model peers native; do uv pip compile --universal --python-version 3.11 --generate-hashes --no-emit-index-url --no-header requirements/$$f.in -o requirements/$$f.txt; done
+	for f in runtime gateway pages package dev bench fuzz model peers native docs; do uv pip compile --universal --python-version 3.11 --generate-hashes --no-emit-index-url --no-header requirements/$$f.in -o requirements/$$f.txt; done
 
 clean:  ## remove what the targets made
 	rm -rf $(VENV) .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis build dist native/target native/Cargo.lock

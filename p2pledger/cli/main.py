@@ -36,6 +36,14 @@ from p2pledger.primitives.errors import (
 )
 
 
+def _print_version(context: click.Context, _: click.Parameter, is_given: bool) -> None:
+    if is_given and not context.resilient_parsing:
+        from p2pledger.version import describe
+
+        click.echo(describe())
+        context.exit()
+
+
 @click.group(cls=RootGroup, context_settings={"help_option_names": ["-h", "--help"]})
 @HOME
 @ORGANISATION_KEYS
@@ -48,6 +56,14 @@ from p2pledger.primitives.errors import (
     metavar="TIME",
     envvar="P2PLEDGER_LEDGER_TIME",
     help="Date by the ledger's time, as 'status' shows it, where this clock is behind it.",
+)
+@click.option(
+    "--version",
+    is_flag=True,
+    is_eager=True,
+    expose_value=False,
+    callback=_print_version,
+    help="Print the version and the commit, and exit.",
 )
 @click.pass_context
 def root(

@@ -336,27 +336,25 @@ class VaultMetrics(Collector):
 
     def collect(self) -> Iterator[Metric]:
         counters = self.counters
-        for name, value in (
-            ("sessions", counters.sessions),
-            ("refused", counters.refused),
-            ("questions", counters.requests),
-            ("failures", counters.failures),
-            ("malformed", counters.malformed),
-            ("slow", counters.slow_readers + counters.silent),
-            ("throttled", counters.throttled),
-            ("bytes_in", counters.bytes_in),
-            ("bytes_out", counters.bytes_out),
+        for name, text, value in (
+            ("sessions", "Client sessions that were opened.", counters.sessions),
+            ("refused", "Connections that were refused.", counters.refused),
+            ("questions", "Requests received.", counters.requests),
+            ("failures", "Requests that were answered with a failure.", counters.failures),
+            ("malformed", "Malformed frames received.", counters.malformed),
+            ("slow", "Sessions closed because the client was too slow.", counters.slow_readers + counters.silent),
+            ("throttled", "Times that a client was slowed down by a rate limit.", counters.throttled),
+            ("bytes_in", "Bytes received from clients.", counters.bytes_in),
+            ("bytes_out", "Bytes sent to clients.", counters.bytes_out),
         ):
-            yield CounterMetricFamily(
-                f"p2pledger_vault_{name}", f"Vault service: {name.replace('_', ' ')}.", value=value
-            )
-        yield GaugeMetricFamily("p2pledger_vault_callers", "Sessions of the vault service now.", value=self.callers())
+            yield CounterMetricFamily(f"p2pledger_vault_{name}", text, value=value)
+        yield GaugeMetricFamily("p2pledger_vault_callers", "Client sessions that are open now.", value=self.callers())
         at_s, failed = last_audit(self.audit)
         yield GaugeMetricFamily(
-            "p2pledger_vault_audit_timestamp_seconds", "When 'vault audit' ran last; 0: never.", value=at_s
+            "p2pledger_vault_audit_timestamp_seconds", "When 'vault audit' last ran; 0 if never.", value=at_s
         )
         yield GaugeMetricFamily(
-            "p2pledger_vault_audit_failed_holders", "Holders that did not prove what they hold then.", value=failed
+            "p2pledger_vault_audit_failed_holders", "Holders of copies that failed the last audit.", value=failed
         )
 
 

@@ -1,4 +1,4 @@
-"""The gateway's settings, `gateway.toml` in its folder; every other file is named in it relative to that folder."""
+"""The gateway's settings, read from `gateway.toml` in its folder. Paths in the file are relative to that folder."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
@@ -25,123 +25,139 @@ class _Section(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=
 
 
 class LedgerSection(_Section, frozen=True):
-    """This house in the consortium. NODE is a member's name, or a node's key."""
+    """How the gateway reaches its own organisation's services. NODE is a member's name or a node key."""
 
     nodes: Annotated[tuple[str, ...], Meta(min_length=1)]
-    """Client ports, HOST:PORT=NODE: our own node first, then others for when it is silent."""
+    """Client ports of nodes, as HOST:PORT=NODE. List your own node first; the others are used while it is down."""
     office: str
-    """The port of our vault service, HOST:PORT=NODE."""
+    """The address of your vault service, as HOST:PORT=NODE."""
 
 
 class TokensSection(_Section, frozen=True):
-    """The identity provider that the house has (OpenID Connect)."""
+    """Your organisation's identity provider (OpenID Connect), which issues the callers' access tokens."""
 
     issuer: str
+    """The provider's issuer URL. The `iss` claim of a token must equal it."""
     audience: str
+    """The value that the `aud` claim of a token must contain."""
     algorithms: tuple[_KNOWN, ...] = ("RS256", "PS256", "ES256", "ES384")
+    """The signature algorithms that are accepted for tokens."""
     patient_claim: str = "patient"
-    """Whose chart a token is for, where it is for one."""
+    """The claim that limits a token to one patient's chart."""
 
 
 class OverlaySection(_Section, frozen=True):
-    """The FHIR server behind."""
+    """The upstream FHIR server. Required in overlay mode."""
 
     upstream: str
+    """The base URL of the upstream server."""
     people: str = ""
-    """The system of its patients' ids in the house's table of identifiers; empty: its address."""
+    """The identifier system under which its patient ids are listed in your identifier table. Empty: its base URL."""
     authorization: str = ""
-    """File with the value of the header Authorization that it wants."""
+    """A file with the value of the Authorization header to send to the upstream server."""
     welcome: tuple[str, ...] = ()
-    """Members whose people may ask here through their own gateways; consents decide what they see."""
+    """Members whose staff may read here through their own gateways. Consents decide what they see."""
 
 
 class CustodianSection(_Section, frozen=True):
-    """Another house whose vault is read as well; it lists our gateway in `vault.partners`."""
+    """Another custodian whose vault is read too. It must list this gateway in its `vault.partners`."""
 
     office: str
-    """The port of its vault service, HOST:PORT=NODE."""
+    """The address of its vault service, as HOST:PORT=NODE."""
     people: str
-    """The system of its patients' ids in our house's table of identifiers."""
+    """The identifier system under which its patient ids are listed in your identifier table."""
     stand_in: str = ""
-    """The vault service that is asked while that one is silent, HOST:PORT=NODE: one of its `vault.stand_ins`."""
+    """The failover replica to use while that vault is down, as HOST:PORT=NODE: one of its `vault.stand_ins`."""
 
 
 class HouseSection(_Section, frozen=True):
-    """Another house whose gateway is asked for our staff, at `/at/NAME`. It names us in `overlay.welcome`."""
+    """Another member whose gateway your staff can read from, at `/at/NAME`. It must list you in `overlay.welcome`."""
 
     member: str
     """Its name in the consortium."""
     base: str
-    """The address by which clients know its gateway."""
+    """The public base URL of its gateway."""
     people: str
-    """The system of its patients' ids in our house's table of identifiers."""
+    """The identifier system under which its patient ids are listed in your identifier table."""
 
 
 class VaultsSection(_Section, frozen=True):
-    """Records in vaults."""
+    """Where the records are in vault mode."""
 
     people: str = ""
-    """The system of our patients' ids in the house's table of identifiers."""
+    """The identifier system under which your own patient ids are listed in your identifier table."""
     stand_in: str = ""
-    """The vault service that is asked while ours is silent, HOST:PORT=NODE: one of our `vault.stand_ins`."""
+    """The failover replica to use while your vault is down, as HOST:PORT=NODE: one of your `vault.stand_ins`."""
     custodians: dict[str, CustodianSection] = msgspec.field(default_factory=dict)
-    """By a name of your choice."""
+    """Other custodians whose vaults are read too, each under a name of your choice."""
 
 
 class RemitSection(_Section, frozen=True):
-    """What some readers may ask for; consents decide within it."""
+    """Limits on what a role or a program may ask for. Consents decide within these limits."""
 
     types: tuple[str, ...] = ()
-    """Of resources; empty: all."""
+    """The FHIR resource types that may be read. Empty: all."""
     months: Annotated[int, Meta(ge=0, le=1_200)] = 0
-    """Only records of so many months up to now; 0: of all times."""
+    """Show only records of this many past months. 0: no limit."""
     purposes: tuple[Purpose, ...] = ()
-    """Purposes of use; the first one is meant where a request names none. Empty: any."""
+    """The allowed purposes of use; the first is the default. Empty: any."""
 
 
 class LimitsSection(_Section, frozen=True):
-    """What one gateway takes on."""
+    """Limits on the load of one gateway process."""
 
     requests: Annotated[int, Meta(ge=1, le=10_000)] = 200
+    """Requests in progress at one time, from all callers together."""
     requests_of_one: Annotated[int, Meta(ge=1, le=10_000)] = 8
+    """Requests in progress at one time from a single caller."""
     records: Annotated[int, Meta(ge=1, le=100_000)] = 5_000
-    """That the server behind may have for one search."""
+    """The most records that the upstream server may return for one search."""
     memory_mib: Annotated[int, Meta(ge=16, le=65_536)] = 128
-    """Of records in work, as they are sent: all requests together. The process needs several times as much."""
+    """Total size of the records that all requests may hold, as sent. The process needs several times as much memory."""
     request_s: Seconds = 10.0
+    """The time limit for answering one request."""
     decision_s: Seconds = 2.0
-    """Without a decision of the chain for so long, the house's own staff goes on by the journal."""
+    """How long to wait for the chain's decision. After that, your own staff's accesses are decided locally and
+    journalled until the chain is back.
+    """
     upstream_s: Seconds = 8.0
+    """The timeout of one request to the upstream server."""
 
 
 class GatewayConfig(_Section, frozen=True):
-    """All settings."""
+    """All settings of one gateway."""
 
     base: str
-    """The address by which clients know the gateway, such as https://fhir.city.example/r4."""
+    """The gateway's public base URL, such as https://fhir.city.example/r4."""
     tokens: TokensSection
     ledger: LedgerSection
     mode: Literal["overlay", "vault"] = "overlay"
-    """Whether records lie at a FHIR server or in vaults."""
+    """Whether the records are on an upstream FHIR server (overlay) or in vaults."""
     overlay: OverlaySection | None = None
     vault: VaultsSection = VaultsSection()
     houses: dict[Annotated[str, Meta(pattern="^[a-z0-9-]{1,32}$")], HouseSection] = msgspec.field(default_factory=dict)
-    """Other houses, by a name of your choice."""
+    """Other members' gateways, each under a name of your choice."""
     services: dict[str, RemitSection] = msgspec.field(default_factory=dict)
-    """Programs that sign in by themselves, by the `sub` of their tokens. They are on the staff list, too."""
+    """Limits for programs that sign in by themselves, by the `sub` claim of their tokens. They must be on the staff
+    list too.
+    """
     roles: dict[Role, RemitSection] = msgspec.field(default_factory=dict)
-    """People with this role of the ledger."""
+    """Limits for people, by their role on the ledger."""
     relay: bool = False
-    """Whether browsers reach the nodes of `ledger.nodes` through the gateway, at `/ledger/NODE`."""
+    """Whether browsers can reach the nodes in `ledger.nodes` through the gateway, by a WebSocket at `/ledger/NODE`."""
     subscriptions: tuple[str, ...] = ()
-    """Where clients may have themselves told of news: `https://HOST`, with `:PORT` where it is another."""
+    """The hosts that FHIR Subscriptions may notify, as `https://HOST` or `https://HOST:PORT`."""
     listen: str = "127.0.0.1:8443"
+    """The address of the FHIR interface. It must be loopback unless `certificate` is set."""
     ops_listen: str = "127.0.0.1:7425"
+    """The address for health checks and metrics. It has no authentication, so it must be loopback."""
     certificate: str = ""
-    """PEM file with certificate and key; without one the gateway listens on loopback only, behind a proxy."""
+    """A PEM file with the TLS certificate and key. Without one, run the gateway behind a TLS proxy."""
     limits: LimitsSection = LimitsSection()
     log_level: Literal["debug", "info", "warning", "error"] = "info"
+    """The least severe level that is logged."""
     log_format: Literal["json", "console"] = "json"
+    """`json` for one object on each line, `console` for reading in a terminal."""
 
     @property
     def path(self) -> str:
@@ -155,7 +171,7 @@ def load_config(folder: Path) -> GatewayConfig:
     try:
         data = read_bounded(path, CONFIG_BYTES_MAX)
     except FileNotFoundError as error:
-        raise ConfigError(f"{path} does not exist: p2pledger gateway init {folder}") from error
+        raise ConfigError(f"{path} does not exist; create it with 'p2pledger gateway init {folder}'") from error
     except InvalidInput as error:
         raise ConfigError(str(error)) from error
     return checked(read_toml(data, str(path)), str(path))
@@ -171,7 +187,7 @@ def checked(settings: dict[str, Any], source: str) -> GatewayConfig:
     if config.overlay is not None:
         _check_url("overlay.upstream", config.overlay.upstream, ("https", "http"))
     elif config.mode == "overlay":
-        raise ConfigError("overlay.upstream is missing: the address of the FHIR server behind")
+        raise ConfigError("overlay.upstream is missing: set it to the base URL of your FHIR server")
     _check_url("tokens.issuer", config.tokens.issuer, ("https",))
     for name, house in config.houses.items():
         _check_url(f"houses.{name}.base", house.base, ("https",))
@@ -183,7 +199,7 @@ def checked(settings: dict[str, Any], source: str) -> GatewayConfig:
     if not listen.is_loopback and not config.certificate:
         raise ConfigError(f"listen = {config.listen!r}: without a certificate the gateway listens on loopback only")
     if not Address.parse(config.ops_listen).is_loopback:
-        raise ConfigError(f"ops_listen = {config.ops_listen!r}: the ops port asks nobody who they are; use loopback")
+        raise ConfigError(f"ops_listen = {config.ops_listen!r}: the ops port has no authentication; use loopback")
     return config
 
 
@@ -205,6 +221,6 @@ def _check_url(name: str, url: str, schemes: Sequence[str]) -> None:
         raise ConfigError(f"{name} = {url!r}: {error}") from error
     is_near = parts.hostname in ("localhost", "127.0.0.1", "::1")
     if parts.scheme not in schemes and not (is_near and parts.scheme == "http"):
-        raise ConfigError(f"{name} = {url!r} is no {' or '.join(schemes)} address")
+        raise ConfigError(f"{name} = {url!r} is not an {' or '.join(schemes)} address")
     if not parts.hostname or parts.query or parts.fragment or parts.username or parts.password:
         raise ConfigError(f"{name} = {url!r} needs a host, and has no query, fragment or password")

@@ -81,10 +81,10 @@ async def _answers(http: httpx2.AsyncClient, base: str) -> None:
 def ops_app(running: Running) -> Starlette:
     """For this machine only: it asks nobody who they are."""
     registry = running.registry
-    Gauge("p2pledger_gateway_degraded", "1 while the chain does not decide.", registry=registry).set_function(
+    Gauge("p2pledger_gateway_degraded", "1 while the chain gives no decisions.", registry=registry).set_function(
         lambda: float(running.decisions.is_degraded)
     )
-    Gauge("p2pledger_gateway_journal", "Granted accesses that wait for the chain.", registry=registry).set_function(
+    Gauge("p2pledger_gateway_journal", "Journalled accesses not yet on the chain.", registry=registry).set_function(
         lambda: float(running.journal.shown)
     )
     Gauge(

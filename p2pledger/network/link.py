@@ -22,7 +22,7 @@ from p2pledger.primitives.errors import InvalidInput, PeerFault
 from p2pledger.primitives.ids import U64, ChainId, NodeId, short
 
 WIRE_VERSION = 1
-"""Of everything in docs/formats.md. Beyond a change of rules nodes say the number of the new ones instead.
+"""Of everything in docs/reference/formats.md. Beyond a change of rules nodes say the number of the new ones instead.
 
 So those who do not know these learn of it, and lose their links; whoever knows them takes older numbers, too.
 """

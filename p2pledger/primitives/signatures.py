@@ -4,7 +4,7 @@ The *rest* of a signature (R, S) by A over M is S·B - h·A - R, with h = SHA-51
 is below L, and A and R are spelled canonically, on the curve and not of small order. A signature holds *exactly* if the
 rest is nothing, and *with the cofactor* if eight times the rest is nothing. Whoever signs honestly signs exactly. Many
 can be held against the second rule at once, which `p2pledger_native` does (`native/`); with it and without it the same
-ones hold. docs/formats.md says which rule judges what.
+ones hold. docs/reference/formats.md says which rule judges what.
 """
 
 from collections.abc import Callable, Iterable, Sequence

@@ -7,7 +7,7 @@ shown by a complete bucket without the key. The tree holds no state: its records
 Records: `b"b" ‖ bucket` is the bucket's sorted (key hash ‖ value hash) pairs; `b"n" ‖ level ‖ row` is a row of 64
 neighbouring nodes of level 1, 3 or 5, level 0 being the buckets' hashes and level 6 the root. The other levels are
 made from these. What is empty has no record, so the same state has the same records whatever its history.
-docs/formats.md has the hashes.
+docs/reference/formats.md has the hashes.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -65,7 +65,7 @@ from p2pledger.primitives.errors import InvalidInput, StoreError
 from p2pledger.primitives.ids import BatchId, BlockHash, ChainId, Epoch, Height, View
 
 FORMAT = 5
-"""Of both stores on disk; docs/formats.md. A store of another format is refused, never guessed at."""
+"""Of both stores on disk; docs/reference/formats.md. A store of another format is refused, never guessed at."""
 PROMISED_FORMAT = 6
 """Of a ledger store with which no program of 0.1.0 may vote again (A2): it refuses this one."""
 

@@ -87,7 +87,7 @@ def test_what_is_written_down_can_be_read() -> None:
 
 
 def test_the_document_shows_these_bytes() -> None:
-    """docs/formats.md quotes the short vectors as they are."""
+    """docs/reference/formats.md quotes the short vectors as they are."""
     document = (PATH.parent.parent.parent / "docs" / "formats.md").read_text()
     vectors = current()
     assert isinstance(vectors["requests"], dict)

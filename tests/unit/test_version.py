@@ -4,8 +4,10 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 from p2pledger import __version__
+from p2pledger.cli.main import root
 from p2pledger.version import commit
 
 ROOT = Path(__file__).parents[2]
@@ -51,3 +53,8 @@ def test_a_copy_inside_another_repository_does_not_take_that_commit_for_its_own(
 def test_the_changelog_begins_with_this_version():
     sections = [line for line in (ROOT / "CHANGELOG.md").read_text().splitlines() if line.startswith("## ")]
     assert sections[0].split()[1] == __version__
+
+
+def test_the_version_flag_prints_the_version_and_the_commit():
+    result = CliRunner().invoke(root, ["--version"])
+    assert (result.exit_code, result.stdout) == (0, f"p2pledger {__version__} (commit {commit() or 'unknown'})\n")

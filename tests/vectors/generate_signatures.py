@@ -1,4 +1,4 @@
-"""Writes signatures.json: which Ed25519 signatures hold at the edges of the curve, by either rule (docs/formats.md).
+"""Writes signatures.json: which Ed25519 signatures hold at the edges of the curve, by either rule (docs/reference/formats.md).
 
 Everything is made and judged in Python integers (`edwards`), so no library has a say in what is right. Run once:
 `python -m tests.vectors.generate_signatures`.

@@ -55,7 +55,7 @@ class Gate:
         self._limits = limits
         self._open: Counter[bytes] = Counter()
         self._seconds = Histogram(
-            "p2pledger_gateway_request_seconds", "Answers by route and status.", ("route", "status"), registry=registry
+            "p2pledger_gateway_request_seconds", "Time to answer a request.", ("route", "status"), registry=registry
         )
 
     def to(self, handler: Handler, route: str, also: Sequence[str] = ()) -> Callable[[Request], Awaitable[Response]]:

@@ -1,6 +1,6 @@
 """Judges a run from outside, by raw bytes: what crossed the wire, what stores hold, what was answered.
 
-It shares no code with the node: it reads, hashes, counts and verifies for itself, from what docs/formats.md
+It shares no code with the node: it reads, hashes, counts and verifies for itself, from what docs/reference/formats.md
 and docs/protocol.md say. Only the standard library, msgpack and nacl are imported here.
 
 Whoever runs nodes, virtual or real, tells an `Observer` facts in the order in which they happen:

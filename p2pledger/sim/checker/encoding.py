@@ -127,7 +127,7 @@ _EMPTY = _levels()
 
 
 def state_root(state: dict[bytes, bytes]) -> bytes:
-    """The root of the authenticated tree over a whole state, worked out from nothing (docs/formats.md)."""
+    """The root of the authenticated tree over a whole state, worked out from nothing (docs/reference/formats.md)."""
     buckets: dict[int, list[bytes]] = {}
     for key, value in state.items():
         key_hash = tagged_hash(b"p2pl/state-key/1", key)

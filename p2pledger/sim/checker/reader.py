@@ -1,6 +1,6 @@
 """The observer's own reader of messages, statements and journal records, from raw bytes.
 
-Written from docs/formats.md and docs/protocol.md, not from the node's code, and importing none of it: where
+Written from docs/reference/formats.md and docs/protocol.md, not from the node's code, and importing none of it: where
 the two disagree about a byte, one of them or the documents are wrong. Raises Unreadable for everything else.
 """
 

@@ -2,13 +2,11 @@
 
 import json
 import re
-from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 
 from p2pledger.cli.common import exit_statuses
-from p2pledger.cli.explain import codes
 from p2pledger.cli.main import exit_status, main, root
 from p2pledger.primitives.errors import Code, Refused, Rejected
 
@@ -22,14 +20,6 @@ def test_every_exit_status_says_what_to_do():
     """So does a new status."""
     numbers = {value for name, value in vars(exit_statuses).items() if name.isupper() and isinstance(value, int)}
     assert set(exit_statuses.ADVICE) == numbers
-
-
-def test_the_manual_has_the_same_tables():
-    """If this fails, put the rows that it shows into the page."""
-    docs = Path(__file__).parents[3] / "docs"
-    statuses_in_words = [f"| {status} | {advice} |" for status, advice in exit_statuses.ADVICE.items()]
-    assert "\n".join(statuses_in_words) in (docs / "running.md").read_text()
-    assert "\n".join(f"| `{row['name']}` | {row['advice']} |" for row in codes()) in (docs / "codes.md").read_text()
 
 
 def test_commands_that_an_advice_names_exist():

@@ -1,4 +1,4 @@
-"""By which rules signatures are judged where epochs of different rules meet (docs/formats.md, Signatures)."""
+"""By which rules signatures are judged where epochs of different rules meet (docs/reference/formats.md, Signatures)."""
 
 from dataclasses import replace
 

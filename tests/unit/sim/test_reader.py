@@ -83,7 +83,7 @@ def test_transactions_batches_and_receipts() -> None:
 
 
 def test_frames() -> None:
-    """The framing of docs/formats.md, and what stands in the frames."""
+    """The framing of docs/reference/formats.md, and what stands in the frames."""
     assert unframed(bytes.fromhex(NETWORK["frame"] + NETWORK["ping"])) == [(1, b"body"), (2, b"")]
     with pytest.raises(Unreadable, match="frame of length 5"):
         unframed(bytes.fromhex(NETWORK["frame"])[:-1])

@@ -1,5 +1,5 @@
 /**
- * A session with one node or vault (docs/formats.md, "Clients"), through whoever serves the page.
+ * A session with one node or vault (docs/reference/formats.md, "Clients"), through whoever serves the page.
  *
  * One frame is one WebSocket message. The hello is signed for this node's key, so no other node can use it.
  */

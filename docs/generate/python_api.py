@@ -1,0 +1,59 @@
+"""The reference of the Python library, from the signatures and docstrings of its main modules."""
+
+import ast
+import inspect
+from collections.abc import Iterator
+from copy import copy
+from importlib import import_module
+from pathlib import Path
+
+from docs.generate import source
+from docs.generate.markdown import code, one_line, paragraphs, table
+
+_MODULES = (
+    *("client.ledger", "client.links", "client.epochs", "client.feed", "client.export"),
+    *("wallet.keyring", "wallet.consents"),
+    *("records.reader", "records.chart_index", "records.vault"),
+    *("custodian.ingest.seal", "custodian.ingest.commit"),
+    "primitives.errors",
+    *("execution.contract", "sim.workload", "sim.campaign", "sim.plan", "sim.strategies"),
+)
+_Function = ast.FunctionDef | ast.AsyncFunctionDef
+
+
+def page() -> list[str]:
+    """Describe the public classes and functions of the modules that programs use."""
+    exported = ", ".join(f"`{name}`" for name in import_module("p2pledger.client").__all__)
+    blocks = [
+        "# Python API",
+        "These are the modules that programs use to read and write the ledger, and to test contracts. Coroutines run "
+        "under [trio](https://trio.readthedocs.io). What a program can submit is listed in "
+        "[Operations and events](operations.md).",
+        f"`p2pledger.client` exports the most common names: {exported}.",
+    ]
+    for name in _MODULES:
+        module = source.parse(Path(inspect.getfile(import_module(f"p2pledger.{name}"))))
+        blocks += [f"## p2pledger.{name}", paragraphs(ast.get_docstring(module))]
+        for node in module.body:
+            if isinstance(node, _Function | ast.ClassDef) and not node.name.startswith("_"):
+                blocks += [f"### {node.name}", *_describe(f"p2pledger.{name}", node)]
+    return blocks
+
+
+def _describe(module: str, node: _Function | ast.ClassDef) -> Iterator[str]:
+    yield code(_signature(node), "python")
+    yield paragraphs(ast.get_docstring(node))
+    if isinstance(node, ast.ClassDef):
+        fields = source.fields(getattr(import_module(module), node.name))
+        rows = [[f"`{name}`", f"`{kind}`", one_line(text)] for name, (kind, text) in fields.items() if name[0] != "_"]
+        yield table(["Field", "Type", "Notes"], rows)
+        for member in node.body:
+            if isinstance(member, _Function) and (member.name == "__init__" or not member.name.startswith("_")):
+                yield f"#### `{node.name}.{member.name}`"
+                yield from _describe(module, member)
+
+
+def _signature(node: _Function | ast.ClassDef) -> str:
+    head = copy(node)
+    head.body = [ast.Pass()]
+    return ast.unparse(head).removesuffix(":\n    pass").strip()
