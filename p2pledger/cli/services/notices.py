@@ -111,8 +111,8 @@ def _run(connection: Connection, server: "MailServer", head: "Letterhead", bundl
     async def work(ledger: LedgerClient) -> None:
         feed = partial(open_feed, ledger.founding, ledger.nodes, house.account, ["access"], epochs=ledger.epochs)
         sender = NoticeSender(ledger, feed, book, server, head, bundle_s)
-        desk = WishDesk(house.organisation, ledger, book, server, head, sender.look_at)
         async with trio.open_nursery() as nursery:
+            desk = WishDesk(house.organisation, ledger, book, server, head, sender.look_at, nursery)
             (address, *_) = await nursery.start(serve_pages, notices_app(desk), listen)
             say(f"notices: {address}")
             await sender.run()

@@ -1,5 +1,5 @@
-"""E-mail for patients who want it, from their own organisation. It says that somebody has asked, and nothing else.
+"""E-mail notices that tell patients when somebody has requested their records, and nothing more.
 
-One process with the organisation's keys takes the patients' `wishes`, keeps their `addresses` and is the `sender`. The
-server of the pages, which needs no keys, only does the `forwarding`.
+The notice service is one process with the organisation's keys. It handles patients' `preferences`, stores their
+`addresses` and runs the `sender`. The portal server has no keys, and only acts as a `relay` to it.
 """

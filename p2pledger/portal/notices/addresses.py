@@ -1,4 +1,4 @@
-"""Who wants notices, and up to which line of their log they have had them. Only confirmed addresses are here."""
+"""Store the confirmed addresses of patients who want notices, and how far each has been notified of their log."""
 
 import sqlite3
 from collections.abc import Iterator
@@ -25,20 +25,20 @@ class Addressee:
     address: str = field(repr=False)
     language: str
     told: int
-    """The last line of the log that needs no notice any more."""
+    """The last line of the access log that no longer needs a notice."""
     mailed_s: float
-    """When the last notice left, by the wall clock."""
+    """When the last notice was sent, in seconds since the Unix epoch."""
 
 
 class AddressBook:
-    """Addresses are encrypted with a key that follows from the house's box key. Every call may raise StoreError."""
+    """The addresses, encrypted with a key derived from the organisation's box key. Methods can raise StoreError."""
 
     def __init__(self, store: sqlite3.Connection, custodian: Custodian) -> None:
         self._store = store
         self._key = blake2b(b"addresses", key=custodian.handle_key, digest_size=32, person=b"p2pl/notices/1").digest()
 
     def get(self, pid: bytes) -> Addressee | None:
-        """None for a patient who wants none."""
+        """Return a patient's entry, or None if they do not want notices."""
         rows = self._run("SELECT nonce, address, language, told, mailed_s FROM patients WHERE pid = ?", pid)
         if not rows:
             return None
@@ -46,14 +46,16 @@ class AddressBook:
         try:
             return Addressee(decrypt(self._key, nonce, sealed, pid).decode(), language, told, mailed_s)
         except InvalidInput as error:
-            raise StoreError("the addresses for notices were changed, or belong to another house's key") from error
+            raise StoreError(
+                "cannot decrypt the addresses for notices: the file was modified, or belongs to another organisation"
+            ) from error
 
     def progress(self) -> dict[bytes, int]:
-        """`told` of every patient."""
+        """Return `told` for every patient."""
         return dict(self._run("SELECT pid, told FROM patients"))
 
     def add(self, pid: bytes, address: str, language: str, told: int) -> None:
-        """A patient who had another address is still owed what was owed."""
+        """Add a patient, or change their address. A change of address keeps any notice that is still due."""
         self._run(
             "INSERT INTO patients VALUES (?, ?, ?, ?, ?, 0) ON CONFLICT (pid) DO UPDATE "
             "SET nonce = excluded.nonce, address = excluded.address, language = excluded.language",
@@ -61,11 +63,11 @@ class AddressBook:
         )
 
     def advance(self, pid: bytes, told: int, mailed_s: float) -> None:
-        """It brings nobody back who was removed meanwhile."""
+        """Record that a patient has been notified up to a line. Do nothing if they were removed meanwhile."""
         self._run("UPDATE patients SET told = max(told, ?), mailed_s = ? WHERE pid = ?", told, mailed_s, pid)
 
     def remove(self, pid: bytes) -> None:
-        """Its place in the file is overwritten."""
+        """Delete a patient's entry, and overwrite its bytes in the file."""
         self._run("DELETE FROM patients WHERE pid = ?", pid)
 
     def _run(self, statement: str, *values: object) -> list[Any]:
@@ -77,7 +79,10 @@ class AddressBook:
 
 @contextmanager
 def open_addresses(folder: Path, custodian: Custodian) -> Iterator[AddressBook]:
-    """Several processes may have them open; each change is durable at once. Raises ConfigError, StoreError."""
+    """Open the address book. Several processes may do so at once, and every change is durable immediately.
+
+    Raises ConfigError or StoreError.
+    """
     make_private_folder(folder)
     path = folder / "addresses.db"
     with ExitStack() as stack:

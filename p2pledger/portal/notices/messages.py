@@ -1,4 +1,4 @@
-"""The two letters, in the patient's language. Neither names a patient, a reader, a record or a time."""
+"""Compose the two e-mails in the patient's language. Neither names a patient, a reader, a record or a time."""
 
 from dataclasses import dataclass
 
@@ -8,17 +8,17 @@ from p2pledger.portal.notices.smtp import MailLetter
 
 @dataclass(frozen=True, slots=True)
 class Letterhead:
-    """Who writes, and where its patients find the pages."""
+    """The name of the sending organisation, and the URL of its patient portal."""
 
     house: str
     pages: str
 
     def code(self, reader: str, language: str, code: str) -> MailLetter:
-        """Whoever can read it has this address."""
+        """Return the e-mail with the code that proves that a patient controls an address."""
         return self._letter(reader, language, "code", code=code)
 
     def notice(self, reader: str, language: str) -> MailLetter:
-        """The same for one access and for many, allowed or refused."""
+        """Return the access notice. It is the same for one request or many, whether granted or refused."""
         return self._letter(reader, language, "asked", pages=self.pages)
 
     def _letter(self, reader: str, language: str, kind: str, **values: str) -> MailLetter:

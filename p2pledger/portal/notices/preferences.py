@@ -1,6 +1,7 @@
-"""What patients ask about their notices, each time signed with the key that the chain has for them now.
+"""Handle patients' requests to show, turn on or turn off their notices.
 
-A signature covers a challenge of this process, which counts once: nobody can send a request again.
+Each request is signed with the patient's current key on the chain. The signature covers a single-use challenge from
+this process, so a request cannot be replayed.
 """
 
 import secrets
@@ -22,7 +23,7 @@ from p2pledger.portal.notices.addresses import AddressBook
 from p2pledger.portal.notices.messages import Letterhead
 from p2pledger.portal.notices.rate_limit import Allowance
 from p2pledger.portal.notices.sender import log_length
-from p2pledger.portal.notices.smtp import MailServer, ReaderRefused, is_mail_address
+from p2pledger.portal.notices.smtp import DeliveryUnconfirmed, MailServer, ReaderRefused, is_mail_address
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import Domain, signed_bytes, verify
@@ -34,14 +35,16 @@ WISH_BYTES_MAX = 2_048
 CHALLENGE_S, CHALLENGES_MAX = 120.0, 10_000
 CODE_DIGITS, CODE_S, GUESSES_MAX = 6, 3600.0, 5
 CODES_PER_DAY = 3
-"""For one patient, and for one address: nobody fills a stranger's mailbox through the hospital."""
+"""The limit per patient and per address, so that nobody can use the hospital to flood somebody's mailbox."""
+CODE_WAIT_S = 20.0
+"""How long a request waits for the mail server to accept a code. It must be well below the relay's `ANSWER_S`."""
 _DAY_S = 86_400.0
 
 Problem = Literal["address", "code", "often"]
 
 
 class NoticeWish(Record, frozen=True):
-    """`begin` has a code sent to the address in `text`; `confirm` has that code in `text`."""
+    """A patient's request. `begin` sends a code to the address in `text`; `confirm` has that code in `text`."""
 
     organisation: Bytes16
     challenge: Bytes16
@@ -52,7 +55,7 @@ class NoticeWish(Record, frozen=True):
 
 
 class SignedWish(Record, frozen=True):
-    """What a browser sends."""
+    """A request with the patient's signature, as the browser sends it."""
 
     wish: NoticeWish
     signature: Signature
@@ -60,29 +63,32 @@ class SignedWish(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class NoticeState:
-    """What a patient is answered."""
+    """The reply to a patient's request."""
 
     address: str | None
-    """Where notices go."""
+    """The confirmed address to which notices are sent."""
     unconfirmed: str | None
-    """Where a code went."""
+    """The address to which a code was sent, while it awaits confirmation."""
     problem: Problem | None
 
 
 @dataclass(slots=True)
 class _Unconfirmed:
-    """Never on a disk."""
+    """An address that awaits confirmation. It is kept only in memory."""
 
     address: str
     language: str
     code: str
     until: float
     guesses: int = 0
+    attempted: trio.Event = field(default_factory=trio.Event)
+    """Set when the attempt to send the code has ended."""
+    error: Unavailable | None = None
 
 
 @dataclass(eq=False)
 class WishDesk:
-    """For the patients of one organisation."""
+    """Handles the requests of one organisation's patients."""
 
     organisation: bytes
     ledger: LedgerClient
@@ -90,13 +96,15 @@ class WishDesk:
     server: MailServer
     head: Letterhead
     added: Callable[[bytes], None]
-    """Hears of each patient who has confirmed an address."""
+    """Called with the pid of each patient who confirms an address."""
+    nursery: trio.Nursery
+    """Runs the tasks that send codes, which outlive their requests when the mail server is slow."""
     _challenges: "OrderedDict[bytes, float]" = field(default_factory=OrderedDict)
     _unconfirmed: dict[bytes, _Unconfirmed] = field(default_factory=dict)
     _codes: Allowance = field(default_factory=lambda: Allowance(CODES_PER_DAY, _DAY_S))
 
     def challenge(self) -> bytes:
-        """For one wish."""
+        """Issue a challenge that is valid for one request."""
         challenge = secrets.token_bytes(16)
         self._challenges[challenge] = trio.current_time() + CHALLENGE_S
         if len(self._challenges) > CHALLENGES_MAX:
@@ -104,7 +112,11 @@ class WishDesk:
         return challenge
 
     async def answer(self, data: bytes) -> NoticeState:
-        """Raises InvalidInput, Refused (E_NONCE: the challenge; E_NOT_OWNER; E_FROZEN), and what nodes and mail do."""
+        """Carry out a signed request and return the patient's resulting state.
+
+        Raises InvalidInput if it is malformed, and Refused with E_NONCE (unknown or expired challenge), E_NOT_OWNER or
+        E_FROZEN. Errors from the nodes and the mail server propagate.
+        """
         wish = await self._checked(decode(SignedWish, data, WISH_BYTES_MAX))
         now, problem = trio.current_time(), None
         self._unconfirmed = {pid: one for pid, one in self._unconfirmed.items() if one.until > now}
@@ -119,7 +131,10 @@ class WishDesk:
         return NoticeState(known.address if known else None, waiting.address if waiting else None, problem)
 
     async def _checked(self, signed: SignedWish) -> NoticeWish:
-        """One refusal for an unknown pid and for a wrong key: a stranger does not learn who is a patient here."""
+        """Authenticate a request.
+
+        An unknown pid and a wrong key get the same refusal, so that an outsider cannot learn who is a patient here.
+        """
         wish = signed.wish
         if self._challenges.pop(wish.challenge, float("-inf")) < trio.current_time():
             raise Refused(Code.E_NONCE)
@@ -127,12 +142,12 @@ class WishDesk:
         said = signed_bytes(Domain.NOTICE_WISH, self.ledger.founding.chain, encode(wish))
         if key is None or wish.organisation != self.organisation or not verify(key, said, signed.signature):
             raise Refused(Code.E_NOT_OWNER)
-        if await self._is_frozen(wish.pid):  # F-25: a stolen key does not silence the notices
+        if await self._is_frozen(wish.pid):  # Somebody who has stolen the key must not be able to turn notices off.
             raise Refused(Code.E_FROZEN)
         return wish
 
     async def _key_of(self, pid: bytes) -> bytes | None:
-        """None unless it is a patient of ours whose key may act."""
+        """Return the signing key of one of our patients, or None if they are unknown, suspended or revoked."""
         data = await self.ledger.current(state_keys.identity(pid))
         if data is None:
             return None
@@ -150,22 +165,40 @@ class WishDesk:
         address, now = wish.text, trio.current_time()
         if not is_mail_address(address):
             return "address"
-        mailbox = hash(address.lower())  # so that not even memory has it after its owner has switched off
+        mailbox = hash(address.lower())  # Keep only a hash, so that a deleted address does not stay in memory.
         if not self._codes.take(wish.pid, now) or not self._codes.take(mailbox, now):
             return "often"
         language = wish.language if wish.language in LANGUAGES else "en"
         code = f"{secrets.randbelow(10**CODE_DIGITS):0{CODE_DIGITS}}"
-        try:
-            await self.server.send(self.head.code(address, language, code))
-        except ReaderRefused as error:
-            _log.warning("code_refused", cause=str(error))
+        pending = _Unconfirmed(address, language, code, now + CODE_S)
+        self.nursery.start_soon(self._send_code, wish.pid, mailbox, pending)
+        with trio.move_on_after(CODE_WAIT_S):
+            await pending.attempted.wait()
+        if isinstance(pending.error, ReaderRefused):
             return "address"
-        except Unavailable:
-            self._codes.give_back(wish.pid)
-            self._codes.give_back(mailbox)
-            raise
-        self._unconfirmed[wish.pid] = _Unconfirmed(address, language, code, now + CODE_S)
+        if pending.error is not None:
+            raise pending.error
+        # If the server is only slow, the code is on its way and must be valid when it arrives.
+        self._unconfirmed[wish.pid] = pending
         return None
+
+    async def _send_code(self, pid: bytes, mailbox: int, pending: _Unconfirmed) -> None:
+        """Send a confirmation code, and record in `pending` how that went."""
+        try:
+            await self.server.send(self.head.code(pending.address, pending.language, pending.code))
+        except DeliveryUnconfirmed as error:
+            _log.warning("code_unconfirmed", cause=str(error))
+        except Unavailable as error:
+            pending.error = error
+            if isinstance(error, ReaderRefused):
+                _log.warning("code_refused", cause=str(error))
+            else:
+                self._codes.give_back(pid)
+                self._codes.give_back(mailbox)
+            if self._unconfirmed.get(pid) is pending:  # The request has already been answered.
+                del self._unconfirmed[pid]
+                _log.warning("code_not_sent", cause=str(error))
+        pending.attempted.set()
 
     async def _confirm(self, wish: NoticeWish) -> Problem | None:
         length = await log_length(self.ledger, wish.pid)

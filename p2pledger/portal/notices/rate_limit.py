@@ -1,4 +1,4 @@
-"""How often somebody may do a thing. Pure: the caller brings the time."""
+"""A rate limiter with fixed windows. It reads no clock; the caller passes the time."""
 
 from collections import OrderedDict
 from collections.abc import Hashable
@@ -7,16 +7,16 @@ REMEMBERED_MAX = 100_000
 
 
 class Allowance:
-    """So many times for each, in a period that begins with their first."""
+    """Allows each key a number of uses per period. A key's period starts with its first use."""
 
     def __init__(self, times: int, period_s: float) -> None:
         self._times = times
         self._period_s = period_s
         self._used: OrderedDict[Hashable, tuple[float, int]] = OrderedDict()
-        """Since when and how often, the oldest first."""
+        """Each key's period start and number of uses, oldest period first."""
 
     def take(self, who: Hashable, now_s: float) -> bool:
-        """Whether they may once more; then it is counted."""
+        """Count one use and return True, or return False if the limit has been reached."""
         while self._used and next(iter(self._used.values()))[0] + self._period_s <= now_s:
             self._used.popitem(last=False)
         since_s, times = self._used.get(who, (now_s, 0))
@@ -28,7 +28,7 @@ class Allowance:
         return True
 
     def give_back(self, who: Hashable) -> None:
-        """What they were allowed did not happen."""
+        """Refund a use, because the action did not happen."""
         if who in self._used:
             since_s, times = self._used[who]
             self._used[who] = since_s, max(0, times - 1)

@@ -1,4 +1,4 @@
-"""Carries wishes from browsers to the process that has the organisation's keys, and keeps nothing of them."""
+"""Relay requests from browsers to the notice service, which has the organisation's keys. Nothing is stored here."""
 
 from collections.abc import Callable
 from urllib.parse import urlsplit
@@ -18,26 +18,29 @@ from p2pledger.primitives.errors import ConfigError
 PATH = "/notices"
 PRIVATE = {"cache-control": "no-store"}
 REQUESTS_PER_MINUTE = 30
-"""Of one visitor. Switching notices on takes seven."""
+"""The limit per visitor. Turning notices on takes seven requests."""
 BODY_S, ANSWER_S = 10.0, 45.0
 
 
 async def short_body(request: Request) -> bytes:
-    """Raises HTTPException for one that is longer than a wish, late or broken off."""
+    """Read a request's body. Raise HTTPException if it is too large, too slow or cut off."""
     body = b""
     try:
         with trio.fail_after(BODY_S):
             async for piece in request.stream():
                 body += piece
                 if len(body) > WISH_BYTES_MAX:
-                    raise HTTPException(413, f"a request has at most {WISH_BYTES_MAX} bytes")
+                    raise HTTPException(413, f"the request is larger than the limit of {WISH_BYTES_MAX} bytes")
     except (trio.TooSlowError, ClientDisconnect) as error:
         raise HTTPException(408) from error
     return body
 
 
 def forwarding_route(service: str, visitor: Callable[[HTTPConnection], str]) -> Route:
-    """`service` is what `portal notices serve` prints, or an HTTPS proxy before it. Raises ConfigError."""
+    """Return the portal's route that relays requests to the notice service. Raises ConfigError.
+
+    `service` is the URL that `portal notices serve` prints, or that of an HTTPS proxy in front of it.
+    """
     _require_private(service)
     allowance, tls = Allowance(REQUESTS_PER_MINUTE, 60.0), httpx2.create_ssl_context()
 
@@ -56,11 +59,11 @@ def forwarding_route(service: str, visitor: Callable[[HTTPConnection], str]) -> 
 
 
 def _require_private(service: str) -> None:
-    """Patients' addresses travel there."""
+    """Refuse a URL that would send patients' addresses over the network unencrypted."""
     try:
         parts = urlsplit(service)
         place = Address(parts.hostname or "", parts.port or 0)
     except ValueError as error:
-        raise ConfigError(f"{service!r} is no address: {error}") from error
+        raise ConfigError(f"{service!r} is not a valid URL: {error}") from error
     if not place.host or not (parts.scheme == "https" or (parts.scheme == "http" and place.is_loopback)):
-        raise ConfigError(f"notices are reached by https://, or by http:// on this machine; not at {service!r}")
+        raise ConfigError(f"the notice service must use https://, or http:// on this machine, but it is {service!r}")

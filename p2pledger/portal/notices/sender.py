@@ -1,7 +1,8 @@
-"""Writes to a patient whose access log has grown.
+"""Send a notice to each patient whose access log has grown.
 
-The log itself says what is owed: its length against the last line that was told. The feed only says where to look at
-once. So nothing is lost when this process, a node or the mail server is away; after a crash a notice may come twice.
+Whether a notice is due follows from the log itself: its length is compared with the last line that the patient was
+notified of. The event feed only says which log to check right away. So no notice is lost while this process, a node or
+the mail server is down. If this process stops while it is sending a notice, that notice may be sent twice.
 """
 
 from collections.abc import AsyncIterator, Callable
@@ -21,21 +22,24 @@ from p2pledger.health.access.log import decode_head, decode_line
 from p2pledger.network.feed_api import Cursor
 from p2pledger.portal.notices.addresses import AddressBook
 from p2pledger.portal.notices.messages import Letterhead
-from p2pledger.portal.notices.smtp import MailServer, ReaderRefused
+from p2pledger.portal.notices.smtp import DeliveryUnconfirmed, MailLetter, MailServer, ReaderRefused
 from p2pledger.primitives.ids import Height
 
 _log = structlog.get_logger()
 SWEEP_S = 3600.0
-"""So often all logs are measured, in case a feed has left something out."""
+"""How often all logs are checked, in case the feed missed an event."""
 RETRY_FIRST_S, RETRY_MOST_S = 1.0, 60.0
 REFUSED_RETRY_S = 900.0
-"""For one reader. No refusal is final: a server that is set up wrongly refuses everybody."""
+"""How long to wait before retrying a notice that the mail server refused or did not confirm.
+
+No refusal is treated as final, because a misconfigured server refuses everybody.
+"""
 
 AccessFeed = Callable[[Cursor], AbstractAsyncContextManager[AsyncIterator[Notice]]]
 
 
 async def log_length(ledger: LedgerClient, pid: bytes) -> int:
-    """How many lines a patient's log has now, as the node says."""
+    """Return the number of lines in a patient's access log, according to the node and without a proof."""
     head = await ledger.current(state_keys.log_head(pid))
     return 0 if head is None else decode_head(head).count
 
@@ -43,14 +47,14 @@ async def log_length(ledger: LedgerClient, pid: bytes) -> int:
 @dataclass(slots=True)
 class _Due:
     line: int = 0
-    """The log has at least so many, whatever a node that lags may say."""
+    """The log is known to have at least this many lines, even if a lagging node reports fewer."""
     not_before: float = 0.0
-    """By trio's clock."""
+    """The earliest time for the next attempt, on trio's clock."""
 
 
 @dataclass(eq=False)
 class NoticeSender:
-    """The first access is told at once; all within the next `bundle_s` make one more notice, at its end."""
+    """Reports the first access at once, and all others within `bundle_s` in one more notice after that time."""
 
     ledger: LedgerClient
     feed: AccessFeed
@@ -60,15 +64,17 @@ class NoticeSender:
     bundle_s: float
     _due: dict[bytes, _Due] = field(default_factory=dict)
     _woken: trio.Event = field(default_factory=trio.Event)
+    _unconfirmed: set[bytes] = field(default_factory=set)
+    """The patients whose last notice the mail server received but never confirmed."""
 
     def look_at(self, pid: bytes, line: int = 0) -> None:
-        """This patient may be owed a notice."""
+        """Schedule a check of whether this patient is due a notice."""
         waiting = self._due.get(pid, _Due(not_before=trio.current_time()))
         self._due[pid] = _Due(max(line, waiting.line), waiting.not_before)
         self._woken.set()
 
     async def run(self) -> None:
-        """Until it is cancelled; raises StoreError."""
+        """Send notices until cancelled. Raises StoreError."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._deliver)
             while True:
@@ -79,7 +85,10 @@ class NoticeSender:
                     await trio.sleep(5 * RETRY_FIRST_S)
 
     async def _follow(self) -> None:
-        """What was before the feed's start is in the logs' lengths, which are measured after that start is fixed."""
+        """Check all logs, and then follow the feed.
+
+        The feed's starting point is fixed before the logs are checked, so no access can fall between the two.
+        """
         start = Cursor(Height((await self.ledger.status()).executed + 1), 0)
         for pid, told in self.book.progress().items():
             if await log_length(self.ledger, pid) > told:
@@ -93,13 +102,16 @@ class NoticeSender:
     async def _deliver(self) -> None:
         wait_s = RETRY_FIRST_S
         while True:
-            pid = await self._next()
+            pid = await self._next_due()
             due = self._due.pop(pid)
             try:
-                again_s = await self._tell(pid, due.line)
+                again_s = await self._notify(pid, due.line)
                 wait_s = RETRY_FIRST_S
             except ReaderRefused as error:
                 _log.warning("notice_refused", cause=str(error))
+                again_s = REFUSED_RETRY_S
+            except DeliveryUnconfirmed as error:
+                _log.warning("notice_delayed", cause=str(error), waiting=len(self._due) + 1)
                 again_s = REFUSED_RETRY_S
             except FAULTS as error:
                 _log.warning("notice_delayed", cause=str(error), waiting=len(self._due) + 1)
@@ -109,8 +121,8 @@ class NoticeSender:
                 self.look_at(pid, due.line)
                 self._due[pid].not_before = trio.current_time() + again_s
 
-    async def _next(self) -> bytes:
-        """The patient who has waited longest, when their time has come."""
+    async def _next_due(self) -> bytes:
+        """Wait until a patient is due, and return the one who has waited longest."""
         while True:
             self._woken = trio.Event()
             pid = min(self._due, key=lambda one: self._due[one].not_before, default=None)
@@ -119,8 +131,8 @@ class NoticeSender:
             if pid is not None and self._due[pid].not_before <= trio.current_time():
                 return pid
 
-    async def _tell(self, pid: bytes, line: int) -> float | None:
-        """In how many seconds to look again; None if nothing is left."""
+    async def _notify(self, pid: bytes, line: int) -> float | None:
+        """Send a notice if one is due. Return the seconds until the next check, or None if none is needed."""
         known = self.book.get(pid)
         if known is None:
             return None
@@ -128,18 +140,36 @@ class NoticeSender:
             return self.bundle_s - since_s
         length = await log_length(self.ledger, pid)
         is_news = await self._have_others_asked(pid, known.told, length)
-        if self.book.get(pid) != known:  # switched off, or another address, while the node was asked
+        if self.book.get(pid) != known:  # The patient changed or removed the address while we queried the node.
             return 0.0
         if is_news:
-            await self.server.send(self.head.notice(known.address, known.language))
+            is_confirmed = await self._send(pid, self.head.notice(known.address, known.language))
             self.book.advance(pid, length, time())
-            _log.info("notice_sent")
+            if is_confirmed:
+                _log.info("notice_sent")
         elif length > known.told:
             self.book.advance(pid, length, known.mailed_s)
         return None if length >= line else 5 * RETRY_FIRST_S
 
+    async def _send(self, pid: bytes, letter: MailLetter) -> bool:
+        """Send a notice, and return whether the server confirmed it. Raise Unavailable if it should be retried.
+
+        An unconfirmed notice is retried only once, so that a server that never replies in time cannot flood a mailbox.
+        """
+        try:
+            await self.server.send(letter)
+        except DeliveryUnconfirmed as error:
+            if pid not in self._unconfirmed:
+                self._unconfirmed.add(pid)
+                raise
+            self._unconfirmed.remove(pid)
+            _log.warning("notice_unconfirmed", cause=str(error))
+            return False
+        self._unconfirmed.discard(pid)
+        return True
+
     async def _have_others_asked(self, pid: bytes, told: int, length: int) -> bool:
-        """Patients are not told of their own reading."""
+        """Check if any new line is somebody else's request. Patients' own reads need no notice."""
         for sequence in range(told + 1, length + 1):
             line = await self.ledger.current(state_keys.log_line(pid, sequence))
             if line is None or decode_line(line).basis != "owner":

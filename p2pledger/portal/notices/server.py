@@ -1,4 +1,4 @@
-"""The wishes over HTTP, for the server of the pages. GET gives a challenge, POST takes a signed wish."""
+"""The notice service's HTTP interface, which the portal calls. GET returns a challenge; POST takes a signed request."""
 
 from dataclasses import asdict
 
@@ -17,7 +17,11 @@ _log = structlog.get_logger()
 
 
 def notices_app(desk: WishDesk) -> Starlette:
-    """It limits patients and addresses. Visitors are limited where they are told apart, in `forwarding`."""
+    """Return the ASGI application.
+
+    The handler limits codes per patient and per address. Limits per visitor are in `relay`, which can tell visitors
+    apart.
+    """
 
     async def offer(_: Request) -> Response:
         told = {"organisation": desk.organisation.hex(), "challenge": desk.challenge().hex()}

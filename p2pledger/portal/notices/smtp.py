@@ -1,4 +1,7 @@
-"""Hands letters to the organisation's mail server. Its answers may name the reader, so errors do not quote them."""
+"""Submit e-mails to the organisation's mail server.
+
+The server's replies may name the recipient, so errors give only their codes.
+"""
 
 import re
 import smtplib
@@ -19,26 +22,36 @@ from p2pledger.primitives.errors import ConfigError, Unavailable
 Security = Literal["starttls", "tls", "none"]
 
 ADDRESS_CHARACTERS_MAX = 254
-"""RFC 5321."""
-SILENCE_S = 10.0
+"""The limit in RFC 5321."""
+SILENCE_S = 300.0
+"""How long to wait for the greeting and for the reply to a command (RFC 5321, section 4.5.3.2)."""
+ACCEPTANCE_S = 600.0
+"""How long to wait for the server to accept a message. Giving up earlier causes duplicates (section 4.5.3.2.6)."""
+QUIT_S = 2.0
+"""How long to wait for the reply to QUIT. The message is already accepted, so the reply does not matter."""
+_OK, _WILL_FORWARD = 250, 251
 _ATOM = r"[A-Za-z0-9#$&'*+/=?^_`{|}~-]+"
-"""Without % and !, by which some servers pass mail on."""
+"""The characters of a local part, except % and !, which some servers treat as routing instructions."""
 _LABEL = r"[A-Za-z0-9](?:[A-Za-z0-9-]{0,61}[A-Za-z0-9])?"
 _ADDRESS = re.compile(rf"{_ATOM}(?:\.{_ATOM})*@{_LABEL}(?:\.{_LABEL})+")
 
 
 class ReaderRefused(Unavailable):
-    """The server works, but takes no letter for this address."""
+    """The server works, but refuses this recipient or this message."""
+
+
+class DeliveryUnconfirmed(Unavailable):
+    """The server did not reply to the message in time, and may or may not deliver it."""
 
 
 def is_mail_address(text: str) -> bool:
-    """Whether it is one plain address in ASCII. `=?` would begin an encoded word, which can hide another."""
+    """Check for a single, plain ASCII address. `=?` is refused, as an encoded word could hide another address."""
     return len(text) <= ADDRESS_CHARACTERS_MAX and "=?" not in text and _ADDRESS.fullmatch(text) is not None
 
 
 @dataclass(frozen=True, slots=True)
 class MailLetter:
-    """Plain text for one reader."""
+    """A plain-text e-mail for one recipient."""
 
     reader: str = field(repr=False)
     language: str
@@ -48,7 +61,7 @@ class MailLetter:
 
 @dataclass(frozen=True, slots=True)
 class MailServer:
-    """Where letters go, and from whom they are. Raises ConfigError."""
+    """The mail server's settings and the sender's address. Raises ConfigError if they are invalid or insecure."""
 
     address: Address
     security: Security
@@ -61,17 +74,22 @@ class MailServer:
         if self.security == "none" and not self.address.is_loopback:
             raise ConfigError(f"mail server {self.address} is on another machine, so it needs starttls or tls")
         if not is_mail_address(self.sender):
-            raise ConfigError(f"the sender {self.sender!r} is not one plain e-mail address")
+            raise ConfigError(f"the sender {self.sender!r} is not a single, plain e-mail address")
         if self.login is not None and not "".join(self.login).isascii():
-            raise ConfigError("user and password for the mail server must be ASCII")
+            raise ConfigError("the user name and password for the mail server must be ASCII")
         try:
             self._tls()
         except OSError as error:
             raise ConfigError(f"{self.authorities} cannot be read as certificates: {error.strerror}") from error
 
     async def send(self, letter: MailLetter) -> None:
-        """The server has taken it when this returns. Raises ReaderRefused, Unavailable."""
-        await trio.to_thread.run_sync(self._send, letter)
+        """Send an e-mail and wait until the server accepts it, for as long as SMTP allows.
+
+        Raises ReaderRefused, DeliveryUnconfirmed or Unavailable. If the call is cancelled, the e-mail may still be
+        sent.
+        """
+        # The thread can wait for minutes, so it must neither delay a shutdown nor use up trio's shared thread pool.
+        await trio.to_thread.run_sync(self._send, letter, abandon_on_cancel=True, limiter=trio.CapacityLimiter(1))
 
     def _send(self, letter: MailLetter) -> None:
         try:
@@ -80,15 +98,35 @@ class MailServer:
                     server.starttls(context=self._tls())
                 if self.login is not None:
                     server.login(*self.login)
-                server.send_message(self._message(letter), self.sender, [letter.reader])
-                with suppress(OSError):  # it has the letter
+                self._transfer(server, letter)
+                with suppress(OSError):
+                    _set_timeout(server, QUIT_S)
                     server.quit()
-        except smtplib.SMTPRecipientsRefused as error:
-            raise ReaderRefused(f"the mail server refuses a reader: {error.recipients[letter.reader][0]}") from None
         except smtplib.SMTPDataError as error:
-            raise ReaderRefused(f"the mail server refuses a letter: {error.smtp_code}") from None
+            raise ReaderRefused(f"the mail server refused the message with code {error.smtp_code}") from None
         except OSError as error:
             raise Unavailable(f"mail server {self.address}: {_cause(error)}") from None
+
+    def _transfer(self, server: smtplib.SMTP, letter: MailLetter) -> None:
+        """Run the mail transaction step by step, because its last step has its own timeout."""
+        server.ehlo_or_helo_if_needed()
+        code, reply = server.mail(self.sender)
+        if code != _OK:
+            raise smtplib.SMTPSenderRefused(code, reply, self.sender)
+        code, _ = server.rcpt(letter.reader)
+        if code not in (_OK, _WILL_FORWARD):
+            raise ReaderRefused(f"the mail server refused the recipient with code {code}")
+        _set_timeout(server, ACCEPTANCE_S)
+        try:
+            code, reply = server.data(self._message(letter).as_bytes())
+        except smtplib.SMTPServerDisconnected as error:
+            if _is_timeout(error):
+                raise DeliveryUnconfirmed(
+                    f"mail server {self.address} did not confirm a message within {ACCEPTANCE_S:g} s"
+                ) from None
+            raise
+        if code != _OK:
+            raise smtplib.SMTPDataError(code, reply)
 
     def _connected(self) -> smtplib.SMTP:
         host, port = self.address
@@ -116,11 +154,23 @@ class MailServer:
         return message
 
 
+def _set_timeout(server: smtplib.SMTP, timeout_s: float) -> None:
+    if server.sock is not None:
+        server.sock.settimeout(timeout_s)
+
+
+def _is_timeout(error: OSError) -> bool:
+    """Check for a timeout, which smtplib reports as a lost connection."""
+    return isinstance(error, TimeoutError) or isinstance(error.__context__, TimeoutError)
+
+
 def _cause(error: OSError) -> str:
+    if _is_timeout(error):
+        return "timed out waiting for a reply"
     match error:
         case smtplib.SMTPAuthenticationError():
-            return f"it refuses user or password: {error.smtp_code}"
+            return f"it refused the user or password with code {error.smtp_code}"
         case smtplib.SMTPResponseException():
-            return f"it answers {error.smtp_code}"
+            return f"it replied with code {error.smtp_code}"
         case _:
             return error.strerror or str(error)

@@ -9,7 +9,7 @@ from email import message_from_bytes, policy
 from email.message import EmailMessage
 from pathlib import Path
 from queue import Queue
-from threading import Thread
+from threading import Event, Thread
 from typing import Any
 
 from aiosmtpd.smtp import SMTP, AuthResult
@@ -27,6 +27,9 @@ class Mailbox:
 
     def __init__(self, loop: asyncio.AbstractEventLoop, security: str, folder: Path) -> None:
         self.letters: Queue[EmailMessage] = Queue()
+        self.accepting = Event()
+        """While this is clear, the server keeps each message but withholds its reply."""
+        self.accepting.set()
         self.address = Address("127.0.0.1", 0)
         self.certificate = folder / "mail.pem"
         self.certificate.write_bytes(own_certificate())
@@ -84,6 +87,7 @@ class Mailbox:
         if envelope.rcpt_tos != [letter["To"]]:
             return "554 the envelope names others than the letter"
         self.letters.put(letter)
+        await asyncio.to_thread(self.accepting.wait)
         return "250 OK"
 
 
@@ -97,6 +101,7 @@ def running_mailbox(security: str, folder: Path) -> Iterator[Mailbox]:
     try:
         yield mailbox
     finally:
+        mailbox.accepting.set()
         mailbox.stop()
         asyncio.run_coroutine_threadsafe(_sessions_end(), loop).result(PATIENCE_S)
         loop.call_soon_threadsafe(loop.stop)

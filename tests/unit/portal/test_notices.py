@@ -65,7 +65,7 @@ async def test_nothing_goes_to_a_server_that_is_not_as_agreed(
 async def test_a_refusal_does_not_name_the_reader(tmp_path: Path) -> None:
     with running_mailbox("none", tmp_path) as mailbox, pytest.raises(ReaderRefused, match="550") as error:
         await server_of(mailbox, "none").send(HEAD.notice(UNKNOWN, "en"))
-    assert UNKNOWN not in str(error.value) and error.value.__suppress_context__
+    assert UNKNOWN not in str(error.value) and error.value.__context__ is None
 
 
 def test_addresses_leave_this_machine_only_encrypted() -> None:
