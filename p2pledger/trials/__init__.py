@@ -1,1 +1,1 @@
-"""Clinical trials from their design to their report: the papers of a study, and what the chain says of it."""
+"""Clinical trials: commit to a study's design, data and analyses on the chain, and verify its report against them."""

@@ -1,4 +1,7 @@
-"""What the chain says of a study, as a file with its proofs: it verifies with nothing but the chain's id."""
+"""Fetch a study's history from the chain with proofs, and save it in a file that can be verified offline.
+
+The verifier needs to trust only the chain id.
+"""
 
 import json
 from collections.abc import Callable
@@ -33,18 +36,18 @@ T = TypeVar("T")
 
 
 class StudyEvidence(Record, frozen=True):
-    """The exact parts, as nodes answered them."""
+    """The proofs of a study's history, exactly as the nodes sent them."""
 
     genesis: bytes
     study: Bytes16
     passages: tuple[Passage, ...]
     values: tuple[StateReply, ...]
-    """The study itself, its versions, cuts and analyses."""
+    """The study itself, followed by its design versions, data cuts and analyses."""
 
 
 @dataclass(frozen=True, slots=True)
 class StudyHistory:
-    """All that a sponsor has ever told the chain about a study, up to a moment."""
+    """Everything that the sponsor had committed for a study by the time `proven_ms`."""
 
     chain: ChainId
     identifier: Bytes16
@@ -56,17 +59,19 @@ class StudyHistory:
 
 
 async def ask_history(ledger: LedgerClient, study: bytes) -> StudyEvidence:
-    """Ask for everything with its proof; raises Rejected(E_NOT_FOUND) for an unknown study."""
+    """Fetch a study's whole history with proofs. Raise Rejected(E_NOT_FOUND) if the study is unknown."""
     first = await ledger.proven(state_keys.study(study))
     if first.value is None:
-        raise Rejected(Code.E_NOT_FOUND, f"the last checkpoint has no study {study.hex()}; try again in a minute")
+        raise Rejected(
+            Code.E_NOT_FOUND, f"the last checkpoint has no study {study.hex()}; if it is new, try again in a minute"
+        )
     values = [first, *[await ledger.proven(key) for key in _keys(study, decode_study(first.value))]]
     passages = max((ledger.epochs.passages_to(one.anchor) for one in values), key=len)
     return StudyEvidence(encode(ledger.founding.signed), Bytes16(study), passages, tuple(values))
 
 
 def _keys(study: bytes, found: Study) -> list[bytes]:
-    """Of everything that the study's own value counts."""
+    """Return the state keys of all design versions, data cuts and analyses of a study."""
     parts = (
         (state_keys.study_version, found.versions),
         (state_keys.data_cut, found.cuts),
@@ -76,18 +81,21 @@ def _keys(study: bytes, found: Study) -> list[bytes]:
 
 
 def write_history(evidence: StudyEvidence) -> str:
-    """The file."""
+    """Return the text of `chain.json`."""
     chain = Founding(parse_genesis(evidence.genesis)).chain
     parts = {"format": FORMAT, "chain": chain.hex(), "study": evidence.study.hex(), "proofs": encode(evidence).hex()}
     return json.dumps(parts, indent=1) + "\n"
 
 
 def read_history(text: str) -> StudyHistory:
-    """What a file proves; raises ProofError naming the step. Compare `chain` with the consortium's."""
+    """Verify the text of `chain.json` and return the history. Raise ProofError, naming the step that failed.
+
+    The caller must still check that the history's `chain` is the consortium's chain id.
+    """
     try:
-        parts = read_json(text, "a study's history")
+        parts = read_json(text, "a study history")
         if not isinstance(parts, dict) or parts.get("format") != FORMAT:
-            raise ProofError(f"text: not a study's history of format {FORMAT}")
+            raise ProofError(f"text: not a study history in the format {FORMAT}")
         evidence = decode(StudyEvidence, bytes.fromhex(str(parts.get("proofs"))), HISTORY_BYTES_MAX)
         founding = Founding(parse_genesis(evidence.genesis))
     except (InvalidInput, ValueError) as error:
@@ -99,14 +107,14 @@ def read_history(text: str) -> StudyHistory:
 
 
 def check_study(evidence: StudyEvidence, charters: Charters) -> StudyHistory:
-    """What its values prove to whoever trusts these members; raises ProofError."""
+    """Verify the evidence against trusted epoch configurations and return the history. Raises ProofError."""
     if not evidence.values:
-        raise ProofError("state proof: there is none")
+        raise ProofError("state proof: the file contains none")
     study_key = state_keys.study(evidence.study)
     study = _read(decode_study, _proven(evidence.values[0], study_key, charters)[1])
     expected = _keys(evidence.study, study)
     if len(evidence.values) != len(expected) + 1:
-        raise ProofError(f"state proof: {len(evidence.values) - 1} parts of a study that has {len(expected)}")
+        raise ProofError(f"state proof: the study has {len(expected)} parts, but {len(evidence.values) - 1} are proven")
     found = [_proven(reply, key, charters) for reply, key in zip(evidence.values[1:], expected, strict=True)]
     data = [value for _, value in found]
     cuts, runs = study.versions, study.versions + study.cuts
@@ -125,7 +133,7 @@ def _proven(reply: StateReply, key: bytes, charters: Charters) -> tuple[Millis, 
     header = check_final(reply.anchor, charters)
     check_value(reply.proof, key, reply.value, state_root_at(header, reply.height))
     if reply.value is None:
-        raise ProofError("state proof: the chain has no such part")
+        raise ProofError("state proof: a part of the study is not on the chain")
     return header.time_ms, reply.value
 
 

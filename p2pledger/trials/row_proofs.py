@@ -1,4 +1,4 @@
-"""Some participants' rows of a data cut, each with its proof, and nothing of anybody else's (F-51)."""
+"""Prove that some participants' rows are in a data cut, without disclosing anybody else's."""
 
 import json
 from collections.abc import Collection
@@ -18,13 +18,18 @@ class _ProvenRow(msgspec.Struct):
     place: int
     salt: bytes
     path: list[bytes]
+    row_format: int = 1
+    """Copied from the cut's own file, which the sponsor may keep private. Release 0.2.0 did not write it."""
 
 
 def show_rows(folder: StudyFolder, number: int, participants: Collection[str]) -> set[str]:
-    """Write their rows of a cut, in place of those shown before; who of them has any. Raises InvalidInput."""
+    """Write these participants' rows with proofs to `rows-N.json`, replacing any earlier selection.
+
+    Returns the participants who have rows in the cut. Raises InvalidInput.
+    """
     rows = folder.rows(number)
     if rows is None:
-        raise InvalidInput(f"papers/cut-{number}.jsonl is not here: only who has all rows can prove some")
+        raise InvalidInput(f"papers/cut-{number}.jsonl is missing, and all rows are needed to prove some of them")
     paper = folder.cut(number)
     leaves, chosen = Leaves(paper.salt), {}
     beginnings = tuple(b"[" + canonical(one) + b"," for one in participants)
@@ -34,25 +39,37 @@ def show_rows(folder: StudyFolder, number: int, participants: Collection[str]) -
             chosen[place] = row
     tree = merkle.Tree(leaves.hashes)
     if tree.root != paper.root:
-        raise InvalidInput(f"papers/cut-{number}.jsonl was changed after the cut")
+        raise InvalidInput(f"papers/cut-{number}.jsonl was changed after the cut; restore it from a backup")
     proven = [
-        _ProvenRow(row.decode(), place, leaves.salt(place), list(tree.path(place))) for place, row in chosen.items()
+        _ProvenRow(row.decode(), place, leaves.salt(place), list(tree.path(place)), paper.row_format)
+        for place, row in chosen.items()
     ]
     put_private(folder.papers / f"rows-{number}.json", msgspec.json.encode(proven))
     return {json.loads(row)[0] for row in chosen.values()}
 
 
 def shown_rows(folder: StudyFolder, number: int, cut: DataCut) -> list[bytes]:
-    """Those that a folder proves to be in a cut; raises ProofError."""
+    """Return the rows in `rows-N.json`, after checking their proofs against the cut. Raises ProofError."""
+    proven = _read_proofs(folder, number)
+    for one in proven:
+        leaf = merkle.leaf_hash(one.salt + one.row.encode())
+        if len(one.salt) != 32 or merkle.root_from_path(leaf, one.place, cut.rows, one.path) != cut.root:
+            raise ProofError(f"data cut {number}: row {one.place + 1} does not match the commitment on the chain")
+    return [one.row.encode() for one in {one.place: one for one in proven}.values()]
+
+
+def is_legacy_cut(folder: StudyFolder, number: int) -> bool:
+    """Check if the folder says that release 0.2.0 made a cut. Return False if it has no file about that cut."""
+    if (folder.papers / f"cut-{number}.json").exists():
+        return folder.cut(number).row_format == 1
+    return any(one.row_format == 1 for one in _read_proofs(folder, number))
+
+
+def _read_proofs(folder: StudyFolder, number: int) -> list[_ProvenRow]:
     name = f"papers/rows-{number}.json"
     if not (folder.root / name).exists():
         return []
     try:
-        proven = msgspec.json.decode(folder.text(name, RUN_CHARACTERS_MAX), type=list[_ProvenRow])
+        return msgspec.json.decode(folder.text(name, RUN_CHARACTERS_MAX), type=list[_ProvenRow])
     except (msgspec.MsgspecError, RecursionError) as error:
         raise ProofError(f"data cut {number}: {name}: {error}") from error
-    for one in proven:
-        leaf = merkle.leaf_hash(one.salt + one.row.encode())
-        if len(one.salt) != 32 or merkle.root_from_path(leaf, one.place, cut.rows, one.path) != cut.root:
-            raise ProofError(f"data cut {number}: row {one.place + 1} is not the one that the chain was told of")
-    return [one.row.encode() for one in proven]

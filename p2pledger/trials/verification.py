@@ -1,28 +1,29 @@
-"""From the chain to the published number: every step that a study's folder shows, checked offline (F-53)."""
+"""Verify a report offline, step by step from the chain to each published result, using the study's folder."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from hashlib import sha256
 from pathlib import Path
 
 from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import InvalidInput, ProofError
-from p2pledger.trials.design import DesignPaper, canonical, check_design, document_hash
+from p2pledger.trials.design import DesignPaper, check_design, document_hash
+from p2pledger.trials.equivalence import matching_name, means_the_same
+from p2pledger.trials.exports.legacy import ODM_GAPS, is_legacy_odm_row
 from p2pledger.trials.history import HISTORY_BYTES_MAX, StudyHistory, read_history
-from p2pledger.trials.report_check import ReportedOutcome, ReportFinding, read_report, switches
-from p2pledger.trials.row_proofs import shown_rows
-from p2pledger.trials.rows import read_rows_of
+from p2pledger.trials.report_check import ReportedOutcome, ReportFinding, read_report, switches, unchecked_members
+from p2pledger.trials.row_proofs import is_legacy_cut, shown_rows
+from p2pledger.trials.sources import AnalysedCuts, SourceMatch
 from p2pledger.trials.study_folder import Leaves, RunPaper, StudyFolder, code_hash
 
 
 @dataclass(frozen=True, slots=True)
 class StudyOriginals:
-    """What a reader has besides the papers, and wants to find behind the report."""
+    """Original files that the verifier has, and wants to check against the commitments."""
 
     sources: Sequence[Path] = ()
-    """Exports of records, whole or in part."""
+    """Exports of the data, complete or partial."""
     participant: str | None = None
-    """Their column that says whose a row is."""
+    """The column of the sources that identifies the participant."""
     code: Sequence[Path] = ()
     environment: Path | None = None
     documents: Sequence[Path] = ()
@@ -31,27 +32,32 @@ class StudyOriginals:
 
 @dataclass(frozen=True, slots=True)
 class StudyVerdict:
-    """What the papers prove, and what a reader should know."""
+    """The result of verifying a report: what was proven, and what a reader should know."""
 
     history: StudyHistory
     findings: tuple[ReportFinding, ...]
     analyses: int
-    """Whose results are in the report, unchanged."""
+    """The number of analyses whose results are in the report."""
     unseen: tuple[int, ...]
-    """Data cuts behind them whose rows the folder does not show."""
+    """The data cuts behind the report whose complete rows are not in the folder."""
     traced: tuple[str, ...]
-    """Where each of the originals was found."""
+    """For each of the originals, a sentence that says where it was found."""
+    legacy_cuts: tuple[int, ...] = ()
+    """The data cuts behind the report that release 0.2.0 made. They commit to less of an export than newer ones."""
+    legacy_designs: tuple[int, ...] = ()
+    """The versions of the design in the format of release 0.2.0, which commits only to documents and outcomes."""
 
     @property
     def is_as_said(self) -> bool:
+        """True if no finding is an outcome switch."""
         return not any(one.is_switch for one in self.findings)
 
 
 def verify_study(folder: StudyFolder, report: str, originals: StudyOriginals | None = None) -> StudyVerdict:
-    """Check a report with the papers of its study.
+    """Verify the text of a report against the files in its study's folder.
 
-    Raises ProofError that names the step which fails: chain, design, outcome, analysis, data, source; InvalidInput for
-    files that are missing or malformed.
+    Raises ProofError, naming the step that failed: chain, design, outcome, analysis, data or source. Raises
+    InvalidInput if a file is missing or malformed.
     """
     history = read_history(folder.text("papers/chain.json", 2 * HISTORY_BYTES_MAX))
     reported = read_report(report)
@@ -69,34 +75,28 @@ def verify_study(folder: StudyFolder, report: str, originals: StudyOriginals | N
         if (phase := history.cuts[(number := runs[one.analysis].cut) - 1].phase) != "enrolling"
     ]
     given = originals or StudyOriginals()
+    legacy_cuts = tuple(number for number in cuts if is_legacy_cut(folder, number))
+    analysed = AnalysedCuts(folder, {number: history.cuts[number - 1].cut for number in cuts}, legacy_cuts)
+    matches = [analysed.find(path, given.participant) for path in given.sources]
+    found += [*unchecked_members(report), *_legacy_gaps(analysed, matches)]
     traced = [
-        *(_trace_source(folder, history, cuts, path, given.participant) for path in given.sources),
+        *(match.describe() for match in matches),
         *_trace_programs(given, runs),
         *(_trace_document(path, designs) for path in given.documents),
     ]
-    return StudyVerdict(history, tuple(found), len(runs), unseen, tuple(traced))
+    legacy_designs = tuple(number for number, paper in enumerate(designs, start=1) if paper.details is None)
+    return StudyVerdict(history, tuple(found), len(runs), unseen, tuple(traced), legacy_cuts, legacy_designs)
 
 
-def _trace_source(
-    folder: StudyFolder, history: StudyHistory, cuts: Sequence[int], path: Path, column: str | None
-) -> str:
-    """Every row must be in one of these cuts, which are checked."""
-    left = {sha256(row.bytes).digest(): number for number, row in enumerate(read_rows_of(path, column), start=1)}
-    if not left:
-        raise InvalidInput(f"{path} has no rows")
-    found, count = set[int](), len(left)
-    for number in cuts:
-        for row in folder.rows(number) or shown_rows(folder, number, history.cuts[number - 1].cut):
-            if left.pop(sha256(row).digest(), None) is not None:
-                found.add(number)
-    if left:
-        raise ProofError(
-            f"source: {len(left)} of {counted(count, 'row')} of {path.name} "
-            "cannot be shown to be in the analysed data, the first "
-            f"is row {min(left.values())}: they were changed or left out, or their participants have withdrawn"
-        )
-    rows = f"the only row of {path.name} is" if count == 1 else f"all {count} rows of {path.name} are"
-    return f"{rows} in data cut {_listed(found)}"
+def _legacy_gaps(cuts: AnalysedCuts, matches: Sequence[SourceMatch]) -> list[ReportFinding]:
+    """Say what the cuts of release 0.2.0 fail to commit to, as far as their rows or the sources reveal the format."""
+    gaps = {(number, match.gaps) for match in matches if match.gaps for number in match.cuts}
+    # The rows are checked in every cut, because the folder's note of a cut's format is not on the chain.
+    gaps |= {(number, ODM_GAPS) for number in cuts.cuts if any(map(is_legacy_odm_row, cuts.rows(number)))}
+    return [
+        ReportFinding("not covered", "", f"data cut {number} was made by release 0.2.0 and does not commit to {what}")
+        for number, what in sorted(gaps)
+    ]
 
 
 def _trace_programs(given: StudyOriginals, runs: Mapping[int, RunPaper]) -> Iterator[str]:
@@ -108,7 +108,7 @@ def _trace_programs(given: StudyOriginals, runs: Mapping[int, RunPaper]) -> Iter
         if hashed:
             found = [number for number, run in runs.items() if getattr(run, part) == hashed]
             if not found:
-                raise ProofError(f"analysis: none behind the report was run with this {part}")
+                raise ProofError(f"analysis: none of the reported analyses was run with this {part}")
             yield f"the {part} is that of analysis {_listed(found)}"
 
 
@@ -133,31 +133,33 @@ def _design(folder: StudyFolder, history: StudyHistory, number: int) -> DesignPa
     for part in ("reason", "approval"):
         shown = getattr(paper, part)
         if shown is not None and paper.commitment(part, shown) != getattr(history.versions[number - 1], part):
-            raise ProofError(f"design {number}: its {part} is not what the chain was told")
+            raise ProofError(f"design {number}: its {part} does not match the commitment on the chain")
     return paper
 
 
 def _run(folder: StudyFolder, history: StudyHistory, number: int) -> RunPaper:
     if number > len(history.runs):
-        raise ProofError(f"analysis {number}: the chain has {len(history.runs)} of this study")
+        raise ProofError(
+            f"analysis {number}: the chain has {counted(len(history.runs), 'analysis', 'analyses')} of this study"
+        )
     paper, run = folder.run(number), history.runs[number - 1].run
     said = (paper.cut, paper.code, paper.environment, paper.committed)
     if said != (run.cut, run.code.hex(), run.environment.hex(), run.output):
-        raise ProofError(f"analysis {number}: its paper is not what the chain was told")
+        raise ProofError(f"analysis {number}: its files in papers/ do not match the commitment on the chain")
     return paper
 
 
 def _check_result(one: ReportedOutcome, runs: Mapping[int, RunPaper]) -> None:
     output = runs[one.analysis].output
-    name = one.outcome.name
+    name = matching_name(one.outcome.name, output if isinstance(output, dict) else ())
     if not isinstance(output, dict) or name not in output:
         raise ProofError(f"outcome {name!r}: analysis {one.analysis} has no result for it")
-    if canonical(output[name]) != canonical(one.result):
-        raise ProofError(f"outcome {name!r}: the report has another result than analysis {one.analysis}")
+    if not means_the_same(output[name], one.result):
+        raise ProofError(f"outcome {name!r}: the reported result differs from that of analysis {one.analysis}")
 
 
 def _check_cut(folder: StudyFolder, history: StudyHistory, number: int) -> bool:
-    """Whether its rows are there; raises ProofError where they are others than the chain was told."""
+    """Check a cut's rows against the chain, and return whether the folder has all of them. Raises ProofError."""
     shown_rows(folder, number, history.cuts[number - 1].cut)
     rows = folder.rows(number)
     if rows is None:
@@ -169,12 +171,12 @@ def _check_cut(folder: StudyFolder, history: StudyHistory, number: int) -> bool:
     if (leaves.root, leaves.count) != (cut.root, cut.rows):
         raise ProofError(
             f"data cut {number}: "
-            f"its {counted(leaves.count, 'row is not the one', 'rows are not those')} that the chain was told of"
+            f"its {counted(leaves.count, 'row does', 'rows do')} not match the commitment on the chain"
         )
     return True
 
 
 def require_chain(history: StudyHistory, chain: bytes) -> None:
-    """Raises InvalidInput where the papers are of another consortium."""
+    """Raise InvalidInput if the study is on a different chain."""
     if history.chain != chain:
         raise InvalidInput(f"the study is on chain {history.chain.hex()}, not on {chain.hex()}")

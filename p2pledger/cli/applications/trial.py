@@ -1,4 +1,4 @@
-"""`p2pledger trial`: a study says what it will measure, and later anybody checks that it did."""
+"""`p2pledger trial`: commit to a clinical trial's design, data and analyses, and verify its report."""
 
 import secrets
 from pathlib import Path
@@ -37,21 +37,21 @@ def trial() -> None:
 @STUDY
 @with_connection
 def register(connection: Connection, folder: Path) -> None:
-    """Register the study in STUDY, before its first participant."""
+    """Register the design in STUDY/study.json. Do this before enrolling the first participant."""
     from p2pledger.health.trials import StudyRegister
     from p2pledger.primitives.ids import Bytes16
 
     study, paper = _begun(connection, _folder(folder))
     _submit(connection, StudyRegister(Bytes16(study), paper.committed(study)))
     connection.session.show({"study": study, "outcomes": len(paper.outcomes)})
-    say(f"participants consent to it with: consent grant --actor group:{study.hex()} --purpose CLINTRCH …")
+    say(f"participants consent to this study with: consent grant --actor group:{study.hex()} --purpose CLINTRCH …")
 
 
 def _begun(connection: Connection, files: "StudyFolder") -> "tuple[bytes, DesignPaper]":
-    """Id and design of a new study, kept before the chain has them.
+    """Return the id and design of a new study, after saving both in its folder.
 
-    Where an attempt failed, the same ones, so that the study is not there twice should the first one still arrive;
-    others where study.json has changed since. Raises InvalidInput for a study that is registered.
+    After a failed attempt, reuse the same id and design unless study.json has changed. That way the study is not
+    registered twice if the first transaction still arrives. Raises InvalidInput if the study is already registered.
     """
     from p2pledger.trials.design import read_design
 
@@ -59,7 +59,7 @@ def _begun(connection: Connection, files: "StudyFolder") -> "tuple[bytes, Design
     study, paper = secrets.token_bytes(16), read_design(files.root, text, secrets.token_bytes(32))
     if (files.papers / "study.id").exists():
         if _known(connection, files.study) is not None:
-            raise InvalidInput(f"{files.root} is registered: 'trial amend' changes its design")
+            raise InvalidInput(f"{files.root} is already registered; use 'trial amend' to change its design")
         before = files.design(1)
         if read_design(files.root, text, bytes.fromhex(before.salt)) == before:
             study, paper = files.study, before
@@ -69,11 +69,11 @@ def _begun(connection: Connection, files: "StudyFolder") -> "tuple[bytes, Design
 
 @trial.command("amend")
 @STUDY
-@click.option("--reason", required=True, help="Why, in a sentence.")
-@click.option("--approval", type=FILE, required=True, help="The ethics committee's document.")
+@click.option("--reason", required=True, help="The reason for the amendment, in a sentence.")
+@click.option("--approval", type=FILE, required=True, help="The ethics committee's approval.")
 @with_connection
 def amend(connection: Connection, folder: Path, reason: str, approval: Path) -> None:
-    """Add the study.json of now as a new version of the design. The old ones stay."""
+    """Commit the current study.json as a new version of the design. Earlier versions stay on record."""
     from dataclasses import replace
 
     from p2pledger.health.trials import StudyAmend
@@ -82,15 +82,16 @@ def amend(connection: Connection, folder: Path, reason: str, approval: Path) -> 
 
     files = _folder(folder)
     number = _study(connection, files).versions + 1
-    # With the salt of the version before, what is unchanged is the same to everybody.
-    salt = bytes.fromhex(files.design(number - 1).salt)
-    paper = replace(
-        read_design(folder, files.text("study.json"), salt), reason=reason, approval=document_hash(approval)
-    )
+    # Reuse the salt, so that anybody can see on the chain which parts of the design are unchanged.
+    before = files.design(number - 1)
+    paper = read_design(folder, files.text("study.json"), bytes.fromhex(before.salt))
+    paper = replace(paper, reason=reason, approval=document_hash(approval))
+    if before.details is None and not paper.details and paper.title == before.title:
+        paper = replace(paper, details=None)  # A change of format alone would look like a change of the protocol.
     because, approved = paper.commitment("reason", reason), paper.commitment("approval", paper.approval)
     files.keep_design(number, paper)
     _submit(connection, StudyAmend(Bytes16(files.study), paper.committed(files.study), because, approved))
-    say(f"the design has {number} versions now")
+    say(f"the design now has {number} versions")
 
 
 @trial.command("advance")
@@ -98,28 +99,32 @@ def amend(connection: Connection, folder: Path, reason: str, approval: Path) -> 
 @click.argument("phase", type=click.Choice(PHASES))
 @with_connection
 def advance(connection: Connection, folder: Path, phase: Any) -> None:
-    """Enter the next PHASE: enrolling, then locked, unblinded, and reported, after which nothing changes."""
+    """Move the study to its next PHASE: enrolling, locked, unblinded, then reported, which is final."""
     from p2pledger.health.trials import StudyAdvance
     from p2pledger.primitives.ids import Bytes16
 
     _submit(connection, StudyAdvance(Bytes16(_folder(folder).study), phase))
-    say(f"the study is {phase}")
+    say(f"the study is now {phase}")
 
 
 @trial.command("cut")
 @STUDY
 @click.argument("data", type=FILE, nargs=-1, required=True)
-@click.option("--participant", help="The column that says whose a row is.")
+@click.option("--participant", help="The column that identifies the participant. [default: record_id, USUBJID, ...]")
 @click.option(
     "--consents",
     type=click.Path(exists=True, file_okay=False, path_type=Path),
-    help="Folder of consent cards, named PARTICIPANT.json: who has withdrawn is left out.",
+    help="A folder of consent cards named PARTICIPANT.json. Participants who have withdrawn are left out.",
 )
 @with_connection
 def cut(
     connection: Connection, folder: Path, data: tuple[Path, ...], participant: str | None, consents: Path | None
 ) -> None:
-    """Commit to the study's data of now, row by row. DATA: CSV, Dataset-JSON or ODM XML."""
+    """Commit to the study's current data, row by row.
+
+    DATA are exports in CSV, REDCap's JSON or XML, CDISC Dataset-JSON, or CDISC ODM 1.3 or 2.0. The cut is refused if a
+    file is incomplete, has no rows, or has a summary row such as "Total".
+    """
     from itertools import chain
 
     from p2pledger.health.trials import DataCut
@@ -146,25 +151,36 @@ def cut(
 
 @trial.command("analyse")
 @STUDY
-@click.option("--cut", "number", type=click.IntRange(min=1), required=True, help="The data that it was run on.")
-@click.option("--code", type=click.Path(exists=True, path_type=Path), multiple=True, required=True, help="Its files.")
-@click.option("--environment", type=FILE, required=True, help="What it ran with, like a lock file of packages.")
-@click.option("--results", "output_file", type=FILE, required=True, help="JSON: for each outcome its result.")
+@click.option("--cut", "number", type=click.IntRange(min=1), required=True, help="The data cut that was analysed.")
+@click.option(
+    "--code",
+    type=click.Path(exists=True, path_type=Path),
+    multiple=True,
+    required=True,
+    help="A file or folder of the analysis code; repeatable.",
+)
+@click.option(
+    "--environment", type=FILE, required=True, help="A description of the software environment, such as a lock file."
+)
+@click.option(
+    "--results", "output_file", type=FILE, required=True, help="A JSON object that maps outcome ids to results."
+)
 @with_connection
 def analyse(
     connection: Connection, folder: Path, number: int, code: tuple[Path, ...], environment: Path, output_file: Path
 ) -> None:
-    """Commit to an analysis: its program, what it ran with, its results."""
+    """Commit to an analysis: its code, its software environment and its results."""
     from p2pledger.health.trials import AnalysisRun
     from p2pledger.node.home.home import read_text
     from p2pledger.primitives.ids import Bytes16, Bytes32
-    from p2pledger.primitives.json_text import read_json
-    from p2pledger.trials.design import document_hash
+    from p2pledger.trials.design import document_hash, read_object
     from p2pledger.trials.study_folder import RUN_CHARACTERS_MAX, RunPaper, code_hash
 
     files = _folder(folder)
     run = _study(connection, files).analyses + 1
-    output = read_json(read_text(output_file, RUN_CHARACTERS_MAX), "an analysis' output")
+    output = read_object(read_text(output_file, RUN_CHARACTERS_MAX), "a results file", RUN_CHARACTERS_MAX)
+    if not output:
+        raise InvalidInput(f"{output_file} has no results; it must map outcome ids to their results")
     paper = RunPaper(number, code_hash(code), document_hash(environment), output, secrets.token_bytes(32))
     files.keep_run(run, paper)
     program, environment_hash = (Bytes32(bytes.fromhex(one)) for one in (paper.code, paper.environment))
@@ -174,10 +190,16 @@ def analyse(
 
 @trial.command("prove")
 @STUDY
-@click.option("--rows-of", "participants", multiple=True, metavar="PARTICIPANT", help="Prove these rows alone; repeat.")
+@click.option(
+    "--rows-of",
+    "participants",
+    multiple=True,
+    metavar="PARTICIPANT",
+    help="Also write proofs of this participant's rows; repeatable.",
+)
 @with_connection
 def prove(connection: Connection, folder: Path, participants: tuple[str, ...]) -> None:
-    """Write what the chain says of the study, with proofs, into STUDY: then anybody can verify it offline."""
+    """Save the study's history with proofs in STUDY, so that anybody can verify its report offline."""
     from p2pledger.storage.files import put_private
     from p2pledger.trials.row_proofs import show_rows
 
@@ -187,8 +209,8 @@ def prove(connection: Connection, folder: Path, participants: tuple[str, ...]) -
     if participants:
         shown = [show_rows(files, number, participants) for number in range(1, history.study.cuts + 1)]
         if absent := set(participants).difference(*shown):
-            raise InvalidInput(f"no data cut has a row of {min(absent)!r}")
-        say("papers/rows-*.json show their data. Keep papers/cut-* at home: those open everybody's")
+            raise InvalidInput(f"no data cut has any rows for participant {min(absent)!r}")
+        say("papers/rows-*.json contain these participants' data. Do not share papers/cut-*, which contain everybody's")
     _show(connection.session, history)
 
 
@@ -197,16 +219,30 @@ def prove(connection: Connection, folder: Path, participants: tuple[str, ...]) -
 @click.option(
     "--chain", "chain", type=Hex(32), metavar="HASH", help="The consortium's chain id. [default: shown, not checked]"
 )
-@click.option("--source", "sources", type=FILE, multiple=True, help="An export whose rows must be in the data; repeat.")
-@click.option("--participant", help="Its column that says whose a row is.")
-@click.option("--code", type=click.Path(path_type=Path), multiple=True, help="As given to 'analyse'.")
-@click.option("--environment", type=FILE, help="As given to 'analyse'.")
-@click.option("--document", "documents", type=FILE, multiple=True, help="A protocol, plan or approval; repeat.")
+@click.option(
+    "--source",
+    "sources",
+    type=FILE,
+    multiple=True,
+    help="An export whose rows must be in the analysed data; repeatable.",
+)
+@click.option("--participant", help="The column of --source that identifies the participant.")
+@click.option(
+    "--code", type=click.Path(path_type=Path), multiple=True, help="The analysis code, as passed to 'trial analyse'."
+)
+@click.option("--environment", type=FILE, help="The environment file, as passed to 'trial analyse'.")
+@click.option(
+    "--document",
+    "documents",
+    type=FILE,
+    multiple=True,
+    help="A protocol, analysis plan or approval to check; repeatable.",
+)
 @with_session
 def verify(session: CommandContext, report: Path, chain: bytes | None, **originals: Any) -> None:
-    """Check REPORT offline, with the papers in its folder: is it what the study said that it would do?
+    """Verify REPORT offline against the study's design, data and analyses, using the papers/ folder next to it.
 
-    Status 5: something is not as it was, or the report measures something else than was registered.
+    Exits with status 5 if something was changed after it was committed, or if the report departs from the design.
     """
     from p2pledger.trials.report_check import read_report
     from p2pledger.trials.verification import StudyOriginals, require_chain, verify_study
@@ -227,26 +263,42 @@ def _say_verdict(session: CommandContext, verdict: "StudyVerdict") -> None:
     say(f"chain {history.chain.hex()}, study {history.identifier.hex()}, as of {moment(history.proven_ms)}")
     say(
         f"registered {moment(history.versions[0].time_ms)}; "
-        f"{counted(verdict.analyses, 'analysis is the one', 'analyses are those')} that the chain knows"
+        f"{counted(verdict.analyses, 'reported analysis matches', 'reported analyses match')} the chain"
     )
     if others := history.study.analyses - verdict.analyses:
-        say(f"{counted(others, 'more analysis was run, and is', 'more analyses were run, and are')} not in the report")
+        say(f"{counted(others, 'other analysis was', 'other analyses were')} run but not reported")
     for line in verdict.traced:
         say(line)
     if verdict.unseen:
-        say(
-            f"the rows of data cut {', '.join(map(str, verdict.unseen))} are not all here: only those shown are checked"
-        )
+        say(f"this folder lacks the full data of cut {_listed(verdict.unseen)}; only rows with proofs were checked")
+    _say_legacy_limits(verdict)
     if history.study.phase != "reported":
-        say(f"the study is {history.study.phase}: its sponsor can still add to it")
+        say(f"the study is {history.study.phase}, so its sponsor can still add to it")
     if verdict.is_as_said:
-        say("the report says what the study had said that it would")
+        say("the report matches the registered design")
         return
-    say("the report measures something else than the study had said")
+    say("the report departs from the registered design")
     raise click.exceptions.Exit(UNPROVEN)
 
 
-# With the chain
+def _say_legacy_limits(verdict: "StudyVerdict") -> None:
+    """Say what the commitments made by release 0.2.0 do not cover."""
+    from p2pledger.trials.exports.legacy import DATASET_GAPS, ODM_GAPS
+
+    if verdict.legacy_cuts:
+        say(
+            f"data cut {_listed(verdict.legacy_cuts)} was made by release 0.2.0. It covers CSV rows in full, "
+            f"but it does not cover {ODM_GAPS}; nor {DATASET_GAPS}"
+        )
+    if verdict.legacy_designs:
+        say(
+            f"design {_listed(verdict.legacy_designs)} has the format of release 0.2.0. It covers the protocol, the "
+            "plan and the outcomes, but not the title or any additional members of study.json"
+        )
+
+
+def _listed(numbers: tuple[int, ...]) -> str:
+    return ", ".join(map(str, numbers))
 
 
 def _folder(folder: Path) -> "StudyFolder":
@@ -266,7 +318,7 @@ def _evidence(connection: Connection, files: "StudyFolder") -> "tuple[str, Study
 
 
 def _study(connection: Connection, files: "StudyFolder") -> "Study":
-    """How much there is of it now, as our node says."""
+    """Return the study's current state from our node, without a proof."""
     from p2pledger.health.trials import decode_study
 
     found = _known(connection, files.study)

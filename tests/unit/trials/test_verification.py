@@ -9,10 +9,11 @@ import pytest
 
 from p2pledger.health.trials import DataCut
 from p2pledger.primitives.errors import InvalidInput, ProofError
-from p2pledger.trials.design import document_hash
+from p2pledger.trials.design import DesignPaper, document_hash, read_design
+from p2pledger.trials.report_check import read_report, switches
 from p2pledger.trials.row_proofs import show_rows
-from p2pledger.trials.rows import read_rows_of
-from p2pledger.trials.study_folder import code_hash
+from p2pledger.trials.rows import Row, read_rows_of
+from p2pledger.trials.study_folder import StudyFolder, code_hash
 from p2pledger.trials.verification import StudyOriginals, StudyVerdict, verify_study
 from tests.unit.trials.sponsor import FALLS, PAIN, SLEEP, STUDY, Sponsor, report
 
@@ -80,21 +81,22 @@ def test_nothing_can_be_changed_afterwards(sponsor: Sponsor) -> None:
     """Neither a result, nor the output behind it, nor a row, nor the design, nor the chain's word."""
     finished(sponsor)
     better = {**PAIN, "result": {"difference": -21.2, "p": 0.03}}
-    with pytest.raises(ProofError, match="another result than analysis 1"):
+    with pytest.raises(ProofError, match="differs from that of analysis 1"):
         verify_study(sponsor.files, report(better, SLEEP))
     papers = sponsor.files.papers
     for name, old, new, step in (
         ("run-1-output.json", "-11.2", "-21.2", "analysis 1"),
         ("cut-1.jsonl", "40", "41", "data cut 1"),
         ("design-1.json", "12 weeks", "6 weeks", "design 1: outcome 'pain'"),
-        ("design-1.json", "Walking", "Walking", None),
+        ("design-1.json", "Walking", "Running", "design 1: protocol, title"),
+        ("design-1.json", '"details": {}', '"details": {"size": 80}', "design 1: protocol, title"),
+        ("design-1.json", "study-design/2", "study-design/1", "design 1: protocol"),
     ):
         text = (papers / name).read_text()
         assert old in text
         (papers / name).write_text(text.replace(old, new))
-        if step is not None:
-            with pytest.raises(ProofError, match=step):
-                verify_study(sponsor.files, report(PAIN, SLEEP))
+        with pytest.raises(ProofError, match=step):
+            verify_study(sponsor.files, report(PAIN, SLEEP))
         (papers / name).write_text(text)
     chain = json.loads((papers / "chain.json").read_text())
     for place in (len(chain["proofs"]) // 2, -20):
@@ -103,6 +105,50 @@ def test_nothing_can_be_changed_afterwards(sponsor: Sponsor) -> None:
         (papers / "chain.json").write_text(json.dumps({**chain, "proofs": "".join(digits)}))
         with pytest.raises(ProofError):
             verify_study(sponsor.files, report(PAIN, SLEEP))
+
+
+def test_a_report_is_compared_by_meaning(sponsor: Sponsor) -> None:
+    finished(sponsor)
+    typeset = {"id": "pain ", "role": "Primary", "time": "12\u00a0weeks", "result": {"p": 3e-2, "difference": "-11.20"}}
+    assert verify_study(sponsor.files, report({**PAIN, **typeset}, SLEEP)).findings == ()
+
+
+def test_additional_members_are_compared_or_said_to_be_unchecked(sponsor: Sponsor) -> None:
+    sponsor.amend({**PAIN, "unit": "mm"}, SLEEP)
+    finished(sponsor)
+    amended = ("amended", "pain")
+    assert kinds(verify_study(sponsor.files, report({**PAIN, "unit": "mm"}, SLEEP))) == [amended]
+    switched = verify_study(sponsor.files, report({**PAIN, "unit": "cm"}, SLEEP))
+    assert (switched.is_as_said, kinds(switched)) == (False, [amended, ("other measure", "pain")])
+    verdict = verify_study(sponsor.files, json.dumps({**json.loads(report(PAIN, {**SLEEP, "p": 0.01})), "size": 80}))
+    assert (verdict.is_as_said, kinds(verdict)) == (True, [amended, ("not covered", ""), ("not covered", "sleep")])
+
+
+def test_every_member_of_a_design_is_committed(sponsor: Sponsor) -> None:
+    outcome = {**PAIN, "unit": "mm"}
+    design = {"title": "Walking", "protocol": "protocol.pdf", "plan": "plan.pdf", "size": 80, "outcomes": [outcome]}
+    designs = [
+        design,
+        *({**design, name: "approval.pdf"} for name in design if name != "outcomes"),
+        *({**design, "outcomes": [{**outcome, name: "secondary"}]} for name in outcome),
+    ]
+    papers = [read_design(sponsor.files.root, json.dumps(one), b"s" * 32) for one in designs]
+    assert len({paper.committed(STUDY) for paper in papers}) == len(designs)
+    assert [DesignPaper.load(paper.dump()) for paper in papers] == papers
+    found = switches([("registered", papers[0]), ("unblinded", papers[4])], read_report(report(outcome)))
+    assert [(one.kind, one.detail) for one in found] == [("too late", "'size' was changed after unblinding")]
+
+
+@pytest.mark.parametrize(
+    ("given", "words"),
+    [([], "no rows"), ([Row("gone", {})], "has withdrawn"), ([Row("P1", {}), Row("P9", {})], "card")],
+)
+def test_a_refused_cut_leaves_no_rows_behind(tmp_path: Path, given: list[Row], words: str) -> None:
+    files = StudyFolder(tmp_path)
+    files.papers.mkdir()
+    with pytest.raises(InvalidInput, match=words):
+        files.commit_rows(1, given, frozenset({"gone"}), frozenset({"P1", "gone"}))
+    assert files.rows(1) is None
 
 
 def test_rows_may_stay_at_home(sponsor: Sponsor) -> None:
@@ -142,7 +188,9 @@ def test_a_source_record_is_followed_to_the_report_without_the_others(sponsor: S
         source.write_text(f"record_id,pain\n{rows}\n")
         return verify_study(files, report(PAIN, SLEEP), StudyOriginals([source]))
 
-    assert verdict("P3,7\nP1,40").traced == ("all 2 rows of site.csv are in data cut 2",)
+    assert verdict("P3,7\nP1,40").traced == ("all 2 rows of site.csv are in data cut 2 (along with 1 other row)",)
+    with pytest.raises(ProofError, match=r"1 of 2 rows .* starting with row 2"):
+        verdict("P1,40\nP1,40")
     assert kinds(verdict("P1,40")) == [("after lock", "pain"), ("after lock", "sleep")]
     assert show_rows(files, 2, ["P1", "P9"]) == {"P1"}
     for path in list(files.papers.glob("cut-*")):
@@ -167,7 +215,7 @@ def test_programs_and_documents_are_those_of_the_study(sponsor: Sponsor) -> None
         with pytest.raises(ProofError, match=r"analysis: none|design: no version"):
             verify_study(files, report(PAIN, SLEEP), wrong)
     files.keep_design(1, replace(files.design(1), approval=document_hash(other)))
-    with pytest.raises(ProofError, match="its approval is not"):
+    with pytest.raises(ProofError, match="its approval does not match"):
         verify_study(files, report(PAIN, SLEEP))
 
 
