@@ -95,7 +95,11 @@ def extract_bundle(data: bytes) -> list[Extracted]:
     Raises Rejected(E_FHIR_INVALID) naming the line, the entry and the rule: no text, not JSON, a key twice in one
     object, nested too deeply, too large, not a Bundle, no entries, an entry without a resource or a type.
     """
-    seen = _read_whole(data, "bundle")
+    return bundle_resources(read_whole(data, "bundle"))
+
+
+def bundle_resources(seen: list[Seen]) -> list[Extracted]:
+    """Return the resources of a file that `read_whole` has read, or refuse the file as `extract_bundle` does."""
     end = seen[-1] if seen else None
     if not isinstance(end, End) or any("entry" not in one.place for one in seen[:-1]):
         kind = f"a {end.resource_type}" if isinstance(end, Extracted) and len(seen) == 1 else "several things"
@@ -114,10 +118,11 @@ def extract_ndjson(data: bytes) -> list[Extracted]:
 
     Raises Rejected(E_FHIR_INVALID) naming the line and the rule.
     """
-    return [one for one in _read_whole(data, "file") if isinstance(one, Extracted)]
+    return [one for one in read_whole(data, "file") if isinstance(one, Extracted)]
 
 
-def _read_whole(data: bytes, what: str) -> list[Seen]:
+def read_whole(data: bytes, what: str) -> list[Seen]:
+    """Return everything in a file that is held in memory. `what` names the file in errors."""
     if len(data) > limits.FHIR_FILE_BYTES_MAX:
         _refuse(what, f"{len(data)} bytes, the limit is {limits.FHIR_FILE_BYTES_MAX}")
     try:

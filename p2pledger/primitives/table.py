@@ -67,7 +67,9 @@ def stream_rows(lines: Iterator[str], source: str, columns: Sequence[str]) -> It
     heading = next((cells for _, cells in rows if sum(map(bool, cells)) >= len(columns)), [])
     if not _places(heading, columns):
         raise InvalidInput(f"{source}: its first line must name the columns {', '.join(columns)}")
-    names = [*map(_name, heading)]
+    names = [_name(cell) or f"column {number}" for number, cell in enumerate(heading, start=1)]
+    if len(set(names)) < len(names):
+        raise InvalidInput(f"{source}: the header has the column {max(names, key=names.count)!r} twice; rename one")
     for line, cells in rows:
         if any(cells[len(names) :]):
             raise InvalidInput(f"{source}, line {line}: {len(cells)} values for {len(names)} columns")

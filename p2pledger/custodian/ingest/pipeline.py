@@ -70,6 +70,7 @@ class Taking:
             if name not in people:
                 charts.leave(name, "records about somebody who is not among the given patients")
         charts.leave_unnamed()
+        charts.leave_missing_pages()
 
     def _standing(self, patient: Patient, knows_versions: bool) -> ChartStanding:
         return ChartStanding(self._vault, patient.pid, self._origin, knows_versions=knows_versions)

@@ -6,8 +6,10 @@ that nobody holds. After a crash in between, `batch_operation` of the kept manif
 """
 
 import secrets
+import warnings
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
 from functools import cache, partial
@@ -15,15 +17,16 @@ from functools import cache, partial
 from p2pledger.client.encryption import new_key
 from p2pledger.client.plurals import counted
 from p2pledger.custodian.ingest.labelling import Judged, Judges
-from p2pledger.custodian.ingest.split_by_patient import Part
+from p2pledger.custodian.ingest.split_by_patient import OnLeftOut, Part, Reason
 from p2pledger.fhir.clinical_dates import clinical_date, months_of
 from p2pledger.fhir.compartments import class_of
 from p2pledger.fhir.identity import BY_BYTES, is_own, name_of, source_of
 from p2pledger.fhir.inheritance import Known
 from p2pledger.fhir.origins import Origins
+from p2pledger.fhir.paging import missing_pages
 from p2pledger.fhir.resources import organisation_references
-from p2pledger.fhir.spans import Extracted, extract_bundle, extract_ndjson
-from p2pledger.fhir.subjects import SEVERAL, UNKNOWN, People, Subjects, subjects_inside
+from p2pledger.fhir.spans import End, Extracted, LeftOut, Resource, Seen, bundle_resources, read_whole
+from p2pledger.fhir.subjects import SEVERAL, UNKNOWN, People, subjects_inside
 from p2pledger.health.key_release.deposits import DepositTable
 from p2pledger.health.key_release.policy import label_of
 from p2pledger.health.records.batches import CompartmentCount, RecordBatch
@@ -152,48 +155,138 @@ class Origin:
         return self.capsules.seal(key, ref, pid, self.custodian.organisation)
 
 
-def prepare_bundle(data: bytes, origin: Origin, patient: Patient, progress: Progress = silent) -> Prepared:
-    """A Bundle about one patient as one batch; every entry becomes a record, shared ones like Organization too.
+class LeftOutWarning(UserWarning):
+    """Part of the input did not become a record, and the caller passed no `on_left_out` to hear about it."""
 
-    The same bytes for the same patient give the same batch id, so that taking a file in twice ends in E_DUP.
-    Raises Rejected(E_FHIR_INVALID) naming the entry and the rule.
+
+@contextmanager
+def _reporting(on_left_out: OnLeftOut | None) -> Iterator[OnLeftOut]:
+    """Provide the caller's callback, or one that issues a single LeftOutWarning for each reason at the end."""
+    places: dict[str, list[str]] = {}
+    yield on_left_out or (lambda why, place: places.setdefault(why, []).append(place))
+    for why, found in places.items():
+        message = f"left out: {why}: {Reason(len(found), found[:1])}"
+        warnings.warn(message, LeftOutWarning, stacklevel=4)  # Point at the caller of prepare_*, past contextlib.
+
+
+def _check_complete(files: Mapping[str, Sequence[Seen]], on_left_out: OnLeftOut, allow_partial: bool) -> None:
+    """Report the entries that hold no record, and refuse a search of which pages are missing."""
+    everything = [(name, one) for name, seen in files.items() for one in seen]
+    for message in missing_pages([(name, one) for name, one in everything if isinstance(one, End)]):
+        if not allow_partial:
+            raise Rejected(
+                Code.E_FHIR_INVALID,
+                f"{message}. Pass the entries of all pages, or set allow_partial=True to ingest only these",
+            )
+        on_left_out("the other pages of a search", message)
+    for name, one in everything:
+        if isinstance(one, LeftOut):
+            on_left_out(one.reason, f"{name}, {one.place}")
+
+
+def prepare_bundle(
+    data: bytes,
+    origin: Origin,
+    patient: Patient,
+    progress: Progress = silent,
+    *,
+    allow_partial: bool = False,
+    on_left_out: OnLeftOut | None = None,
+) -> Prepared:
+    """Prepare one batch from a Bundle about one patient. Shared resources such as an Organization become records too.
+
+    The same bytes for the same patient give the same batch id, so ingesting a file twice ends in E_DUP.
+
+    A Bundle that is one page of a longer search result is refused unless `allow_partial` is set. An OperationOutcome,
+    in which a server may say that it withheld data, is not a record: it is passed to `on_left_out` with its place, or
+    else reported as a `LeftOutWarning`. Raises Rejected(E_FHIR_INVALID) naming the entry and the rule.
     """
-    items = extract_bundle(data)
+    seen = read_whole(data, "bundle")
+    items = bundle_resources(seen)
     _check_one_patient(items)
+    with _reporting(on_left_out) as report:
+        _check_complete({"the Bundle": seen}, report, allow_partial)
     return prepare_part(Part(items, Origins.of(items), sha256(data), True), origin, patient, progress)
 
 
 def prepare_ndjson(
-    files: Sequence[bytes], origin: Origin, find: Callable[[str], Patient | None], progress: Progress = silent
+    files: Sequence[bytes],
+    origin: Origin,
+    find: Callable[[str], Patient | None],
+    progress: Progress = silent,
+    *,
+    allow_partial: bool = False,
+    on_left_out: OnLeftOut | None = None,
 ) -> dict[str, Prepared]:
-    """Bulk export files as one batch per patient, by the patients' FHIR ids.
+    """Prepare one batch per patient from the files of a bulk export, and return the batches by FHIR patient id.
 
-    `find` names the pid and box key of a FHIR patient id, None for one who is not to be taken in. Resources about
-    nobody (organisations, practitioners, locations) or about a group belong to no patient's batch and are left out.
+    `find` returns the pid and box key for a FHIR patient id, or None to skip that patient. Resources that are about
+    no patient (organisations, practitioners, locations) or about a group belong in no batch. Whatever is left out is
+    reported, and a search with missing pages is refused, as in `prepare_bundle`.
+
     Raises Rejected(E_FHIR_INVALID) naming the file, the line and the rule.
     """
-    people, found = People(), list[tuple[Extracted, Subjects]]()
-    for number, data in enumerate(files):
-        try:
-            found += [(item, people.add(item.resource)) for item in extract_ndjson(data)]
-        except Rejected as error:
-            raise Rejected(error.code, f"file {number}, {error.detail}") from error
-    by_patient: dict[str, list[Extracted]] = {}
-    for item, subjects in found:
-        for about in sorted(people.who(subjects) - {SEVERAL}):
-            by_patient.setdefault(about, []).append(item)
-    origins = Origins.of([item for item, _ in found])
-    batches = {}
-    total = sum(len(items) for items in by_patient.values())
-    done = 0
-    for about, items in by_patient.items():
-        patient = find(about)
-        if patient is not None:
-            digest = sha256(b"\n".join(item.data for item in items))
-            batches[about] = prepare_part(Part(items, origins, digest, False), origin, patient)
-        done += len(items)
-        progress(done, total)
+    read = {f"file {number}": _read_file(data, f"file {number}") for number, data in enumerate(files)}
+    found = [item for name, seen in read.items() for item in _resources(name, seen)]
+    origins, batches, done = Origins.of(found), {}, 0
+    with _reporting(on_left_out) as report:
+        _check_complete(read, report, allow_partial)
+        by_patient = _group_by_patient(found, report)
+        total = sum(len(items) for items in by_patient.values())
+        for about, items in by_patient.items():
+            patient = find(about)
+            if patient is None:
+                for item in items:
+                    report("records about somebody who is not among the given patients", item.place)
+            else:
+                digest = sha256(b"\n".join(item.data for item in items))
+                batches[about] = prepare_part(Part(items, origins, digest, False), origin, patient)
+            done += len(items)
+            progress(done, total)
     return batches
+
+
+def _read_file(data: bytes, name: str) -> list[Seen]:
+    try:
+        return read_whole(data, "file")
+    except Rejected as error:
+        raise Rejected(error.code, f"{name}, {error.detail}") from error
+
+
+def _resources(name: str, seen: Sequence[Seen]) -> list[Extracted]:
+    """Return a file's resources, each with its enclosing Bundle, whose security labels apply to it."""
+    found: list[Extracted] = []
+    around: Resource = {}
+    for one in reversed(seen):  # A Bundle's End follows its entries.
+        if isinstance(one, End) and "entry" not in one.place:
+            around = one.head
+        elif isinstance(one, Extracted):
+            found.append(replace(one, around=around if "entry" in one.place else {}, place=f"{name}, {one.place}"))
+    return found[::-1]
+
+
+def _group_by_patient(items: Sequence[Extracted], on_left_out: OnLeftOut) -> dict[str, list[Extracted]]:
+    """Group resources by patient. Raises Rejected(E_FHIR_INVALID) if one contains another patient's record."""
+    people, subjects = People(), []
+    for item in items:
+        try:
+            subjects.append(people.add(item.resource, item.full_url))
+        except Rejected as error:
+            raise Rejected(error.code, f"{item.place}: {error.detail}") from error
+    by_patient: dict[str, list[Extracted]] = {}
+    for item, named in zip(items, subjects, strict=True):
+        patients = people.who(named) - {SEVERAL}
+        if not patients:
+            on_left_out(f"{item.resource_type} that is not about a single patient", item.place)
+            continue
+        for inner in subjects_inside(item.resource, item.full_url):
+            if people.who(inner) - patients:
+                raise Rejected(
+                    Code.E_FHIR_INVALID, f"{item.place}: it contains a record about somebody else, by {inner.element}"
+                )
+        for about in sorted(patients):
+            by_patient.setdefault(about, []).append(item)
+    return by_patient
 
 
 def _check_one_patient(items: Sequence[Extracted]) -> None:

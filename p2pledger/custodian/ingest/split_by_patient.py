@@ -8,18 +8,19 @@ import hashlib
 import json
 import re
 from array import array
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from io import BytesIO
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, TypeAlias
 
 from p2pledger.custodian.ingest.labelling import Judged
 from p2pledger.custodian.ingest.spool import OneByOne, Spool
 from p2pledger.fhir.clinical_dates import months_of
 from p2pledger.fhir.origins import Origins
+from p2pledger.fhir.paging import missing_pages
 from p2pledger.fhir.spans import End, Extracted, LeftOut, Resource, Seen, read
 from p2pledger.fhir.subjects import SEVERAL, People, Subjects, attached_to, subjects_inside
 from p2pledger.health.records.commitments import RecordRef
@@ -36,6 +37,9 @@ _PLACES_SHOWN = 3
 _JUDGED_TOGETHER_MAX = 100_000
 """Records of one chart that are judged together: what each refers to is in memory then."""
 _KEPT_BYTES_MAX = 2 * limits.FHIR_RESOURCE_BYTES_MAX
+
+OnLeftOut: TypeAlias = Callable[[str, str], object]
+"""A callback for each part of the input that does not become a record. It receives the reason and the place."""
 
 
 @dataclass(slots=True)
@@ -100,15 +104,15 @@ def _forget(why: str, place: str) -> None:
 class Charts:
     """What was read so far."""
 
-    def __init__(self, folder: Path | None = None, on_left_out: Callable[[str, str], object] = _forget) -> None:
+    def __init__(self, folder: Path | None = None, on_left_out: OnLeftOut = _forget) -> None:
         """`folder` is where the spool takes its room; by default where temporary files go.
 
         `on_left_out` is told of everything that is left out: why, and where it stands.
         """
         self._on_left_out = on_left_out
         self.left_out: dict[str, Reason] = {}
-        self._searches: list[tuple[str, End]] = []
-        """The pages of answers to searches, and in which files they stand."""
+        self._pages: list[tuple[str, End]] = []
+        """The Bundles that may be pages of a longer result, each with the name of its file."""
         self._spool = Spool(folder)
         self._around: list[Resource] = []
         self._people = People()
@@ -202,8 +206,8 @@ class Charts:
             case LeftOut():
                 self.leave_out(seen.reason, f"{name}, {seen.place}")
             case End():
-                if seen.head.get("type") == "searchset":
-                    self._searches.append((name, seen))
+                if "link" in seen.head or "total" in seen.head:
+                    self._pages.append((name, seen))
                 if "entry" not in seen.place:
                     self._around.append({name: seen.head.get(name) for name in ("meta", "link", "type")})
             case Extracted():
@@ -257,17 +261,13 @@ class Charts:
             reason.places.append(place)
 
     def missing_pages(self) -> Iterator[str]:
-        """What the answers to searches say about others that are not here."""
-        here = {end.link("self") for _, end in self._searches}
-        matches: Counter[Any] = Counter()
-        for _, end in self._searches:
-            matches[end.head.get("total")] += end.matches
-        for name, end in self._searches:
-            total, following = end.head.get("total"), end.link("next")
-            if following is not None and following not in here:
-                yield f"{name} is one page of a search, and the next page is not among these files"
-            elif isinstance(total, int) and matches[total] < total:
-                yield f"{name} is one page of a search: {matches[total]} of its {total} results are here"
+        """Yield a message for each Bundle that is one page of a search whose other pages were not read."""
+        return missing_pages(self._pages)
+
+    def leave_missing_pages(self) -> None:
+        """Count the pages of a search that were not read as left out."""
+        for message in self.missing_pages():
+            self.leave_out("the other pages of a search", message)
 
     # Charts
 

@@ -222,6 +222,7 @@ def _read(question: TakeIn) -> Charts:
     """Raises Rejected(E_FHIR_INVALID), also for records about others than the named patients, InvalidInput."""
     charts = Charts()
     charts.read_data(question.data, "request")
+    charts.leave_missing_pages()
     strangers = {*charts.patients} - {name for name, _ in question.patients}
     if strangers or not charts.patients or charts.left_out:
         reasons = "; ".join(f"{why}: {reason}" for why, reason in charts.left_out.items())

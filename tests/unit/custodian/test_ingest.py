@@ -373,6 +373,7 @@ def test_an_interrupted_batch_is_not_there_and_can_be_taken_in_again(tmp_path: P
 
 
 @pytest.mark.slow
+@pytest.mark.filterwarnings("ignore::p2pledger.custodian.ingest.seal.LeftOutWarning")
 def test_a_bulk_export_becomes_one_batch_for_each_patient() -> None:
     """Thirteen patients; organisations, locations and practitioners belong to nobody's batch."""
     known: dict[str, Patient] = {}
