@@ -1,4 +1,4 @@
-"""Writes signatures.json: which Ed25519 signatures hold at the edges of the curve, by either rule (docs/reference/formats.md).
+"""Write signatures.json: which Ed25519 signatures are valid at the edges of the curve, under either rule.
 
 Everything is made and judged in Python integers (`edwards`), so no library has a say in what is right. Run once:
 `python -m tests.vectors.generate_signatures`.
