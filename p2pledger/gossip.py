@@ -1,12 +1,12 @@
-"""How messages and batches reach every node over whatever links are up.
+"""Route messages to every node over whichever links are up, and pool the batches that wait to be ordered.
 
-In a full mesh each message crosses each link once. Where a link is missing, a message travels inside a `Relay`, signed
-by its origin's node key, and each receiver carries it on to those of its peers that have no live link to the origin.
+In a full mesh, each message crosses each link once. If a link is missing, the message is wrapped in a `Relay` signed
+with the origin's node key, and each receiver forwards it to those of its peers that have no link to the origin.
 
-Serials keep relays from going round in circles, so those of a later life must lie above those of an earlier one. A node
-reserves them on its disk: no clock orders its lives, and old relays could be replayed if a lower serial reset what
-receivers remember. If that disk was put back to an older copy, its peers hand the node its own highest relay, and it
-goes on above.
+Serial numbers stop relays from looping, so they must keep increasing across restarts. A node therefore reserves them on
+disk. Clocks cannot order its runs reliably, and if a lower serial reset what receivers remember, old relays could be
+replayed. If the node's disk is restored from a backup, its peers send it its own highest relay, and it continues above
+that.
 """
 
 from collections.abc import Iterable
@@ -23,64 +23,68 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import BatchId, ChainId, Height, NodeId
 
 SEEN_PER_ORIGIN = 8192
-"""Serials of relayed messages remembered per origin, against carrying one round in circles."""
+"""The number of relay serials remembered for each origin, to stop relays from looping."""
 SERIALS_EACH = 1 << 16
-"""Reserved at once: one write for minutes of votes. Whoever is shown a relay of its own goes on so far above it."""
+"""Serials reserved per write, enough for minutes of votes. A node shown a forgotten relay skips this far past it."""
 KEPT_BYTES_MAX = 4 * 1024
-"""The longest relay that is kept for its origin: votes are shorter, so fewer than SERIALS_EACH come after the last."""
+"""The largest relay kept to remind its origin. Votes are smaller, so fewer than SERIALS_EACH follow the
+last one kept.
+"""
 REMINDED_EACH = 16
-"""Serials for which a node is told once that it uses them again."""
+"""A node that reuses serials is reminded once for each run of this many."""
 
 
 class Transmission(Value, frozen=True):
-    """Send these bytes to each of these nodes, over direct links."""
+    """Bytes to send to each of these nodes over direct links."""
 
     nodes: tuple[NodeId, ...]
     body: bytes
 
 
 class Router:
-    """Knows the live links, ours and those that others tell us of."""
+    """Chooses direct or relayed routes, from our own live links and those that our peers report."""
 
     def __init__(self, chain: ChainId, key: SigningKey, members: Iterable[NodeId], serial: int) -> None:
-        """`serial`: the highest that an earlier life may have used."""
+        """`serial` is the highest relay serial that this node may have used before it started."""
         self._chain = chain
         self._key = key
         self.me = NodeId(key.public)
         self.members = frozenset(members) - {self.me}
         self.links: set[NodeId] = set()
         self.served: dict[NodeId, Height] = {}
-        """Observers that are linked to this node, and how far they say they are: they get answers, and nothing else."""
+        """The connected observers, with the heights that they report. They get replies, but no broadcasts."""
         self._is_carried = True
-        """Whether others carry this node's words on: they do so for members only."""
+        """Whether other nodes relay this node's messages, which they do only for members."""
         self._links_of: dict[NodeId, frozenset[NodeId]] = {}
         self._serial = self._reserved = serial
         self._seen: dict[NodeId, dict[int, int]] = {}
-        """Of each origin: serial -> a mark that tells one relay from another with the same serial."""
+        """For each origin, the serials seen, each with a fingerprint that tells two relays with one serial apart."""
         self._forgotten: dict[NodeId, int] = {}
-        """The highest serial of each origin that is no longer remembered; up to it nothing is carried again."""
+        """The highest serial of each origin that is no longer remembered. Nothing up to it is forwarded."""
         self._newest: dict[NodeId, Relay] = {}
-        """The highest relay of each origin, long ones aside."""
+        """The relay with the highest serial from each origin, apart from large ones."""
         self._reminded: dict[NodeId, int] = {}
-        """Where each origin was when it was last told that it uses serials again."""
+        """The run of serials for which each origin was last told that it is reusing them."""
         self.remembered_max = SEEN_PER_ORIGIN
 
     def follow(self, charter: Charter) -> None:
-        """Its epoch begins."""
+        """Switch to a new epoch's members."""
         nodes = frozenset(member.node for member in charter.validators.members)
         self.members, self._is_carried = nodes - {self.me}, self.me in nodes
 
     def link_up(self, node: NodeId) -> list[Transmission]:
+        """Add a link, tell all peers our links, and send the new peer its own highest relay."""
         self.links.add(node)
         return [*self._tell_links(), *self._remind(node)]
 
     def link_down(self, node: NodeId) -> list[Transmission]:
+        """Remove a link, and tell the remaining peers our links."""
         self.links.discard(node)
         self._links_of.pop(node, None)
         return self._tell_links()
 
     def learn_links(self, node: NodeId, links: LiveLinks) -> None:
-        """A direct peer says with whom it has live links."""
+        """Record which live links a direct peer has."""
         self._links_of[node] = frozenset(links.nodes)
 
     def _tell_links(self) -> list[Transmission]:
@@ -89,11 +93,11 @@ class Router:
 
     @property
     def reaches_all(self) -> bool:
-        """Whether there is a link to each member, so that nothing is relayed: a relay's serial is durable first."""
+        """Whether we have a link to every member. A broadcast then needs no relay, and so no durable serial."""
         return bool(self.links) and self.members <= self.links
 
     def broadcast(self, message: PeerMessage) -> list[Transmission]:
-        """To all members, relayed where a link is missing."""
+        """Return the transmissions that send a message to all members, as a relay if a link is missing."""
         if not self.links:
             return []
         body = encode(message)
@@ -102,7 +106,7 @@ class Router:
         return [Transmission(tuple(sorted(self.links)), body)]
 
     def send(self, node: NodeId, message: PeerMessage) -> list[Transmission]:
-        """To one member."""
+        """Return the transmissions that send a message to one node, as a relay if there is no link to it."""
         body = encode(message)
         if node in self.links or node in self.served:
             return [Transmission((node,), body)]
@@ -111,7 +115,7 @@ class Router:
         return [Transmission(tuple(sorted(self.links)), encode(self._relay(node, body)))]
 
     def reserve(self) -> int | None:
-        """What must be reserved before the relays made so far leave; None if that was done."""
+        """Return the serial to reserve durably before the pending relays are sent, or None if enough are reserved."""
         if self._serial <= self._reserved:
             return None
         self._reserved = self._serial + SERIALS_EACH
@@ -123,11 +127,14 @@ class Router:
         return Relay(self.me, destination, self._serial, body, signature)
 
     def on_relay(self, sender: NodeId, relay: Relay) -> tuple[bytes | None, list[Transmission]]:
-        """(the message inside if it is for us and new, what to send). Raises InvalidInput for a forged one."""
+        """Handle a relay. Return its message, if that is new and for us, and the transmissions that forward it.
+
+        Raise InvalidInput if the relay is forged.
+        """
         if relay.origin == self.me:
             self._recall(relay)
             return None, []
-        if relay.origin not in self.members:  # whoever carries it may be in another epoch
+        if relay.origin not in self.members:  # The relaying node may be in a different epoch.
             return None, []
         seen, mark = self._seen.setdefault(relay.origin, {}), int.from_bytes(relay.signature[:7], "big")
         if relay.serial in seen or relay.serial <= self._forgotten.get(relay.origin, -1):
@@ -148,10 +155,10 @@ class Router:
         if not verify(relay.origin, said, relay.signature):
             raise InvalidInput(f"relayed message is not signed by its origin {relay.origin.hex()}")
 
-    # Serials of an earlier life
+    # Serials used before a restart
 
     def _recall(self, relay: Relay) -> None:
-        """One of our own. If we know of none so high, go on above it. Raises InvalidInput for a forged one."""
+        """Skip past one of our own relays if its serial is higher than we remember. Raise InvalidInput if forged."""
         if relay.serial > self._serial:
             self._check(relay)
             self._serial = relay.serial + SERIALS_EACH
@@ -162,7 +169,7 @@ class Router:
             self._newest[relay.origin] = relay
 
     def _on_reused(self, relay: Relay) -> list[Transmission]:
-        """An old relay goes round, or its origin has forgotten which serials it used: tell it now and then."""
+        """Occasionally remind an origin of its highest serial. It has forgotten it, or an old relay is circulating."""
         place = relay.serial // REMINDED_EACH
         if self._reminded.get(relay.origin) == place:
             return []
@@ -171,7 +178,7 @@ class Router:
         return self._remind(relay.origin)
 
     def _remind(self, origin: NodeId) -> list[Transmission]:
-        """Hand a node its own highest relay."""
+        """Send a node its own highest relay."""
         newest = self._newest.get(origin)
         return [] if newest is None else self.send(origin, newest)
 
@@ -203,48 +210,48 @@ class PooledBatch:
     data: bytes
     held_since_ms: int
     came_ms: int | None = None
-    """When it came, by the wall clock; None where it was taken up from disk."""
+    """The wall-clock time at which the batch arrived, or None if it is our own or was loaded from disk."""
     is_own: bool = False
 
 
 @dataclass(slots=True)
 class BatchPool:
-    """Verified batches not yet in a committed block, in the order in which they came."""
+    """The verified batches that are not yet in a committed block, in order of arrival."""
 
     bytes_max: int = limits.POOL_BATCH_BYTES_MAX
     origins: int = 1
-    """How many nodes may fill it; each has an equal share, so that none keeps the others' batches out."""
+    """The number of nodes that may fill the pool. Each has an equal share, so none can crowd out the others."""
     batches: dict[BatchId, PooledBatch] = field(default_factory=dict)
     bytes_held: int = 0
     transactions: int = 0
     bytes_of: dict[NodeId, int] = field(default_factory=dict)
     halvings: dict[NodeId, int] = field(default_factory=dict)
-    """How many times an origin's share is halved, for junk (P23)."""
+    """How many times each origin's share has been halved as a penalty for junk (P23)."""
     changes: int = 0
-    """Counts what came and went: equal counts mean equal content."""
+    """A counter of additions and removals. If it is unchanged, so is the pool."""
 
     def is_full(self, origin: NodeId, coming: int = 0) -> bool:
-        """Whether another batch of the largest size would not fit beside this origin's, and `coming` bytes of it."""
+        """Tell whether an origin's share lacks room for a maximum-size batch, counting `coming` bytes on their way."""
         return self.bytes_of.get(origin, 0) + coming + limits.BATCH_BYTES_MAX > self.share(origin)
 
     def share(self, origin: NodeId) -> int:
-        """The bytes that this origin may fill: an equal part, halved for junk, never less than one batch."""
+        """Return the bytes that an origin may fill: an equal share, halved for junk, but at least one batch."""
         equal = max(self.bytes_max // self.origins, 2 * limits.BATCH_BYTES_MAX)
         return max(equal >> self.halvings.get(origin, 0), limits.BATCH_BYTES_MAX)
 
     def halve(self, origin: NodeId) -> None:
-        """Give an origin half as much room; at one batch it stays."""
+        """Halve an origin's share, unless it is already down to one batch."""
         if self.share(origin) > limits.BATCH_BYTES_MAX:
             self.halvings[origin] = self.halvings.get(origin, 0) + 1
 
     def double(self, origin: NodeId) -> None:
-        """Take one halving back."""
+        """Undo one halving of an origin's share."""
         left = self.halvings.pop(origin, 0) - 1
         if left > 0:
             self.halvings[origin] = left
 
     def add(self, pooled: PooledBatch, is_wanted: bool = False) -> bool:
-        """Hold a batch; False if it is here already, or if there is no room and no open block wants it."""
+        """Add a batch. Return False if it is already here, or if there is no room and no pending block needs it."""
         if pooled.id in self.batches or (self.is_full(pooled.batch.origin) and not is_wanted):
             return False
         self.batches[pooled.id] = pooled
@@ -256,7 +263,7 @@ class BatchPool:
         return True
 
     def remove(self, batch: BatchId) -> PooledBatch | None:
-        """It is ordered, or never will be."""
+        """Remove and return a batch that has been ordered or never will be."""
         pooled = self.batches.pop(batch, None)
         if pooled is not None:
             self.changes += 1
@@ -269,7 +276,7 @@ class BatchPool:
         return self.batches.get(batch)
 
     def oldest_ms(self) -> int | None:
-        """Since when the longest waiting batch is held."""
+        """Return when the longest-waiting batch was added, or None if the pool is empty."""
         first = next(iter(self.batches.values()), None)
         return None if first is None else first.held_since_ms
 

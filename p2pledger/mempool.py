@@ -1,4 +1,4 @@
-"""Transactions that this node took in and has not sealed into a batch yet, bounded in number and bytes."""
+"""The mempool: transactions that this node has accepted but not yet put into a batch, limited in number and size."""
 
 from collections import deque
 
@@ -8,14 +8,14 @@ from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Nonce, TransactionId
 
 UNDECIDED_S = 2
-"""So much work is taken in ahead: what waits longer is not served sooner by being checked earlier."""
+"""How many seconds of the chain's throughput are accepted in advance. Accepting more would only lengthen the queue."""
 UNDECIDED_LEAST = 1_000
-"""What is taken in ahead however slow the chain is, or how long nobody has sent anything."""
+"""The number of pending transactions that is always allowed, however slow or idle the chain has been."""
 _RATE_MS = 500
 
 
 class Mempool:
-    """First in, first sealed. What was sealed stays remembered until the chain has decided it."""
+    """A first-in, first-out queue of transactions. A batched transaction's nonce is tracked until it is committed."""
 
     def __init__(
         self,
@@ -25,16 +25,16 @@ class Mempool:
         self.limit(transactions_max, bytes_max)
         self._waiting: deque[Transaction] = deque()
         self._taken: dict[tuple[AccountKey, Nonce], TransactionId] = {}
-        """Waiting or sealed here, not yet decided."""
+        """The transactions that are waiting or batched here and not yet committed, by sender and nonce."""
         self._bytes = 0
         self._decided = 0
-        """Since the rate was last taken."""
+        """The number of our transactions committed since the throughput was last measured."""
         self._rate_at_ms = 0
         self._undecided_now_max = UNDECIDED_LEAST
         self.oldest_ms = 0
 
     def limit(self, transactions_max: int, bytes_max: int) -> None:
-        """Take in no more than this from now on; what is here stays."""
+        """Set the limits for new transactions. Those already in the mempool stay."""
         self._transactions_max, self._bytes_max = transactions_max, bytes_max
         self._undecided_max = 4 * transactions_max
 
@@ -46,9 +46,10 @@ class Mempool:
         return self._bytes
 
     def add(self, transaction: Transaction, now_ms: int) -> bool:
-        """Take in a checked transaction; False if this very one is here already.
+        """Add a validated transaction. Return False if the same transaction is already pending.
 
-        Raises Rejected: E_BUSY when full, E_NONCE when another transaction of this sender has its nonce.
+        Raise Rejected with E_BUSY if the mempool is full, or E_NONCE if another pending transaction has the same sender
+        and nonce.
         """
         body = transaction.body
         key = (body.sender, body.nonce)
@@ -72,24 +73,25 @@ class Mempool:
 
     @property
     def room(self) -> int:
-        """How many more the chain is going to decide soon; below 0 where it has slowed down."""
+        """How many more transactions the chain could commit soon. It is negative if the chain has slowed down."""
         return self._undecided_now_max - len(self._taken)
 
     @property
     def bulk_room(self) -> int:
-        """The same for who sends many at once: a quarter is left to those who send one, as in an emergency."""
+        """The room for bulk submissions. A quarter is reserved for single transactions, such as emergency accesses."""
         return self._undecided_now_max * 3 // 4 - len(self._taken)
 
     def demand_room(self) -> None:
-        """Raises Rejected(E_BUSY) where as much is taken in as the chain decides in two seconds.
+        """Raise Rejected(E_BUSY) if two seconds' worth of transactions are already pending.
 
-        To be asked before signatures are checked: else overload spends on what waits the time that it waits for.
+        Call this before verifying signatures, so that an overloaded node does not waste the CPU time that it needs to
+        work off its backlog.
         """
         if self.room <= 0:
             raise Rejected(Code.E_BUSY, f"{len(self._taken)} transactions are undecided; try again later")
 
     def take(self, count_max: int) -> list[Transaction]:
-        """The next transactions for one batch, within its limits."""
+        """Remove and return the transactions for the next batch, within the batch limits."""
         taken: list[Transaction] = []
         size = 0
         while self._waiting and len(taken) < count_max:
@@ -102,12 +104,12 @@ class Mempool:
         return taken
 
     def decided(self, sender: AccountKey, nonce: Nonce) -> None:
-        """The chain has decided this nonce: the sender may use its memory for another."""
+        """Stop tracking a nonce that the chain has committed."""
         if self._taken.pop((sender, nonce), None) is not None:
             self._decided += 1
 
     def block_decided(self, now_ms: int) -> None:
-        """All of a block was decided: how much may be taken in follows from how fast that goes."""
+        """Update the measured throughput after a block, which determines how many transactions may be pending."""
         passed_ms = now_ms - self._rate_at_ms
         if passed_ms >= _RATE_MS:
             ahead = UNDECIDED_S * 1000 * self._decided // passed_ms
@@ -115,13 +117,13 @@ class Mempool:
             self._decided, self._rate_at_ms = 0, now_ms
 
     def forget(self) -> None:
-        """Nobody takes batches of this node: whoever sent to it asks others."""
+        """Drop everything, because peers do not accept this node's batches. Clients must submit to another node."""
         self._waiting.clear()
         self._taken.clear()
         self._bytes = 0
 
     def put_back(self, transactions: list[Transaction]) -> None:
-        """A sealed batch will never be ordered: those not decided meanwhile wait again, first in line."""
+        """Return a dead batch's transactions to the front of the queue, except those committed in the meantime."""
         for transaction in reversed(transactions):
             if self._taken.get((transaction.body.sender, transaction.body.nonce)) == transaction.id:
                 self._waiting.appendleft(transaction)

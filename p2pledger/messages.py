@@ -1,4 +1,7 @@
-"""What nodes say to each other, apart from the statements inside: one tagged union, each kind with its bound."""
+"""The wire messages between nodes: one tagged union, in which every variable-length field has a limit.
+
+The signed consensus messages inside `Agreement` are defined in `consensus/messages.py`.
+"""
 
 from typing import Annotated, TypeAlias
 
@@ -22,19 +25,19 @@ StateKey = Annotated[bytes, Meta(max_length=limits.STATE_KEY_BYTES_MAX)]
 
 
 class Agreement(Record, frozen=True, tag=1):
-    """A signed statement of the agreement protocol."""
+    """A signed consensus message."""
 
     signed: Signed
 
 
 class Certified(Record, frozen=True, tag=2):
-    """A commit certificate that moves the other on (P16)."""
+    """A commit certificate that helps the receiver catch up (P16)."""
 
     certificate: Certificate
 
 
 class Status(Record, frozen=True, tag=3):
-    """Where the sender stands (P16)."""
+    """The sender's epoch, view and committed height (P16)."""
 
     epoch: Epoch
     view: View
@@ -43,13 +46,13 @@ class Status(Record, frozen=True, tag=3):
 
 
 class Inquiry(Record, frozen=True, tag=4):
-    """What do you hold that I signed? (P20)"""
+    """A restarted validator's request for the newest messages that it has signed (P20)."""
 
     serial: U64
 
 
 class InquiryAnswer(Record, frozen=True, tag=5):
-    """The newest messages of each kind by the asker that the answerer holds."""
+    """The newest message of each kind that the sender holds from the inquiring validator."""
 
     serial: U64
     own: Annotated[tuple[Signed, ...], Meta(max_length=8)]
@@ -62,50 +65,52 @@ class BatchPush(Record, frozen=True, tag=6):
 
 
 class BatchAnnounce(Record, frozen=True, tag=7):
-    """Batches that the sender holds and that are not yet ordered."""
+    """The ids of the unordered batches that the sender holds."""
 
     ids: BatchIds
 
 
 class BatchRequest(Record, frozen=True, tag=8):
-    """Please push these."""
+    """A request to push these batches."""
 
     ids: BatchIds
 
 
 CLOCK = BlockHash(sha256(b"p2pledger/clock/1"))
-"""In a HeaderRequest it makes the height the sender's time. No block has it: nodes that do not know it say nothing."""
+"""A HeaderRequest with this hash carries the sender's clock as its height. Older nodes find no block and ignore it."""
 AWAITED = BlockHash(sha256(b"p2pledger/awaited/1"))
-"""In a HeaderRequest, beside a Status: the sender may not vote, and needs blocks up to this height (P15, P20)."""
+"""A HeaderRequest with this hash says that the sender cannot vote until the chain reaches its height (P15, P20)."""
 
 
 PROMISED = BlockHash(sha256(b"p2pledger/promised/1"))
-"""In a HeaderRequest: the sender's node will vote by no rules below these, once they hold (A2). 1: by all."""
+"""A HeaderRequest with this hash carries the protocol version that the sender has promised (A2), or 1 for
+no promise.
+"""
 
 
 GONE = BlockHash(sha256(b"p2pledger/gone/1"))
-"""In a HeaderRequest: of the blocks up to this height the sender has only headers."""
+"""A HeaderRequest with this hash says that the sender has only headers up to its height."""
 
 
 STATE_WANTED = BlockHash(sha256(b"p2pledger/state-wanted/1"))
-"""In a HeaderRequest: the sender cannot execute the blocks that it lacks. Who can help answers with a `Transfer`."""
+"""A HeaderRequest with this hash asks for state sync. A node that can serve a state replies with a `Transfer`."""
 
 
 class HeaderRequest(Record, frozen=True, tag=9):
-    """Which header has this hash? The constants above give the height another meaning."""
+    """A request for the header with this hash. The special hashes above give the height a different meaning."""
 
     height: Height
     block_hash: BlockHash
 
 
 class HeaderReply(Record, frozen=True, tag=10):
-    """The header that was asked for."""
+    """The reply to a `HeaderRequest`."""
 
     header: Header
 
 
 class RangeRequest(Record, frozen=True, tag=11):
-    """Committed blocks from this height on, please."""
+    """A request for the committed blocks from this height on."""
 
     start: Height
 
@@ -118,14 +123,15 @@ class SyncBlock(Record, frozen=True):
 
 
 class RangeReply(Record, frozen=True, tag=12):
-    """Consecutive blocks, committed by a certificate on the last one or on a descendant.
+    """Consecutive blocks, proven by a commit certificate of the last one or of a descendant.
 
-    Where the next certificate is more than WINDOW_MAX headers away there is no tail: who asked finds the way (P21).
+    If the certificate is more than WINDOW_MAX headers away, there is no tail, and the receiver fetches those headers
+    itself (P21).
     """
 
     blocks: Annotated[tuple[SyncBlock, ...], Meta(min_length=1, max_length=limits.SYNC_RANGE_BLOCKS_MAX)]
     tail: Annotated[tuple[Header, ...], Meta(max_length=limits.SYNC_TAIL_HEADERS_MAX)]
-    """The headers after the last block up to the one that the certificate names; their bodies are asked for next."""
+    """The headers from after the last block up to the certified one. Their bodies are requested next."""
     certificate: Certificate
 
 
@@ -136,117 +142,117 @@ class LiveLinks(Record, frozen=True, tag=13):
 
 
 class Relay(Record, frozen=True, tag=14):
-    """A message carried on for a node without a direct link, signed by its origin."""
+    """A message forwarded through other nodes because a direct link is missing. It is signed by its origin."""
 
     origin: NodeId
     destination: NodeId | None
-    """None: for everybody."""
+    """The recipient, or None for a broadcast."""
     serial: U64
-    """Strictly growing per origin, also across restarts; what was seen is not carried again."""
+    """Strictly increasing for each origin, even across restarts. A serial that was seen is not forwarded again."""
     body: bytes
     signature: Signature
-    """By the origin's node key, over `p2pl/relay/1`, the chain and the four fields above."""
+    """The origin's node key signature over `p2pl/relay/1`, the chain id and the four fields above."""
 
 
 class ConditionRequest(Record, frozen=True, tag=15):
-    """How is your node? Sent over direct links, and only to who says which rules it has promised: 0.1.0 does not."""
+    """A request for a node's health. It is sent only to direct peers that have sent PROMISED, which 0.1.0 does not."""
 
     serial: U64
 
 
 class ConditionAnswer(Record, frozen=True, tag=16):
-    """msgpack([StatusReply, ConditionReply]), as clients are told; the agreement does not read it."""
+    """A node's health as clients get it: msgpack([StatusReply, ConditionReply]). Consensus does not read it."""
 
     serial: U64
     data: bytes
 
 
 class StateShown(Record, frozen=True, tag=1):
-    """The sender shows the state at this checkpoint."""
+    """An offer to serve the state at this checkpoint."""
 
     checkpoint: Height
     parts: Annotated[bytes, Meta(min_length=32 * PARTS, max_length=32 * PARTS)]
-    """The hashes of all parts of the state tree; they hash up to the root that a header lists."""
+    """The hashes of all parts of the state tree. They hash to the state root that a header lists."""
     gone: Height = Height(0)
-    """Of the blocks up to here the sender may have nothing but headers."""
+    """The height up to which the sender may have only headers."""
 
 
 class PastRequest(Record, frozen=True, tag=2):
-    """What did the blocks from this height on come to?"""
+    """A request for the blocks from this height on, with their execution results."""
 
     start: Height
 
 
 class PastBlock(Record, frozen=True):
-    """A committed block, and what it came to."""
+    """A committed block with its execution results."""
 
     header: Header
     batches: Annotated[tuple[bytes | PrunedBatch, ...], Meta(max_length=limits.BLOCK_BATCHES_MAX)]
-    """Whole, or what is left."""
+    """The block's batches, each either complete or pruned."""
     receipts: tuple[Executed, ...]
     unindexed: tuple[U64, ...]
-    """Places of failed ones that used no nonce. Nothing proves this; it only decides what a lookup finds."""
+    """The indexes of failed transactions that used no nonce. This is not proven, and affects only receipt lookups."""
     leaves: bytes
-    """Of the effects tree."""
+    """The concatenated leaf hashes of the block's effects tree."""
     is_whole: bool = True
-    """Else its sender has let go what it came to, and all batches or those that nobody asks for."""
+    """False if the sender has dropped the block's results, and its batches unless the state refers to them."""
 
 
 class PastReply(Record, frozen=True, tag=3):
-    """Consecutive blocks, and the headers up to a certified one by which the effects of all whole ones are listed."""
+    """Consecutive blocks, followed by the headers that list their effects roots, up to a certified header."""
 
     request: PastRequest
     blocks: Annotated[tuple[PastBlock, ...], Meta(min_length=1, max_length=limits.PAST_BLOCKS_MAX)]
-    """All whole, or none."""
+    """The blocks. Either all of them have their results, or none does."""
     tail: Annotated[tuple[Header, ...], Meta(max_length=2 * limits.SYNC_RANGE_BLOCKS_MAX)]
     certificate: Certificate
     passages: Annotated[tuple[Passage, ...], Meta(max_length=2 * limits.PAST_BLOCKS_MAX)]
-    """Out of the epochs that end among these."""
+    """The epoch change proofs of the epochs that end within this reply."""
 
 
 class PairsRequest(Record, frozen=True, tag=4):
-    """Which keys and values do the parts from this one on have, by their hashes?"""
+    """A request for the key and value hashes of the state's parts, starting with this part."""
 
     checkpoint: Height
     part: U64
 
 
 class PairsReply(Record, frozen=True, tag=5):
-    """(key hash ‖ value hash) pairs of consecutive parts."""
+    """The (key hash ‖ value hash) pairs of consecutive parts."""
 
     request: PairsRequest
     pairs: Annotated[tuple[bytes, ...], Meta(min_length=1, max_length=PARTS)]
 
 
 class RowsRequest(Record, frozen=True, tag=6):
-    """The rows of some parts, whose keys come after this one."""
+    """A request for the rows of some parts of the state, with keys above `after`."""
 
     checkpoint: Height
     parts: Annotated[bytes, Meta(min_length=PARTS // 8, max_length=PARTS // 8)]
-    """A bit for each part, the lowest of the first byte for part 0."""
+    """A bit mask of the parts. The lowest bit of the first byte is part 0."""
     after: StateKey
 
 
 class RowsReply(Record, frozen=True, tag=7):
-    """Keys and values, ascending."""
+    """The requested keys and values, in ascending order."""
 
     request: RowsRequest
     rows: tuple[tuple[StateKey, bytes], ...]
     upto: StateKey | None
-    """The key up to which the sender has looked; None: the last."""
+    """The last key that the sender scanned, or None if it reached the end of the state."""
 
 
 TransferPart: TypeAlias = StateShown | PastRequest | PastReply | PairsRequest | PairsReply | RowsRequest | RowsReply
 
 
 class Transfer(Record, frozen=True, tag=17):
-    """About handing over a state (P21). Only to a node that has spoken of it: those of 0.1.0 would drop the link."""
+    """A state sync message (P21). It is sent only to nodes that support it, because 0.1.0 would drop the link."""
 
     part: TransferPart
 
 
 class ForwardRequest(Record, frozen=True, tag=18):
-    """Transactions of an observer's clients: please take them in. Only to a node that serves the sender."""
+    """Transactions that an observer forwards from its clients to a node that serves it."""
 
     serial: U64
     transactions: Annotated[
@@ -256,7 +262,7 @@ class ForwardRequest(Record, frozen=True, tag=18):
 
 
 class ForwardRefusal(Record, frozen=True):
-    """Why the transaction at one place was not taken in."""
+    """The reason why the forwarded transaction at one index was rejected."""
 
     place: U64
     code: int
@@ -264,7 +270,7 @@ class ForwardRefusal(Record, frozen=True):
 
 
 class ForwardAnswer(Record, frozen=True, tag=19):
-    """All others were."""
+    """The reply to a `ForwardRequest`. Every transaction that it does not list was accepted."""
 
     serial: U64
     refusals: Annotated[tuple[ForwardRefusal, ...], Meta(max_length=limits.BATCH_TRANSACTIONS_MAX)]
@@ -293,13 +299,13 @@ PeerMessage: TypeAlias = (
 )
 
 ObserverQuestion: TypeAlias = Status | HeaderRequest | RangeRequest | Transfer | ForwardRequest
-"""All that an observer may say to the node that serves it."""
+"""The messages that an observer may send to the node that serves it."""
 
 _MESSAGE: Shape[PeerMessage] = Shape(PeerMessage)
 
 
 def parse_message(data: bytes) -> PeerMessage:
-    """The message whose canonical bytes are `data`; raises InvalidInput."""
+    """Decode a peer's message from its canonical bytes, or raise InvalidInput."""
     if not data:
         raise InvalidInput("empty message")
     message: PeerMessage = decode(_MESSAGE, data, limits.FRAME_BYTES_MAX)

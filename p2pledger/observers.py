@@ -1,11 +1,12 @@
-"""Nodes without a vote follow the chain over links of their own: who is let in, who serves whom, and whom to follow.
+"""Observers (non-voting nodes): who is admitted, which node serves which observer, and which sources to follow.
 
-A member lists the node keys of its observers and gives each a pass, which all nodes of the chain take. A node serves a
-bounded number of them, and sends the others on to those that it serves: the tree grows, and no node's share of it. An
-observer follows several sources. One gives it the next block, the others show how far they are. It leaves those that
-stay behind, and looks for others when the chain seems to stand.
+A member lists its observers' node keys and signs a pass for each, which every node of the chain accepts. A node serves
+a limited number of observers and redirects the rest to the observers that it serves, so the tree can grow without
+adding load to any one node.
 
-Nothing here decides what is true: certificates prove that, whoever brings them.
+An observer follows several sources. One sends it the next block, and the others report their heights. It drops sources
+that lag, and tries new ones if the chain seems to have stalled. No source is trusted: blocks are proven by their
+certificates.
 """
 
 from collections import Counter
@@ -20,45 +21,45 @@ from p2pledger.primitives.crypto import Domain, SigningKey, signed_bytes, verify
 from p2pledger.primitives.ids import ChainId, Height, Millis, NodeId, Signature
 
 PASS_MS = 7 * 24 * 3600 * 1000
-"""For so long whoever a member takes off its list still gets blocks from others."""
+"""The lifetime of a pass. An observer that a member delists can get blocks from other nodes for this long."""
 HOSTS_MAX = 6
-"""Told to whoever comes: with them the answer fits into a handshake."""
+"""The number of other sources suggested to a connecting observer, few enough to fit in a handshake."""
 WANTED = 3
-"""Sources at a time: with one honest node among them the chain is not hidden."""
+"""The number of sources followed at once. One honest source is enough to see the whole chain."""
 KNOWN_MAX = 64
-"""Sources remembered; those in the settings always are."""
+"""The number of sources remembered. Configured sources are always remembered."""
 LOOK_MS = 10_000
-"""Between two looks at what the sources are worth; each tells where it stands more often than that."""
+"""The interval between reviews of the sources. Each source reports its height more often than this."""
 STRIKES_MAX = 3
-"""Looks in a row at which a source may be behind."""
+"""A source is dropped after lagging in this many consecutive reviews."""
 STALE_MS = 30_000
-"""So long after two heartbeats without one, a last block is too old."""
+"""The last block is stale once it is this much older than two heartbeats."""
 STALE_PATIENCE_MS = 30_000
-"""While the chain seems to stand, a source has so long before another one takes its place."""
+"""While the chain seems to have stalled, a source is replaced after this time."""
 CHANGE_MS = 3600 * 1000
-"""Then a source makes room for another one in any case: whoever surrounds an observer has to do it again and again."""
+"""The oldest source is replaced after this time in any case, so that an eclipse attack must be won repeatedly."""
 PAUSE_MS = 1_000
 PAUSE_MS_MAX = 60_000
-"""A source that could not be followed is left alone for so long, and each time for twice as long."""
+"""The longest backoff for a source that could not be followed. The backoff starts at `PAUSE_MS` and doubles."""
 
 
 def is_stale(age_ms: int, heartbeat_ms: int) -> bool:
-    """Whether a last block of this age, by the time that a quorum has signed, shows that others are missing.
+    """Tell whether the last block, by its signed time, is so old that newer blocks should exist.
 
-    Then the chain stands, or whoever gives this node its blocks holds them back.
+    If so, either the chain has stalled or this node's sources are withholding blocks.
     """
     return heartbeat_ms > 0 and age_ms > 2 * heartbeat_ms + STALE_MS
 
 
 class ServingNode(Record, frozen=True):
-    """Where a node serves observers."""
+    """A node that serves observers, with its address."""
 
     node: NodeId
     address: Annotated[str, Meta(min_length=1, max_length=260)]
 
 
 class ObserverPass(Record, frozen=True):
-    """A member's word that a node may follow the chain."""
+    """A member's signed permission for an observer to follow the chain."""
 
     observer: NodeId
     member: NodeId
@@ -67,14 +68,14 @@ class ObserverPass(Record, frozen=True):
 
 
 class Reception(Record, frozen=True):
-    """What an observer is told by the node to which it has come."""
+    """A node's reply to an observer that connects to it."""
 
     refusal: str
-    """Why it is not served; empty: it is."""
+    """Why the observer is not served, or an empty string if it is."""
     observer_pass: ObserverPass | None
-    """A fresh one, where this member lists the observer."""
+    """A new pass, if this member lists the observer."""
     hosts: Annotated[tuple[ServingNode, ...], Meta(max_length=HOSTS_MAX)]
-    """Whom else it may follow."""
+    """Other nodes that the observer can follow."""
 
 
 def _pass_bytes(chain: ChainId, observer: NodeId, member: NodeId, until_ms: Millis) -> bytes:
@@ -82,7 +83,7 @@ def _pass_bytes(chain: ChainId, observer: NodeId, member: NodeId, until_ms: Mill
 
 
 def issue_pass(chain: ChainId, member: SigningKey, observer: NodeId, now_ms: int) -> ObserverPass:
-    """Signed with the member's node key."""
+    """Create a pass for an observer, signed with the member's node key."""
     issuer, until_ms = NodeId(member.public), Millis(now_ms + PASS_MS)
     return ObserverPass(observer, issuer, until_ms, member.sign(_pass_bytes(chain, observer, issuer, until_ms)))
 
@@ -90,7 +91,7 @@ def issue_pass(chain: ChainId, member: SigningKey, observer: NodeId, now_ms: int
 def is_good_pass(
     shown: ObserverPass | None, chain: ChainId, observer: NodeId, voters: Collection[NodeId], now_ms: int
 ) -> bool:
-    """Whether one of those who vote now lets this node follow, and still does."""
+    """Tell whether a pass is for this observer, unexpired, and signed by a current validator's node."""
     if shown is None or shown.observer != observer or shown.member not in voters:
         return False
     said = _pass_bytes(chain, observer, shown.member, shown.until_ms)
@@ -100,11 +101,11 @@ def is_good_pass(
 @dataclass(frozen=True, slots=True)
 class _Guest:
     address: str
-    """Where it serves others; empty: nowhere."""
+    """The address at which the observer serves others, or an empty string if it does not."""
     member: NodeId
-    """Who has let it in."""
+    """The member that admitted the observer."""
     until_ms: int
-    """The end of its pass."""
+    """When its pass expires."""
 
 
 class Guests:
@@ -113,7 +114,7 @@ class Guests:
     def __init__(self, chain: ChainId, key: SigningKey) -> None:
         self.places = 0
         self.listed: frozenset[NodeId] = frozenset()
-        """Those that this node's own settings let in."""
+        """The observers that this node's own settings admit."""
         self._chain = chain
         self._key = key
         self._me = NodeId(key.public)
@@ -127,7 +128,7 @@ class Guests:
     def receive(
         self, node: NodeId, shown: ObserverPass | None, address: str, voters: Collection[NodeId], now_ms: int
     ) -> tuple[Reception, NodeId | None]:
-        """What to tell an observer that has come, and who has to make room for it."""
+        """Decide whether to serve a connecting observer. Return the reply, and any observer evicted to make room."""
         if node in voters:
             return Reception("members have links of their own", None, ()), None
         is_listed = node in self.listed
@@ -147,11 +148,11 @@ class Guests:
         return Reception("", fresh, hosts), leaving
 
     def leave(self, node: NodeId) -> None:
-        """Its link is down."""
+        """Remove an observer whose link is down."""
         self._served.pop(node, None)
 
     def unwelcome(self, now_ms: int) -> list[NodeId]:
-        """Whom nobody lets in any more."""
+        """Return the served observers that have been delisted or whose pass has expired."""
         return [
             node
             for node, guest in self._served.items()
@@ -159,7 +160,7 @@ class Guests:
         ]
 
     def _hosts(self, but: NodeId) -> tuple[ServingNode, ...]:
-        """Some of those that serve others: each newcomer is told of other ones."""
+        """Choose served observers that serve others, rotating so that each newcomer gets different suggestions."""
         hosts = [ServingNode(node, guest.address) for node, guest in self._served.items() if guest.address]
         hosts = [host for host in hosts if host.node != but]
         self._turn += 1
@@ -167,7 +168,7 @@ class Guests:
         return tuple([*hosts[start:], *hosts[:start]][:HOSTS_MAX])
 
     def _whom_to_send_on(self, member: NodeId) -> NodeId | None:
-        """Own observers come first, and no other member's fill the places: else a liar could crowd out the rest."""
+        """Choose an observer to evict. Our own come first, and no other member's may crowd out the rest."""
         sizes = Counter(guest.member for guest in self._served.values() if guest.member != self._me)
         if not sizes:
             return None
@@ -183,10 +184,10 @@ class _Known:
 
     address: str
     is_own: bool = False
-    """It stands in the settings."""
+    """Whether the source is in our settings."""
     pause_ms: int = PAUSE_MS
     free_ms: int = 0
-    """Not tried again before."""
+    """The earliest time at which to try it again."""
     failure: str = ""
 
 
@@ -198,34 +199,34 @@ class _Followed:
 
 @dataclass
 class Sources:
-    """Whom one observer follows. Times are of its monotonic clock; passes end by the wall clock."""
+    """The nodes that one observer follows. Times are monotonic, except that passes expire by the wall clock."""
 
     me: NodeId
     draw: Callable[[int], int]
-    """A random number below the given one."""
+    """Returns a random number below its argument."""
     own_pass: ObserverPass | None = None
     _known: dict[NodeId, _Known] = field(default_factory=dict)
     _tried: set[NodeId] = field(default_factory=set)
     _followed: dict[NodeId, _Followed] = field(default_factory=dict)
     _looked_ms: int = 0
     _height: int = 0
-    """Ours at the last look."""
+    """Our height at the last review."""
 
     @property
     def followed(self) -> Collection[NodeId]:
         return self._followed.keys()
 
     def needs(self, node: NodeId) -> bool:
-        """Whether it is followed, and so not to be served. Of two that try each other the smaller one gives way."""
+        """Tell whether we follow a node, and so must not serve it. If two try each other, the smaller id serves."""
         return node in self._followed or (node in self._tried and self.me > node)
 
     @property
     def failures(self) -> dict[NodeId, str]:
-        """Why those in the settings are not followed, as far as they were tried."""
+        """Why each configured source that was tried could not be followed."""
         return {node: one.failure for node, one in self._known.items() if one.is_own and one.failure}
 
     def settle(self, own: Mapping[NodeId, str]) -> None:
-        """These are in the settings now."""
+        """Set the configured sources and their addresses."""
         for node, known in self._known.items():
             known.is_own = node in own
         for node, address in own.items():
@@ -234,10 +235,10 @@ class Sources:
                 known.address, known.free_ms, known.pause_ms = address, 0, PAUSE_MS
             known.is_own = True
 
-    # Coming
+    # Connecting
 
     def due(self, now_ms: int, wall_ms: int, served: Collection[NodeId]) -> list[ServingNode]:
-        """Whom to try now. Nobody follows a node that it serves: the two would learn nothing from each other."""
+        """Choose the sources to connect to now. Nodes that we serve are skipped, as they have nothing new for us."""
         chosen: list[ServingNode] = []
         while len(self._followed) + len(self._tried) < WANTED:
             node = self._next(now_ms, wall_ms, served)
@@ -248,7 +249,7 @@ class Sources:
         return chosen
 
     def _next(self, now_ms: int, wall_ms: int, served: Collection[NodeId]) -> NodeId | None:
-        """One of the settings first, as long as none of them is followed: what others tell may lead to liars only."""
+        """Choose the next source, preferring a configured one if we follow none. Suggested ones may all be faulty."""
         taken = self._followed.keys() | self._tried
         free = [
             node
@@ -263,12 +264,12 @@ class Sources:
         return chosen[self.draw(len(chosen))] if chosen else None
 
     def _renewer(self, wall_ms: int) -> NodeId | None:
-        """Who gives a new pass, once half of the time of the old one is over."""
+        """Return the member to ask for a new pass, once half of the old pass's lifetime is over."""
         old = self.own_pass
         return old.member if old is not None and old.until_ms - wall_ms < PASS_MS // 2 else None
 
     def received(self, node: NodeId, reception: Reception, now_ms: int) -> None:
-        """What a node has said; without a refusal it is followed from now on."""
+        """Handle a source's reply, and follow the source unless it refuses us."""
         self.own_pass = reception.observer_pass or self.own_pass
         for host in reception.hosts:
             self._learn(host)
@@ -288,7 +289,7 @@ class Sources:
             known.address = host.address
 
     def failed(self, node: NodeId, reason: str, now_ms: int) -> None:
-        """It cannot be followed now. Whoever is not in the settings is forgotten after a while."""
+        """Back off from a source that cannot be followed. One that is not configured is eventually forgotten."""
         self._tried.discard(node)
         known = self._known[node]
         known.failure, known.free_ms = reason, now_ms + known.pause_ms
@@ -296,10 +297,10 @@ class Sources:
         if known.pause_ms == PAUSE_MS_MAX and not known.is_own:
             del self._known[node]
 
-    # Going
+    # Disconnecting
 
     def lost(self, node: NodeId, reason: str, now_ms: int) -> None:
-        """Its link is down."""
+        """Stop following a source whose link is down."""
         if self._followed.pop(node, None) is not None:
             self.failed(node, reason, now_ms)
 
@@ -312,9 +313,9 @@ class Sources:
         is_stale: bool,
         served: Collection[NodeId] = (),
     ) -> list[NodeId]:
-        """Whom to leave now.
+        """Review the sources, and return those to disconnect from.
 
-        `shown`: the greatest height that each has proven. `is_stale`: by its signed time the last block is too old.
+        `shown` has the highest height that each source has proven. `is_stale` says whether our last block is too old.
         """
         if now_ms < self._looked_ms + LOOK_MS:
             return []
@@ -327,7 +328,7 @@ class Sources:
             return behind
         renewer = self._renewer(wall_ms)
         if renewer in self._followed:
-            return [renewer]  # to come again, and be received anew
+            return [renewer]  # Reconnecting gets us a new pass.
         oldest = min(self._followed, key=lambda node: self._followed[node].since_ms)
         patience_ms = STALE_PATIENCE_MS if is_stale else CHANGE_MS
         is_over = now_ms - self._followed[oldest].since_ms >= patience_ms

@@ -1,8 +1,8 @@
-"""Catching up (P21): ranges of committed blocks from one peer after another, each checked against a certificate.
+"""Block sync: verify ranges of committed blocks, and choose which peer to ask next (P21).
 
-What a peer sends is believed only for what it proves: links by hash from our own tip, bodies by their hashes, and
-a commit certificate of the epoch's validators on the last block of the range, or on a descendant of it.
-`engine/catchup.py` sends the questions.
+A peer is never trusted. Its blocks must link by hash to our own tip, the bodies must match their hashes, and the
+epoch's validators must have certified the last block of the range or a descendant of it. `engine/catchup.py` sends the
+requests.
 """
 
 from collections import Counter
@@ -20,19 +20,19 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import BlockHash, Height, NodeId
 
 RETRY_MS = 1_000
-"""A peer that has not answered by then is asked again later; the next one is asked now."""
+"""If a peer has not answered within this time, the next peer is asked."""
 PAUSE_MS_MAX = 60_000
-"""A peer whose ranges are refused again and again is asked this often. Where all were pruned, only a person helps."""
+"""The longest backoff for a peer whose ranges keep being rejected."""
 DESCENT_HEIGHTS_MAX = 100_000
-"""The longest way down from a certificate: 20 MB of hashes, and far more than any ledger lacks certificates for."""
+"""The longest walk back from a certificate. It takes 20 MB of hashes, and far exceeds any real gap."""
 
 
 class PrunedRange(InvalidInput):
-    """Its sender has pruned these blocks: nobody can execute them."""
+    """The sender has pruned these blocks, so they cannot be executed."""
 
 
 class Unproven(Exception):
-    """A good certificate of a later block, without the headers between: who sent it has none that is nearer."""
+    """A range has a valid certificate of a later block, but not the headers between. The sender has no nearer one."""
 
     def __init__(self, certificate: Certificate) -> None:
         super().__init__(f"the nearest certificate is that of block {certificate.height}")
@@ -45,10 +45,10 @@ def check_range(
     charters: Charters,
     proven: Mapping[Height, BlockHash] | None = None,
 ) -> list[Block]:
-    """The blocks of a range that continues at `tip`; raises InvalidInput naming what does not hold.
+    """Verify a range that continues from `tip`, and return its blocks. Raise InvalidInput if it is invalid.
 
-    `proven`: hashes of committed blocks, for ranges whose certificate is far away (`Descent`). Raises Unproven where
-    they do not reach.
+    If the range's certificate is far away, the blocks are checked against `proven`, the hashes of committed blocks that
+    a `Descent` has found. Raise Unproven if those do not reach the range.
     """
     parent = tip
     blocks = []
@@ -80,7 +80,7 @@ def check_range(
 
 
 def _up_to_proven(blocks: list[Block], certificate: Certificate, proven: Mapping[Height, BlockHash]) -> list[Block]:
-    """A certified block commits all its ancestors, and these blocks are linked: the last proven one proves the rest."""
+    """Return the blocks up to the last proven one. They are linked by hash, so it proves those before it."""
     for count in range(len(blocks), 0, -1):
         header = blocks[count - 1].header
         if proven.get(header.height) == header.hash:
@@ -103,15 +103,15 @@ def _why_not(block: SyncBlock) -> InvalidInput:
 
 @dataclass(slots=True)
 class Descent:
-    """The way down from a distant certificate, where no ledger has one nearby: each header names its parent."""
+    """A walk back from a distant certificate along parent hashes, used when no peer has a nearer certificate."""
 
     hashes: dict[Height, BlockHash] = field(default_factory=dict)
-    """Of committed blocks, each proven by the one above it."""
+    """The hashes of committed blocks, each proven by the header above it."""
     _top: int = 0
     _lowest: int = 0
 
     def begin(self, certificate: Certificate, tip: Height) -> None:
-        """Go down from this certificate, whose signatures were checked; a lower one takes the place of a higher."""
+        """Start from a verified certificate. A walk in progress is replaced only by one that starts further down."""
         is_used_up = self._top <= tip
         if not tip < certificate.height <= tip + DESCENT_HEIGHTS_MAX or not (
             is_used_up or certificate.height < self._lowest
@@ -121,12 +121,12 @@ class Descent:
         self.hashes = {certificate.height: certificate.block_hash}
 
     def wanted(self, tip: Height) -> tuple[Height, BlockHash] | None:
-        """The block whose header is needed next, or None once the way has come down to our tip."""
+        """Return the height and hash of the next header to fetch, or None once the walk has reached our tip."""
         lowest = Height(self._lowest)
         return (lowest, self.hashes[lowest]) if lowest > tip + 1 else None
 
     def take(self, header: Header, tip: Height) -> bool:
-        """Whether this is the header that was wanted: then its parent is proven, too."""
+        """Accept a header if it is the wanted one, which proves its parent's hash. Return whether it was."""
         if self.wanted(tip) != (header.height, header.hash):
             return False
         self._lowest = header.height - 1
@@ -136,46 +136,47 @@ class Descent:
 
 @dataclass(slots=True)
 class Syncer:
-    """Whom to ask next, one request at a time."""
+    """Chooses the peer to ask for blocks next, with one request at a time."""
 
     target: Certificate | None = None
     asked_at_ms: int = 0
     asked: NodeId | None = None
     refusal: str = ""
-    """What was wrong with the last refused range, while nothing better has come."""
+    """Why the last range was rejected. It is cleared when a valid range arrives."""
     follows: bool = False
-    """Of an observer, which hears no votes: it asks for the next blocks before they are there."""
+    """True for an observer, which receives no votes and so asks for the next blocks before they exist."""
     shown: dict[NodeId, Height] = field(default_factory=dict)
-    """The greatest height that each peer has proven."""
+    """The highest height that each peer has proven."""
     _turn: int = 0
     faults: dict[NodeId, int] = field(default_factory=dict)
     pruned_by: set[NodeId] = field(default_factory=set)
-    """Who has only what is left of the blocks that are needed next."""
+    """The peers that have pruned the blocks that we need next."""
     _pauses: dict[NodeId, tuple[int, int]] = field(default_factory=dict)
-    """Whose last range was refused: until when it is not asked, and how long that is."""
+    """For each peer whose last range was rejected, the end and the length of its backoff."""
     _owed: Counter[NodeId] = field(default_factory=Counter)
-    """Questions to each peer that it has not answered yet; on a slow line answers come after the next question."""
+    """The unanswered requests to each peer. On a slow link, a reply can arrive after the next request."""
 
     @property
     def is_active(self) -> bool:
+        """Whether we are syncing towards a target."""
         return self.target is not None
 
     @property
     def wants_blocks(self) -> bool:
-        """Whether somebody is to be asked."""
+        """Whether we should be asking peers for blocks."""
         return self.is_active or self.follows
 
     def aim(self, certificate: Certificate) -> None:
-        """There is a committed block far ahead."""
+        """Raise the sync target to a certified block."""
         if self.target is None or certificate.height > self.target.height:
             self.target = certificate
 
     def shows(self, node: NodeId, height: Height) -> None:
-        """It has proven this height."""
+        """Record that a peer has proven this height."""
         self.shown[node] = max(height, self.shown.get(node, height))
 
     def reached(self, height: Height) -> None:
-        """We are there, or beyond."""
+        """Record that we have committed this height, and stop syncing if it is at or above the target."""
         self.asked, self.refusal = None, ""
         self.pruned_by.clear()
         if self.target is not None and height >= self.target.height:
@@ -183,13 +184,13 @@ class Syncer:
             self._pauses.clear()
 
     def next_peer(self, links: Sequence[NodeId], now_ms: int) -> NodeId | None:
-        """The peer to ask now, or None while an answer may still come or all of them pause (`resumes_ms`)."""
+        """Choose the peer to ask now. Return None while a reply is pending or all peers are backing off."""
         if not self.wants_blocks or not links:
             return None
         if self.asked is not None:
             if self.asked in links and (self.target is None or now_ms - self.asked_at_ms < RETRY_MS):
                 return None
-            self.fault(self.asked)  # silence costs it its turn, or one silent peer could keep us back for ever
+            self.fault(self.asked)  # Otherwise one silent peer could hold us back for ever.
         links = [node for node in links if self._resumes_ms(node) <= now_ms]
         if not links:
             return None
@@ -202,27 +203,27 @@ class Syncer:
         return self.asked
 
     def is_answered_by(self, node: NodeId) -> bool:
-        """Whether a range from this peer answers a question; what nobody asked for must keep no other peer's turn."""
+        """Match a peer's range to an open request, and return whether there was one. Unsolicited ranges are ignored."""
         if not self._owed[node]:
             return False
         self._owed[node] -= 1
         return True
 
     def resumes_ms(self, links: Sequence[NodeId]) -> int:
-        """When one of these peers may be asked again."""
+        """Return the earliest time at which one of these peers may be asked again."""
         return min(map(self._resumes_ms, links))
 
     def _resumes_ms(self, node: NodeId) -> int:
         return self._pauses.get(node, (0, 0))[0]
 
     def refuse(self, node: NodeId, now_ms: int, why: str = "") -> None:
-        """Its range does not verify, or nobody can execute it: asked again later, each time twice as late."""
+        """Back off from a peer whose range is invalid or pruned, for twice as long each time."""
         pause_ms = min(max(RETRY_MS, 2 * self._pauses.get(node, (0, 0))[1]), PAUSE_MS_MAX)
         self._pauses[node] = (now_ms + pause_ms, pause_ms)
         self.refusal = why
         self.fault(node)
 
     def fault(self, node: NodeId) -> None:
-        """It sent what does not verify, or nothing: the others first."""
+        """Count an invalid or missing reply against a peer, so that others are asked first."""
         self.faults[node] = self.faults.get(node, 0) + 1
         self.asked = None

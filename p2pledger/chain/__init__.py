@@ -1,1 +1,1 @@
-"""The nouns of the chain: transactions, batches, blocks, validators, receipts and the genesis."""
+"""The chain's data types: transactions, batches, blocks, validator sets, receipts and the genesis."""

@@ -1,7 +1,7 @@
-"""Batches: the unit in which transactions are sent, stored, verified and ordered.
+"""Transaction batches, the unit in which transactions are sent, stored, verified and ordered.
 
-A batch is signed by the node that took its transactions in, and carries that node's sequence number; the chain
-holds each (origin, sequence) at most once.
+A batch is signed by its origin, the node that accepted its transactions from clients, and carries that node's sequence
+number. The chain contains each (origin, sequence) at most once.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -15,7 +15,7 @@ from p2pledger.primitives.ids import U64, BatchId, ChainId, NodeId, Signature
 
 
 class JunkBatch(InvalidInput):
-    """An origin has signed a batch with malformed or badly signed transactions: its own doing, whoever brought it."""
+    """A signed batch contains malformed or badly signed transactions. Its origin is at fault, whoever delivered it."""
 
     def __init__(self, origin: NodeId, reason: str) -> None:
         super().__init__(f"batch of {origin.hex()}: {reason}")
@@ -23,22 +23,22 @@ class JunkBatch(InvalidInput):
 
 
 class Batch(Record, frozen=True):
-    """1..500 transactions from one entry node."""
+    """Between 1 and 500 transactions from one origin node."""
 
     origin: NodeId
     sequence: U64
     transactions: tuple[bytes, ...]
     signature: Signature
-    """By the origin's node key over (origin, sequence, hash of the transactions)."""
+    """The origin's node key signature over (origin, sequence, hash of the transactions)."""
 
 
 def batch_id(data: bytes) -> BatchId:
-    """SHA-256 of the batch's wire bytes."""
+    """Return a batch's id: the SHA-256 of its wire bytes."""
     return BatchId(sha256(data))
 
 
 def transactions_hash(transactions: Sequence[bytes]) -> bytes:
-    """What an origin signs of its transactions."""
+    """Return the hash of a batch's transactions, which the origin's signature covers."""
     return sha256(encode(tuple(transactions)))
 
 
@@ -47,12 +47,12 @@ def _statement(chain: ChainId, origin: NodeId, sequence: int, hashed: bytes) -> 
 
 
 def is_by_origin(chain: ChainId, origin: NodeId, sequence: int, hashed: bytes, signature: Signature) -> bool:
-    """Whether the origin has signed a batch of transactions with this hash."""
+    """Tell whether the origin signed a batch with this sequence number and transactions hash."""
     return verify(origin, _statement(chain, origin, sequence, hashed), signature)
 
 
 def seal(chain: ChainId, origin: SigningKey, sequence: int, transactions: Sequence[bytes]) -> bytes:
-    """The wire bytes of a new batch."""
+    """Sign a new batch and return its wire bytes."""
     assert 0 < len(transactions) <= limits.BATCH_TRANSACTIONS_MAX
     node = NodeId(origin.public)
     signature = origin.sign(_statement(chain, node, sequence, transactions_hash(transactions)))
@@ -60,7 +60,7 @@ def seal(chain: ChainId, origin: SigningKey, sequence: int, transactions: Sequen
 
 
 def parse_batch(data: bytes) -> Batch:
-    """The batch whose wire bytes are `data`; raises InvalidInput where a structural limit is broken."""
+    """Decode a batch without verifying its signatures. Raise InvalidInput if it is malformed or exceeds a limit."""
     batch = decode(Batch, data, limits.BATCH_BYTES_MAX)
     if not 0 < len(batch.transactions) <= limits.BATCH_TRANSACTIONS_MAX:
         raise InvalidInput(
@@ -74,9 +74,9 @@ def check_batch(
     batch: Batch,
     refused: Callable[[Sequence[Transaction]], Iterable[Rejected | None]] = refusals,
 ) -> list[Transaction]:
-    """The batch's transactions, after every signature in it has been verified; the expensive step, once per node.
+    """Verify every signature in a batch and return its transactions. Each node takes this costly step once per batch.
 
-    Raises InvalidInput where the origin has not signed it, JunkBatch at the first thing in it that does not hold.
+    Raise InvalidInput if the origin did not sign the batch, and JunkBatch at the first invalid transaction.
     """
     statement = _statement(chain, batch.origin, batch.sequence, transactions_hash(batch.transactions))
     if not verify(batch.origin, statement, batch.signature):

@@ -1,6 +1,6 @@
-"""Blocks: a header that names everything, and the bodies of its batches.
+"""Blocks: a header that commits to the whole block, and the bodies of its batches.
 
-The header contains neither view nor proposer, so the same block may be prepared again in a later view.
+The header contains neither the view nor the proposer, so the same block can be prepared again in a later view.
 """
 
 from collections.abc import Sequence
@@ -26,7 +26,7 @@ from p2pledger.primitives.ids import (
 )
 
 PROTOCOL_VERSION = 2
-"""The newest rules that this program knows; a chain that is founded now begins with them."""
+"""The newest protocol version that this release supports. New chains start with it."""
 
 
 class StateRoot(Record, frozen=True):
@@ -37,9 +37,9 @@ class StateRoot(Record, frozen=True):
 
 
 class Header(Record, frozen=True, dict=True, gc=True):
-    """A block in full but for its bodies: its hash commits to all of it.
+    """Everything in a block except its batch bodies. The header's hash commits to the whole block.
 
-    `dict=True` gives an immutable header a place to remember its hash; it is not part of its value.
+    `dict=True` lets the immutable header cache its hash, which is not part of its value.
     """
 
     version: int
@@ -50,22 +50,24 @@ class Header(Record, frozen=True, dict=True, gc=True):
     time_ms: Millis
     validators_hash: Bytes32
     next_validators_hash: Bytes32 | None
-    """At an epoch's last block only."""
+    """The hash of the next epoch's configuration. Only an epoch's last block has it."""
     parameters_hash: Bytes32
     batches: Annotated[tuple[BatchId, ...], Meta(max_length=limits.BLOCK_BATCHES_MAX)]
     transaction_root: Bytes32
     """RFC 9162 root over the transaction ids of all batches in order."""
     unsettled: U64
-    """Transactions since the last checkpoint, this block's included: headers alone tell where checkpoints are."""
+    """The number of transactions since the last checkpoint, including this block's. It lets headers locate
+    checkpoints.
+    """
     executed_height: Height
     effects_roots: Annotated[tuple[Bytes32, ...], Meta(max_length=limits.WINDOW_MAX)]
-    """For each height after the parent's executed height up to `executed_height`."""
+    """The effects root of each height above the parent's executed height, up to `executed_height`."""
     state_roots: Annotated[tuple[StateRoot, ...], Meta(max_length=limits.WINDOW_MAX)]
-    """For the checkpoints among those heights."""
+    """The state roots of the checkpoints among those heights."""
 
     @cached_property
     def hash(self) -> BlockHash:
-        """SHA-256 over the purpose and the canonical header."""
+        """The SHA-256 of the purpose tag and the canonical header."""
         return BlockHash(tagged_hash(Domain.BLOCK, encode(self)))
 
     @property
@@ -74,23 +76,23 @@ class Header(Record, frozen=True, dict=True, gc=True):
 
 
 def transaction_root(ids: Sequence[TransactionId]) -> bytes:
-    """The RFC 9162 root over transaction ids in block order."""
+    """Return the RFC 9162 Merkle root of the transaction ids, in block order."""
     return merkle.root(ids)
 
 
 def is_checkpoint(header: Header, parent_is_empty: bool, interval: int) -> bool:
-    """Whether the state root after this block must be put into a header.
+    """Tell whether a block is a checkpoint, whose state root must appear in a later header.
 
-    Every `interval` heights, with so many transactions that a flush of more would take too much memory, and at the
-    first empty block after a block with transactions: the chain goes quiet.
+    There is a checkpoint every `interval` heights, whenever enough transactions have built up that a larger flush would
+    need too much memory, and at the first empty block after a block with transactions, when the chain goes idle.
     """
     return _is_full(header, interval) or (header.is_empty and not parent_is_empty)
 
 
 def unsettled_after(parent: Header, interval: int) -> int:
-    """The transactions since the last checkpoint after `parent`, for the block on it to go on from.
+    """Return the count of transactions since the last checkpoint from which the child of `parent` starts.
 
-    Behind an empty block there are none: it is a checkpoint itself, or only empty blocks lie between it and one.
+    After an empty block the count is 0, because that block is a checkpoint or only empty blocks separate it from one.
     """
     return 0 if parent.is_empty or _is_full(parent, interval) else parent.unsettled
 

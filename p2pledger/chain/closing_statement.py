@@ -1,7 +1,8 @@
-"""The last words of a validator whose chain has lost its quorum for good (docs/protocol.md, L1).
+"""The closing statement of a validator whose chain has permanently lost its quorum (docs/protocol.md, L1).
 
-With them it promises never to vote there again, and names the highest block that it has held a certificate of. So many
-closings that no quorum is left without one of them prove where the chain has ended, unless those who closed lie.
+In it, the validator promises never to vote on that chain again, and names the highest block for which it has held a
+certificate. Once every possible quorum includes a validator that has closed, the statements prove where the chain
+ended, unless those validators lie.
 """
 
 from p2pledger.chain.statement import Claim
@@ -12,17 +13,17 @@ from p2pledger.primitives.ids import ChainId, Epoch, Signature, ValidatorId
 
 
 class Closing(Record, frozen=True):
-    """Signed with the consensus key, after the journal has it."""
+    """A closing statement. It is journalled first, and then signed with the consensus key."""
 
     validator: ValidatorId
     epoch: Epoch
-    """Of the claim."""
+    """The epoch of the claim."""
     claim: Claim
     signature: Signature
 
     @property
     def rank(self) -> tuple[int, int, int]:
-        """As the ranks of claims (P12), over all epochs."""
+        """The key that orders claims across epochs: (epoch, view, height), as in P12."""
         return (self.epoch, *self.claim.rank)
 
 
@@ -31,13 +32,13 @@ def _signing_bytes(chain: ChainId, validator: ValidatorId, epoch: Epoch, claim: 
 
 
 def sign_closing(chain: ChainId, epoch: Epoch, claim: Claim, key: Ed25519Signer) -> Closing:
-    """For who has journalled it."""
+    """Sign a closing statement. The caller must have journalled it first."""
     validator = ValidatorId(key.public)
     return Closing(validator, epoch, claim, key.sign(_signing_bytes(chain, validator, epoch, claim)))
 
 
 def check_closing(closing: Closing, chain: ChainId) -> None:
-    """Raises InvalidInput unless its validator signed it for this chain."""
+    """Raise InvalidInput unless the statement's validator signed it for this chain."""
     said = _signing_bytes(chain, closing.validator, closing.epoch, closing.claim)
     if not verify(closing.validator, said, closing.signature):
         raise InvalidInput(f"the closing of validator {closing.validator.hex()} is not signed by it for this chain")

@@ -1,7 +1,7 @@
-"""The genesis of a chain that goes on from one which has lost its quorum for good (docs/protocol.md, L1 to L5).
+"""The genesis of a new chain that continues one which has permanently lost its quorum (docs/protocol.md, L1 to L5).
 
-It proves by itself where the old chain has ended: the last block with its certificate, and the closings of so many of
-its last validators that no quorum is left without one of them.
+The genesis itself proves where the old chain ended. It contains the last block with its certificate, and closing
+statements from enough of the last validators that every quorum includes one of them.
 """
 
 from collections.abc import Sequence
@@ -23,13 +23,13 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import BlockHash, Bytes16, Bytes32, ChainId, Height, Signature, View
 
 RULES_FIRST = 2
-"""Programs that know rules 1 only do not know such a genesis."""
+"""The first protocol version that supports such a genesis."""
 
 Validators = Annotated[tuple[Validator, ...], Meta(max_length=limits.VALIDATORS_MAX)]
 
 
 class TipProof(Record, frozen=True):
-    """The certificate of the last block: a quorum's signatures, by seat."""
+    """The certificate of the old chain's last block: a quorum of signatures, by validator index."""
 
     kind: Literal["prepare", "commit"]
     view: View
@@ -37,63 +37,63 @@ class TipProof(Record, frozen=True):
 
 
 class FormerMember(Record, frozen=True):
-    """An organisation that had a seat when the old chain ended."""
+    """An organisation that ran a validator when the old chain ended."""
 
     organisation: Bytes16
     name: PublicName
 
 
 class Continuation(Record, frozen=True):
-    """What the new members say of the old chain, each after looking for itself."""
+    """The new genesis's description of the old chain, which each new member has checked independently."""
 
     chain: ChainId
     tip: Header
-    """The last block. The new chain's first one names it as its parent."""
+    """The old chain's last block, which is the parent of the new chain's first."""
     proof: TipProof
     voters: Validators
-    """Of the last block's epoch."""
+    """The validators of the last block's epoch."""
     history: bytes
-    """The passages that lead to it from the old genesis (`consensus/chain_recovery.py`)."""
+    """The epoch change proofs that lead from the old genesis to that epoch (`consensus/chain_recovery.py`)."""
     following: NextCharter | None
-    """Where the last block ends its epoch: the charter that it names."""
+    """The next epoch's configuration, if the last block ends its epoch."""
     members: Annotated[tuple[FormerMember, ...], Meta(max_length=limits.VALIDATORS_MAX)]
-    """Those of the last epoch, by organisation."""
+    """The members of the last epoch, sorted by organisation."""
     state_root: Bytes32
-    """Of the whole state after the last block."""
+    """The root of the whole state after the last block."""
     closings: Annotated[tuple[Closing, ...], Meta(max_length=2 * limits.VALIDATORS_MAX)]
-    """By validator."""
+    """The closing statements, sorted by validator."""
 
     @property
     def last_set(self) -> ValidatorSet:
-        """Who would have voted on the next block."""
+        """The validators that would have voted on the next block."""
         return ValidatorSet.of(self.voters if self.following is None else self.following.validators)
 
     @property
     def closed(self) -> tuple[FormerMember, ...]:
-        """Whose validators have closed."""
+        """The members whose validators signed a closing statement."""
         closers = {closing.validator for closing in self.closings}
         theirs = {seat.organisation for seat in self.last_set.members if seat.id in closers}
         return tuple(member for member in self.members if member.organisation in theirs)
 
     @property
     def missing(self) -> tuple[FormerMember, ...]:
-        """Who is lost, or does not agree."""
+        """The members without a closing statement, which are either lost or do not agree."""
         closed = self.closed
         return tuple(member for member in self.members if member not in closed)
 
 
 class NextGenesis(Genesis, frozen=True):
-    """As the genesis of a first chain; `created_ms` is when this one begins, after it was public for long enough."""
+    """The genesis of a recovered chain. `created_ms` is when it starts, after a period of public review."""
 
     continues: Continuation
 
     @property
     def base(self) -> tuple[Height, BlockHash]:
-        """The old chain's heights go on."""
+        """The height and parent of the genesis block, which continue those of the old chain."""
         return Height(self.continues.tip.height + 1), self.continues.tip.hash
 
     def check(self) -> None:
-        """Also that the old chain has ended where this says."""
+        """Check the genesis, including its proof of where the old chain ended. Raise InvalidInput if it is invalid."""
         super().check()
         if self.version < RULES_FIRST:
             raise InvalidInput(f"a chain of rules {self.version} cannot go on from another")
@@ -103,18 +103,18 @@ class NextGenesis(Genesis, frozen=True):
 
 
 class SignedNextGenesis(SignedGenesis, frozen=True):
-    """With the signature of every new member."""
+    """A recovered chain's genesis with the signature of every new member."""
 
     genesis: NextGenesis
 
 
 def closings_needed(validators: ValidatorSet) -> int:
-    """n − q + 1: every quorum has one of them."""
+    """Return how many validators must close so that every quorum includes one of them: n − q + 1."""
     return validators.n - validators.q + 1
 
 
 def check_continuation(continued: Continuation) -> None:
-    """Raises InvalidInput unless the old chain has ended with this block, as far as its own validators say."""
+    """Raise InvalidInput unless the old chain's validators attest that it ended with this block."""
     tip, voters = continued.tip, ValidatorSet.of(continued.voters)
     if (tip.chain, tip.validators_hash) != (continued.chain, voters.hash):
         raise InvalidInput(f"block {tip.height} is of another chain, or has other validators")
@@ -158,7 +158,7 @@ def _check_closings(continued: Continuation, voters: ValidatorSet) -> None:
 
 
 def check_enough(validators: ValidatorSet, closings: Sequence[Closing]) -> None:
-    """Raises InvalidInput where a quorum could still go on without any of those who closed."""
+    """Raise InvalidInput if the validators that have not closed could still form a quorum."""
     closed = sum(closing.validator in validators for closing in closings)
     if closed < closings_needed(validators):
         raise InvalidInput(

@@ -1,4 +1,4 @@
-"""What all nodes agree on for the length of an epoch: who votes, by which rules, under which parameters."""
+"""Epoch configurations: the validator set, protocol version and parameters that are fixed for one epoch."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -18,26 +18,26 @@ from p2pledger.primitives.ids import BlockHash, Epoch, Height, NodeId, Validator
 
 @dataclass(frozen=True, slots=True)
 class Charter:
-    """Of one epoch. Its headers carry the number of its rules, and the hashes of its validators and parameters."""
+    """One epoch's configuration. The epoch's headers carry its protocol version and hashes of the rest."""
 
     epoch: Epoch
     boundary: Header
-    """The block before the epoch's first: the last one of the epoch before, or the genesis."""
+    """The block before the epoch's first: the last block of the previous epoch, or the genesis."""
     rules: int
     validators: ValidatorSet
     parameters: Parameters
 
     @property
     def base(self) -> tuple[Height, BlockHash]:
-        """On what its first block stands."""
+        """The height and hash of the block on which the epoch's first block builds."""
         return (self.boundary.height, self.boundary.hash)
 
 
 class NextCharter(Record, frozen=True):
-    """What an epoch's last block says of the epoch after it, by its hash. It was decided before that block was made."""
+    """The next epoch's configuration, which the members adopt in advance. An epoch's last block contains its hash."""
 
     rules: int
-    """Before all else: later rules may give the rest another shape."""
+    """The protocol version. It comes first because a later version may change the other fields."""
     epoch: Epoch
     first: Height
     validators: Annotated[tuple[Validator, ...], Meta(max_length=limits.VALIDATORS_MAX)]
@@ -45,11 +45,11 @@ class NextCharter(Record, frozen=True):
 
     @property
     def hash(self) -> bytes:
-        """What the last block has as `next_validators_hash`."""
+        """The value of `next_validators_hash` in the previous epoch's last block."""
         return tagged_hash(Domain.CHARTER, encode(self))
 
     def after(self, last: Header) -> Charter:
-        """The charter, now that the last block of the epoch before is known; raises InvalidInput."""
+        """Complete the configuration with the previous epoch's last block. Raise InvalidInput if they do not match."""
         if last.next_validators_hash != self.hash:
             raise InvalidInput(f"block {last.height} does not name this charter")
         if (self.epoch, self.first) != (last.epoch + 1, last.height + 1):
@@ -59,40 +59,43 @@ class NextCharter(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Opening:
-    """The first block of an epoch writes down what holds from now on, before anything else."""
+    """The start of an epoch. Its first block writes the new configuration to the state before running transactions."""
 
     charter: Charter
     has_new_rules: bool
 
 
 def first_charter(founding: Founding) -> Charter:
-    """That of epoch 0, which follows from the genesis."""
+    """Return the configuration of epoch 0, which follows from the genesis."""
     return Charter(Epoch(0), founding.header, founding.genesis.version, founding.validators, founding.parameters)
 
 
 def adopted(told: Mapping[NodeId, int], validators: ValidatorSet) -> int | None:
-    """The newest rules that the chain has for sure: more validators' nodes name them, or newer ones, than may lie."""
+    """Return the newest protocol version that the chain has certainly adopted, or None if too few nodes report one.
+
+    That is the highest version that more than f validators report or exceed, so at least one of them is honest.
+    """
     numbers = sorted((told[member.node] for member in validators.members if member.node in told), reverse=True)
     return numbers[validators.f] if len(numbers) > validators.f else None
 
 
 class Charters:
-    """Those of one chain, as far as they are known here."""
+    """The known epoch configurations of one chain."""
 
     def __init__(self, founding: Founding, later: Sequence[Charter] = ()) -> None:
         self.founding = founding
         self.chain = founding.chain
         self.names: dict[NodeId, str] = dict(founding.names)
-        """Whose node is whose: the founders', and those that were let in later."""
+        """The member name for each node, both of the founders and of those admitted later."""
         self._known = (first_charter(founding), *later)
         assert [charter.epoch for charter in self._known] == list(range(len(self._known)))
 
     def name(self, node: NodeId) -> str:
-        """Whose node this is; its id where that is not known yet."""
+        """Return the name of the member that runs a node, or the node's id if the name is not known yet."""
         return self.names.get(node) or node.hex()
 
     def name_of(self, validator: ValidatorId) -> str:
-        """Who has or had this seat; its id for a stranger."""
+        """Return the name of the member that runs or ran a validator, or the id of an unknown validator."""
         for charter in reversed(self._known):
             if validator in charter.validators:
                 return self.name(charter.validators.node_of(validator))
@@ -100,16 +103,16 @@ class Charters:
 
     @property
     def seats(self) -> tuple[Validator, ...]:
-        """Of everybody who ever voted: whoever left has shares until others have them."""
+        """The validators of all known epochs. A former validator keeps its key shares until they are reshared."""
         return tuple(dict.fromkeys(seat for charter in self._known for seat in charter.validators.members))
 
     def add(self, charter: Charter) -> None:
-        """Know the charter after the newest."""
+        """Add the configuration of the epoch after the newest known one."""
         assert charter.epoch == len(self._known), f"epoch {charter.epoch} after {len(self._known) - 1}"
-        self._known = (*self._known, charter)  # at once: other threads read meanwhile
+        self._known = (*self._known, charter)  # Replace it atomically, because other threads read it.
 
     def of(self, epoch: Epoch) -> Charter:
-        """The charter of this epoch; raises InvalidInput where it is not known."""
+        """Return an epoch's configuration. Raise InvalidInput if it is not known."""
         charter = self.upto(epoch)
         if charter.epoch != epoch:
             raise InvalidInput(f"epoch {epoch} is not known here, the newest is {charter.epoch}")
@@ -117,27 +120,27 @@ class Charters:
 
     @property
     def newest(self) -> Charter:
-        """The last one that is known."""
+        """The newest known configuration."""
         return self._known[-1]
 
     def end_of(self, epoch: Epoch) -> Header | None:
-        """The last block of an epoch; None where the charter after it is not known."""
+        """Return the last block of an epoch, or None if the next epoch is not known."""
         return self._known[epoch + 1].boundary if epoch + 1 < len(self._known) else None
 
     def at(self, height: Height) -> Charter:
-        """The charter of the epoch that this height is in, as far as it is known."""
-        for charter in reversed(self._known):  # mostly the newest: admission asks for each transaction
+        """Return the configuration of the known epoch that contains a height."""
+        for charter in reversed(self._known):  # Newest first: admission asks for every transaction.
             if charter.boundary.height < height:
                 return charter
         raise AssertionError(f"height {height} is in no epoch")
 
     def opening(self, height: Height) -> "Opening | None":
-        """What begins with the block of this height; None for all but an epoch's first, and for that of epoch 0."""
+        """Return the start of the epoch whose first block has this height. Return None for other blocks and epoch 0."""
         charter = self.at(height)
         if charter.epoch == 0 or charter.boundary.height + 1 != height:
             return None
         return Opening(charter, charter.rules != self.of(Epoch(charter.epoch - 1)).rules)
 
     def upto(self, epoch: Epoch) -> Charter:
-        """The newest charter that is known of this epoch and those before it."""
+        """Return an epoch's configuration, or the newest known one if that epoch is not known yet."""
         return self._known[min(epoch, len(self._known) - 1)]

@@ -1,7 +1,7 @@
-"""The genesis: who founds the consortium, under which parameters, signed by every founding member.
+"""The genesis: the consortium's founding members and parameters, signed by every founder.
 
-Each member makes a card from keys that stay at home; the assembled genesis lists the cards; each member signs it.
-The chain id is the hash of what they signed.
+Each member creates a member card with its public keys; the private keys never leave its machine. The cards are
+assembled into a genesis, and each member signs it. The chain id is the hash of the signed content.
 """
 
 from collections.abc import Mapping, Sequence
@@ -40,37 +40,37 @@ GENESIS_BYTES_MAX = 256 * 1024
 
 
 class Parameters(Record, frozen=True):
-    """What all nodes must agree on; local configuration can never change it. Times in milliseconds."""
+    """The chain parameters, on which all nodes must agree. Local settings cannot change them. Times are in ms."""
 
     window: Annotated[int, Meta(ge=1, le=limits.WINDOW_MAX)] = limits.WINDOW_DEFAULT
     timeout_ms: Annotated[int, Meta(ge=50, le=60_000)] = limits.TIMEOUT_MS_DEFAULT
     timeout_cap_ms: Annotated[int, Meta(ge=50, le=600_000)] = limits.TIMEOUT_MS_CAP
     drift_ms: Annotated[int, Meta(ge=100, le=600_000)] = limits.DRIFT_MS_DEFAULT
     heartbeat_ms: Annotated[int, Meta(ge=0, le=86_400_000)] = limits.HEARTBEAT_MS_DEFAULT
-    """One empty block per heartbeat of quiet; 0 = never."""
+    """An idle chain produces one empty block in this interval. 0 turns heartbeats off."""
     term_heights: Annotated[int, Meta(ge=1, le=2**40)] = limits.TERM_HEIGHTS_DEFAULT
     checkpoint_interval: Annotated[int, Meta(ge=1, le=100_000)] = limits.CHECKPOINT_INTERVAL
     default_policy: Literal["deny", "basic-normal", "all-normal", "break-glass-only"] = "deny"
-    """PCF's four policies for a patient without a fitting consent."""
+    """The policy for a patient with no applicable consent: one of the four in IHE Privacy Consent on FHIR (PCF)."""
     break_glass_review_ms: Annotated[int, Meta(ge=60_000, le=limits.SPAN_MS_MAX)] = limits.BREAK_GLASS_REVIEW_MS_DEFAULT
-    """An emergency access is to be reviewed within this time (F-15)."""
+    """The time within which an emergency access must be reviewed."""
     break_glass_window_ms: Annotated[int, Meta(ge=60_000, le=limits.SPAN_MS_MAX)] = limits.BREAK_GLASS_WINDOW_MS_DEFAULT
-    """Emergency accesses are counted together for so long; an alarm is raised once in it (F-16)."""
+    """The period over which emergency accesses are counted. At most one alarm is raised per period."""
     break_glass_alarm_uses: Annotated[int, Meta(ge=1, le=2**40)] = limits.BREAK_GLASS_ALARM_USES_DEFAULT
-    """No alarm below so many in a window,"""
+    """The minimum number of emergency accesses in a period that raises an alarm."""
     break_glass_alarm_permille: Annotated[int, Meta(ge=0, le=1000)] = limits.BREAK_GLASS_ALARM_PERMILLE_DEFAULT
-    """nor below this share of an organisation's allowed accesses."""
+    """The minimum share of an organisation's allowed accesses that must be emergencies to raise an alarm."""
     refusals_window_ms: Annotated[int, Meta(ge=1_000, le=limits.SPAN_MS_MAX)] = limits.REFUSALS_WINDOW_MS_DEFAULT
     refusals_max: Annotated[int, Meta(ge=1, le=2**40)] = limits.REFUSALS_MAX_DEFAULT
-    """Denied accesses and failed transactions of one person's key in a window; more are turned away."""
+    """The denied accesses and failed transactions that one person's key may have per window before it is rejected."""
     erase_decision_ms: Annotated[int, Meta(ge=60_000, le=limits.SPAN_MS_MAX)] = limits.ERASE_DECISION_MS_DEFAULT
-    """A custodian decides about a request for erasure within this time (F-26)."""
+    """The time within which a custodian must decide an erasure request."""
     recovery_delay_min_ms: Annotated[int, Meta(ge=1_000, le=limits.SPAN_MS_MAX)] = limits.RECOVERY_DELAY_MIN_MS_DEFAULT
-    """No patient's guardians may have a shorter delay; less than a day is for trials (F-23)."""
+    """The shortest wallet recovery delay that a patient can choose. Use less than a day only for testing."""
     recovery_long_ms: Annotated[int, Meta(ge=1_000, le=limits.SPAN_MS_MAX)] = limits.RECOVERY_LONG_MS_DEFAULT
-    """The delay, at least, of a recovery that no veto ends (F-25)."""
+    """The minimum delay of a wallet recovery that cannot be vetoed."""
     freeze_max_ms: Annotated[int, Meta(ge=1_000, le=limits.SPAN_MS_MAX)] = limits.FREEZE_MAX_MS_DEFAULT
-    """The longest time for which guardians can freeze a patient (F-25)."""
+    """The longest time for which guardians can freeze a patient's key."""
 
     @property
     def hash(self) -> bytes:
@@ -78,50 +78,50 @@ class Parameters(Record, frozen=True):
 
 
 class Card(Record, frozen=True):
-    """What a member publishes about itself before the genesis: public keys and names only."""
+    """A member card: the public keys and name that an organisation publishes in order to found or join a chain."""
 
     organisation: Bytes16
     name: PublicName
     kind: OrganisationKind
     account: AccountKey
-    """Signs the organisation's transactions and the genesis."""
+    """The key that signs the organisation's transactions and the genesis."""
     box: Bytes32
-    """X25519: others seal documents to the organisation with it."""
+    """The X25519 key with which others encrypt documents for the organisation."""
     validator: ValidatorId
     node: NodeId
     certificate: bytes
-    """DER of the self-signed transport certificate whose key is `node`."""
+    """The self-signed transport certificate for the `node` key, in DER."""
 
 
 class SignedCard(Record, frozen=True):
-    """A card with its owner's signature."""
+    """A member card with its owner's signature."""
 
     card: Card
     signature: Signature
 
 
 class Genesis(Record, frozen=True):
-    """The founding document."""
+    """The document that founds a chain."""
 
     version: int
     name: PublicName
     created_ms: Millis
     parameters: Parameters
     cards: tuple[Card, ...]
-    """Sorted by organisation."""
+    """The founders' member cards, sorted by organisation."""
 
     @property
     def chain(self) -> ChainId:
-        """The id of the chain that this founds."""
+        """The id of the chain that this genesis founds."""
         return ChainId(tagged_hash(Domain.GENESIS, encode(self)))
 
     @property
     def base(self) -> tuple[Height, BlockHash]:
-        """(height, parent) of the block that everybody computes."""
+        """The height and parent hash of the genesis block."""
         return Height(0), BlockHash(bytes(32))
 
     def check(self) -> None:
-        """Raises InvalidInput where a rule about its content is broken."""
+        """Raise InvalidInput if the members or parameters break a rule."""
         _check_members(self)
 
 
@@ -133,13 +133,13 @@ class SignedGenesis(Record, frozen=True):
 
 
 def sign_card(card: Card, account: SigningKey) -> SignedCard:
-    """The card, signed by the member's own account key."""
+    """Sign a member card with the member's account key."""
     assert account.public == card.account
     return SignedCard(card, account.sign(tagged_hash(Domain.CARD, encode(card))))
 
 
 def check_card(signed: SignedCard) -> Card:
-    """The card, if its owner signed it and its keys are usable; raises InvalidInput."""
+    """Return the member card if its owner signed it and its keys are valid. Raise InvalidInput otherwise."""
     card = signed.card
     keys = (card.account, card.validator, card.node)
     if len(set(keys)) != 3:
@@ -155,7 +155,7 @@ def check_card(signed: SignedCard) -> Card:
 def assemble(
     name: str, created_ms: Millis, parameters: Parameters, cards: Sequence[SignedCard], rules: int = PROTOCOL_VERSION
 ) -> Genesis:
-    """The genesis of these members, for all of them to sign; raises InvalidInput where a rule is broken."""
+    """Build the genesis that these members will sign. Raise InvalidInput if a member card or parameter is invalid."""
     checked = sorted((check_card(card) for card in cards), key=lambda card: card.organisation)
     genesis = Genesis(rules, name, created_ms, parameters, tuple(checked))
     genesis.check()
@@ -185,17 +185,17 @@ def _seat(card: Card) -> Validator:
 
 
 def genesis_signing_bytes(genesis: Genesis) -> bytes:
-    """What each member signs: the chain id, which is the tagged hash of all of it."""
+    """Return the bytes that each member signs: the chain id, which is the tagged hash of the whole genesis."""
     return genesis.chain
 
 
 def sign_genesis(genesis: Genesis, account: SigningKey) -> Signature:
-    """One member's signature."""
+    """Return one member's signature of the genesis."""
     return account.sign(genesis_signing_bytes(genesis))
 
 
 def combine(genesis: Genesis, signatures: Mapping[AccountKey, Signature]) -> SignedGenesis:
-    """The signed genesis; raises InvalidInput naming the members whose signature is missing or wrong."""
+    """Attach the members' signatures to a genesis. Raise InvalidInput, naming any that are missing or invalid."""
     missing = [card.name for card in genesis.cards if card.account not in signatures]
     if missing:
         raise InvalidInput(f"genesis lacks the signature of {', '.join(missing)}")
@@ -205,7 +205,7 @@ def combine(genesis: Genesis, signatures: Mapping[AccountKey, Signature]) -> Sig
 
 
 def check_genesis(signed: SignedGenesis) -> None:
-    """Raises InvalidInput unless every founding member signed exactly this genesis and its rules hold."""
+    """Raise InvalidInput unless the genesis is valid and every founding member signed exactly this genesis."""
     genesis = signed.genesis
     if not 1 <= genesis.version <= PROTOCOL_VERSION:
         raise InvalidInput(f"genesis of rules {genesis.version}; this program knows rules up to {PROTOCOL_VERSION}")
@@ -219,20 +219,20 @@ def check_genesis(signed: SignedGenesis) -> None:
 
 
 def parse_genesis(data: bytes) -> SignedGenesis:
-    """The checked genesis whose canonical bytes are `data`; raises InvalidInput, UnknownRules."""
+    """Decode and verify a signed genesis. Raise InvalidInput, or UnknownRules if it needs a newer release."""
     signed = decode(_shape(data), data, GENESIS_BYTES_MAX)
     check_genesis(signed)
     return signed
 
 
 def _shape(data: bytes) -> type[SignedGenesis]:
-    """The number of its rules stands first, whatever later rules make of the rest."""
-    from p2pledger.chain.continuation import NextGenesis, SignedNextGenesis  # which are made of this
+    """Choose the type to decode a genesis as. The protocol version comes first in every version of the format."""
+    from p2pledger.chain.continuation import NextGenesis, SignedNextGenesis  # avoids an import cycle
 
     try:
         (version, *rest), *_ = decode(tuple[tuple[Any, ...], ...], data, GENESIS_BYTES_MAX)
     except (InvalidInput, ValueError):
-        return SignedGenesis  # no genesis of any rules
+        return SignedGenesis  # Not a genesis of any version; decoding will report why.
     if isinstance(version, int) and version > PROTOCOL_VERSION:
         raise UnknownRules(version, PROTOCOL_VERSION, first=1)
     return SignedNextGenesis if len(rest) + 1 == len(NextGenesis.__struct_fields__) else SignedGenesis
@@ -240,7 +240,7 @@ def _shape(data: bytes) -> type[SignedGenesis]:
 
 @dataclass(frozen=True)
 class Founding:
-    """A checked genesis with what everybody derives from it."""
+    """A verified genesis, with the values that every node derives from it."""
 
     signed: SignedGenesis
 
@@ -254,7 +254,7 @@ class Founding:
 
     @cached_property
     def names(self) -> Mapping[NodeId, str]:
-        """The members' names by their nodes."""
+        """The founding members' names, by node id."""
         return {card.node: card.name for card in self.genesis.cards}
 
     @property
@@ -267,7 +267,7 @@ class Founding:
 
     @cached_property
     def header(self) -> Header:
-        """The block before the first one: nobody votes on it, everybody computes it."""
+        """The genesis block. Nobody votes on it; every node computes it."""
         height, parent = self.genesis.base
         return Header(
             version=self.genesis.version,
@@ -289,5 +289,5 @@ class Founding:
 
     @property
     def tolerated_faults(self) -> int:
-        """How many validators may lie before safety is lost: 0 below four."""
+        """The number of Byzantine validators that the chain tolerates. It is 0 with fewer than four validators."""
         return self.validators.tolerated_faults

@@ -1,7 +1,8 @@
-"""Members by the names that people type.
+"""Look up members by the names that people type, and detect names that look alike.
 
-Case, accents typed in two parts, wide letters and doubled spaces make no difference. No consortium is founded in which
-two names look alike. A chain that has such names goes on: each exact name means its own member, other spellings none.
+Lookups ignore case, repeated spaces, and differences in Unicode form such as combining accents and full-width letters.
+A new consortium cannot have two names that look alike. On an existing chain that has such names, each exact name still
+finds its member, and an ambiguous spelling is rejected.
 """
 
 import unicodedata
@@ -18,11 +19,11 @@ _TWINS = str.maketrans(
     "01",
     "ABEKMHOPCTYXSIJ" "aeopcyxsijhd" "ABEZHIKMNOPTYXavo" "ol",
 )  # fmt: skip
-"""Letters and digits to the Latin letters for which one takes them."""
+"""Maps letters and digits to the Latin letters that they resemble."""
 
 
 class NamedMember(Protocol):
-    """An organisation with its public name: a card, or one that only an older chain had as a member."""
+    """An organisation with a public name: a member card, or a member of the chain that this one continues."""
 
     @property
     def organisation(self) -> Bytes16: ...
@@ -35,13 +36,13 @@ M = TypeVar("M", bound=NamedMember)
 
 
 def member_named(cards: Sequence[M], text: str) -> M:
-    """The member of this name, or of this id in hexadecimal digits; raises InvalidInput that lists the members."""
+    """Find a member by name or hexadecimal id. Raise InvalidInput, listing the members, if there is no such member."""
     by_id = {card.organisation: card for card in cards}
     return by_id[organisation_named({card.organisation: card.name for card in cards}, text)]
 
 
 def organisation_named(names: Mapping[Bytes16, str], text: str) -> Bytes16:
-    """As `member_named`, for members who are no founders: the id of the organisation."""
+    """Find an organisation's id like `member_named`, in a mapping that may include members admitted later."""
     for identifier, name in names.items():
         if text == name or text.lower() == identifier.hex():
             return identifier
@@ -55,7 +56,7 @@ def organisation_named(names: Mapping[Bytes16, str], text: str) -> Bytes16:
 
 
 def check_names_differ(names: Sequence[str]) -> None:
-    """For a founding: raises InvalidInput where people would take one member's name for another's."""
+    """Raise InvalidInput if one founding member's name could be mistaken for another's."""
     seen: dict[str, str] = {}
     for name in names:
         other = seen.setdefault(_look(name), name)
@@ -68,6 +69,6 @@ def _spelled(name: str) -> str:
 
 
 def _look(name: str) -> str:
-    """Accents are seen; marks of direction and of joining are not."""
+    """Reduce a name to its appearance. Accents are visible; direction marks and joiners are not."""
     visible = "".join(letter for letter in unicodedata.normalize("NFKC", name) if unicodedata.category(letter) != "Cf")
     return _spelled(visible.translate(_TWINS))

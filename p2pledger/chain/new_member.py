@@ -1,7 +1,8 @@
-"""A card in fields of fixed size, for the chain: whoever joins later shows what founders have in the genesis.
+"""The on-chain form of a member card, for organisations that join after the genesis.
 
-A card has its node's whole certificate, and so room for anything. All of it but its signature follows from the node's
-key (`network/certificates.py` makes them so), and only that signature is kept (F-29).
+A member card contains its node's whole certificate, which could carry arbitrary data onto the chain. But everything in
+the certificate except the signature can be derived from the node's key (see `network/certificates.py`), so only that
+signature is stored.
 """
 
 from p2pledger.chain.genesis import Card, OrganisationKind, PublicName, SignedCard, check_card
@@ -18,7 +19,7 @@ _NO_CA = bytes.fromhex("a310300e300c0603551d130101ff04023000")
 
 
 class Pass(Record, frozen=True, tag=1):
-    """By what the links of a node are known, and whose it is."""
+    """What is stored about a node admitted after the genesis: its owner, and the signature in its certificate."""
 
     organisation: Bytes16
     name: PublicName
@@ -26,7 +27,7 @@ class Pass(Record, frozen=True, tag=1):
 
 
 class Newcomer(Record, frozen=True):
-    """Who is to have a seat, by its own words."""
+    """A candidate validator: its signed member card, with the certificate reduced to a signature."""
 
     organisation: Bytes16
     name: PublicName
@@ -36,13 +37,13 @@ class Newcomer(Record, frozen=True):
     validator: ValidatorId
     node: NodeId
     certified: Signature
-    """The node's, under its own certificate."""
+    """The node's signature in its own certificate."""
     signature: Signature
-    """The account's, under the card."""
+    """The account key's signature of the member card."""
 
     @staticmethod
     def of(signed: SignedCard) -> "Newcomer":
-        """What to show of a card; raises InvalidInput where it is not sound."""
+        """Convert a signed member card to its on-chain form. Raise InvalidInput if the card is invalid."""
         card = signed.card
         newcomer = Newcomer(
             card.organisation,
@@ -70,7 +71,7 @@ class Newcomer(Record, frozen=True):
 
     @property
     def pass_(self) -> Pass:
-        """What is kept of its node."""
+        """The record that the state keeps about the candidate's node."""
         return Pass(self.organisation, self.name, self.certified)
 
     @property
@@ -78,14 +79,14 @@ class Newcomer(Record, frozen=True):
         return Validator(self.validator, self.node, self.organisation)
 
     def check(self) -> None:
-        """Raises InvalidInput unless its account and its node have signed, and its keys are usable."""
+        """Raise InvalidInput unless the keys are valid and both the account key and the node key have signed."""
         check_card(SignedCard(self.card, self.signature))
         if not verify(self.node, _to_be_signed(self.node), self.certified):
             raise InvalidInput(f"certificate of node {self.node.hex()} is not signed by its own key")
 
 
 def certificate_of(node: NodeId, known: Pass) -> bytes:
-    """The DER of the transport certificate that this node has."""
+    """Rebuild a node's transport certificate, in DER."""
     return _certificate(node, known.certified)
 
 
@@ -94,7 +95,7 @@ def _certificate(node: NodeId, signature: Signature) -> bytes:
 
 
 def _to_be_signed(node: NodeId) -> bytes:
-    """The DER of what the node says of its key, as X.509 spells it."""
+    """Return the signed part of a node's X.509 certificate (TBSCertificate), in DER."""
     number = int.from_bytes(sha256(node)[:8], "big") >> 1 or 1
     serial = number.to_bytes(number.bit_length() // 8 + 1, "big")
     name = bytes.fromhex("304b3149304706035504030c40") + node.hex().encode()
@@ -114,5 +115,5 @@ def _to_be_signed(node: NodeId) -> bytes:
 
 
 def _sequence(content: bytes) -> bytes:
-    """Of 256 bytes or more, as both are."""
+    """Wrap content in a DER SEQUENCE. The content must be at least 256 bytes long, as it is for both callers."""
     return b"\x30\x82" + len(content).to_bytes(2, "big") + content

@@ -1,8 +1,8 @@
-"""What is left of a batch when operations were taken out: bodies, signatures, and the hashes that name what is gone.
+"""Pruned batches: what remains when operations are removed, namely signed bodies, signatures and hashes.
 
-A pruned batch no longer hashes to the id that its block has for it. It is held to the block by its transactions: their
-ids hash up to the header's transaction root, each body names the hash of its operations, and every signature covers a
-body. So a chain with pruned blocks verifies from the genesis; it only cannot be executed again.
+A pruned batch no longer hashes to the id in its block. Its transactions tie it to the block instead: their ids hash to
+the header's transaction root, each body contains the hash of its operations, and every signature covers a body. A chain
+with pruned blocks can therefore be verified from the genesis, although it cannot be executed again.
 """
 
 from collections.abc import Sequence
@@ -21,31 +21,31 @@ from p2pledger.primitives.signatures import Judge, judge_of
 
 
 class PrunedTransaction(Record, frozen=True):
-    """A transaction whose operations may be gone."""
+    """A transaction whose operations may have been removed."""
 
     signatures: tuple[Signature, ...]
     body: bytes
     operations: bytes | None
-    """None: pruned. The body names their hash."""
+    """None if the operations were pruned. The body still contains their hash."""
 
     @property
     def id(self) -> TransactionId:
-        """As it always was: the hash of the body."""
+        """The hash of the body, which pruning does not change."""
         return TransactionId(sha256(self.body))
 
 
 class PrunedBatch(Record, frozen=True):
-    """A batch some of whose transactions have lost their operations."""
+    """A batch in which some transactions have had their operations removed."""
 
     origin: NodeId
     sequence: U64
     transactions_hash: Bytes32
-    """Of the transactions as they were: what the origin has signed."""
+    """The hash of the original transactions, which the origin signed."""
     signature: Signature
     transactions: tuple[PrunedTransaction, ...]
 
     def without(self, gone: AbstractSet[int]) -> "PrunedBatch":
-        """This batch, the operations of these transactions taken out too."""
+        """Return a copy in which the transactions at these indexes have also lost their operations."""
         kept = tuple(
             PrunedTransaction(one.signatures, one.body, None) if index in gone else one
             for index, one in enumerate(self.transactions)
@@ -54,14 +54,14 @@ class PrunedBatch(Record, frozen=True):
 
 
 NOTHING_LEFT = PrunedBatch(NodeId(bytes(32)), 0, bytes(32), Signature(bytes(64)), ())
-"""Stands for a batch that a node has let go: nodes of 0.1.0 take it for a pruned one, and ask others."""
+"""The placeholder for a batch dropped by the retention policy. 0.1.0 nodes treat it as pruned and ask elsewhere."""
 
 AnyBatch: TypeAlias = bytes | PrunedBatch
-"""A batch as a ledger keeps it: its wire bytes, or what is left of them."""
+"""A batch as the ledger stores it: either its wire bytes or its pruned form."""
 
 
 def prunable(data: bytes) -> PrunedBatch:
-    """The batch with these wire bytes, nothing taken out yet; raises InvalidInput."""
+    """Convert a batch's wire bytes to a PrunedBatch with nothing removed yet. Raise InvalidInput if it is malformed."""
     batch = parse_batch(data)
     envelopes = [parse(item).envelope for item in batch.transactions]
     left = tuple(PrunedTransaction(one.signatures, one.body, one.operations) for one in envelopes)
@@ -69,14 +69,15 @@ def prunable(data: bytes) -> PrunedBatch:
 
 
 def decode_pruned(data: bytes) -> PrunedBatch:
-    """The pruned batch with these canonical bytes; raises InvalidInput."""
+    """Decode a pruned batch. Raise InvalidInput if it is malformed."""
     return decode(PrunedBatch, data, 2 * limits.BATCH_BYTES_MAX)
 
 
 def check_batches(chain: ChainId, header: Header, batches: Sequence[AnyBatch]) -> list[PrunedTransaction]:
-    """The transactions of a block, held to its header; raises InvalidInput naming what does not hold.
+    """Verify a block's batches against its header and return their transactions, or raise InvalidInput.
 
-    Whole batches must have the ids in the header, signatures verify, and all transaction ids are under its root.
+    Unpruned batches must have the ids in the header, all signatures must verify, and the transaction ids must hash to
+    the header's transaction root.
     """
     if len(batches) != len(header.batches):
         raise InvalidInput(f"{len(batches)} batches for block {header.height}, which names {len(header.batches)}")

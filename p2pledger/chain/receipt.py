@@ -1,6 +1,6 @@
-"""Receipts: what became of a transaction, and how a light client proves it against one header.
+"""Receipts: the outcome of each transaction, and the proof with which a light client checks it against a header.
 
-A receipt names the hash of its events, which travel beside it, so that personal parts can be pruned later.
+A receipt contains only the hash of its events. The events are stored beside it, so that they can be pruned later.
 """
 
 from collections.abc import Mapping, Sequence
@@ -15,36 +15,36 @@ from p2pledger.primitives.ids import U64, Bytes32, Height, TransactionId
 
 
 class ChainReceipt(Record, frozen=True):
-    """The outcome of one transaction at its place in the chain."""
+    """The outcome of one transaction at its position in the chain."""
 
     height: Height
     index: U64
-    """Among the transactions of its block."""
+    """The receipt's position in its block."""
     transaction: TransactionId
     code: int
-    """A `Code`: OK, or why it failed. A denied access is OK: the denial is in the events."""
+    """A `Code`: OK, or why the transaction failed. A denied access is OK, with the denial in the events."""
     events_hash: Bytes32
 
 
 class Executed(Record, frozen=True):
-    """A receipt with its events, as stored and as answered to clients."""
+    """A receipt with its events, as it is stored and returned to clients."""
 
     receipt: ChainReceipt
     events: tuple[bytes, ...] | None
-    """Canonical bytes of what contracts reported, in order. None: pruned, or kept back; the receipt has their hash."""
+    """The canonical bytes of the contracts' events, in order, or None if they were pruned or withheld."""
 
     @property
     def is_whole(self) -> bool:
-        """Whether the events, if they are there, are those of the receipt."""
+        """Whether the events, if present, match the hash in the receipt."""
         return self.events is None or sha256(encode(self.events)) == self.receipt.events_hash
 
     @property
     def known(self) -> tuple[bytes, ...]:
-        """The events that are there: none of a pruned receipt."""
+        """The events, or an empty tuple if they were pruned."""
         return self.events or ()
 
     def pruned(self) -> "Executed":
-        """The receipt without its events."""
+        """Return the receipt without its events."""
         return Executed(self.receipt, None)
 
 
@@ -53,14 +53,14 @@ _RECEIPT = merkle.LEAF + b"r"
 
 
 def executed(height: Height, index: int, transaction: TransactionId, code: Code, events: Sequence[bytes]) -> Executed:
-    """A receipt whose hash of events is right by construction."""
+    """Build the receipt of one transaction, computing the hash of its events."""
     return all_executed(height, [(transaction, int(code), tuple(events))], index)[0]
 
 
 def all_executed(
     height: Height, outcomes: Sequence[tuple[TransactionId, int, tuple[bytes, ...]]], first: int = 0
 ) -> list[Executed]:
-    """The receipts of a block, from (transaction, code, events) of each in order; `first` is the first one's index."""
+    """Build a block's receipts from each (transaction, code, events), numbering them from `first`."""
     hashes = [hashed(encode(events)).digest() if events else _NO_EVENTS for _, _, events in outcomes]
     return [
         Executed(ChainReceipt(height, index, transaction, code, events_hash), events)
@@ -69,9 +69,9 @@ def all_executed(
 
 
 def effects_leaves(receipts: Sequence[ChainReceipt], writes: Mapping[bytes, bytes | None]) -> list[bytes]:
-    """Leaf hashes of a height's effects tree: its receipts in order, then one for all its writes, sorted by key.
+    """Return the leaf hashes of a height's effects tree: one per receipt, then one for all writes, sorted by key.
 
-    Nobody proves a single write: the state tree has the value. So they are hashed together.
+    The writes share one leaf because nobody needs to prove a single write; the state tree proves values.
     """
     leaves = [hashed(_RECEIPT + encode(receipt)).digest() for receipt in receipts]
     if writes:
@@ -80,10 +80,10 @@ def effects_leaves(receipts: Sequence[ChainReceipt], writes: Mapping[bytes, byte
 
 
 def effects_root(header: Header, leaves: Sequence[bytes]) -> bytes:
-    """What later headers list for a block with these leaves.
+    """Return the effects root that later headers list for a block with these leaves.
 
-    Programs of 0.1.0 look past the name of the next charter. So where rules 1 end, the root covers that name: they come
-    to another one, and stop before they execute a block of the next epoch (A3).
+    Release 0.1.0 ignores `next_validators_hash`. So for the last block of protocol version 1, the root also covers that
+    hash. A 0.1.0 node then computes a different root, and halts before it executes a block of the next epoch (A3).
     """
     root = merkle.root_of_hashes(leaves)
     if header.version > 1 or header.next_validators_hash is None:
@@ -92,15 +92,15 @@ def effects_root(header: Header, leaves: Sequence[bytes]) -> bytes:
 
 
 class ReceiptProof(Record, frozen=True):
-    """That a receipt is in the effects tree of its height."""
+    """A Merkle proof that a receipt is in the effects tree of its height."""
 
     size: U64
-    """Leaves in that height's effects tree."""
+    """The number of leaves in that effects tree."""
     path: tuple[Bytes32, ...]
 
 
 def effects_root_of(receipt: ChainReceipt, proof: ReceiptProof) -> bytes:
-    """The effects root that this receipt and proof amount to; raises ProofError where they cannot fit."""
+    """Compute the effects root from a receipt and its proof. Raise ProofError if the proof has the wrong shape."""
     if receipt.index >= proof.size:
         raise ProofError(f"receipt {receipt.index} of an effects tree with {proof.size} leaves")
     leaf = merkle.leaf_hash(b"r" + encode(receipt))

@@ -1,8 +1,8 @@
-"""What a validator signs, without what travels beside it: a statement's place, what it says there, its exact bytes.
+"""Statements: the part of a consensus message that a validator signs, and its exact bytes.
 
-The messages of agreement (`consensus/messages.py`) are these with their bodies: a PRE-PREPARE carries its header, a
-VIEW-CHANGE its certificates, a NEW-VIEW its claims. A statement is small whatever its message carries, and enough to
-check a signature and to see that two signatures contradict each other, so evidence is made of statements (P14).
+The messages in `consensus/messages.py` are statements with attachments: a PRE-PREPARE carries its header, a VIEW-CHANGE
+its certificates, and a NEW-VIEW its claims. A statement is always small, yet it is enough to verify a signature and to
+show that two signatures contradict each other. Evidence of equivocation therefore consists of statements (P14).
 """
 
 from typing import Literal, TypeAlias
@@ -14,11 +14,11 @@ from p2pledger.primitives.ids import BlockHash, Bytes32, ChainId, Epoch, Height,
 BlockKind = Literal["pre-prepare", "prepare", "commit"]
 StatementKind = Literal["pre-prepare", "prepare", "commit", "view-change", "new-view"]
 Place: TypeAlias = tuple[StatementKind, int, int, int]
-"""(kind, epoch, view, height): an honest validator says at most one thing at each. Height 0 where a view has one."""
+"""(kind, epoch, view, height). An honest validator signs at most one statement for each. View messages use height 0."""
 
 
 class Claim(Record, frozen=True):
-    """(view, height, hash) of the highest certificate that a replica has held."""
+    """The view, height and block hash of the highest certificate that a replica has held."""
 
     view: View
     height: Height
@@ -30,7 +30,7 @@ class Claim(Record, frozen=True):
 
 
 class BlockStatement(Record, frozen=True, tag=1):
-    """What a PRE-PREPARE, a PREPARE or a COMMIT says: this block, in this view."""
+    """The signed content of a PRE-PREPARE, PREPARE or COMMIT: one block in one view."""
 
     kind: BlockKind
     epoch: Epoch
@@ -40,7 +40,7 @@ class BlockStatement(Record, frozen=True, tag=1):
 
 
 class ViewChangeStatement(Record, frozen=True, tag=2):
-    """What a VIEW-CHANGE says: this is what I am locked on."""
+    """The signed content of a VIEW-CHANGE: the requested view and the author's lock."""
 
     epoch: Epoch
     view: View
@@ -48,7 +48,7 @@ class ViewChangeStatement(Record, frozen=True, tag=2):
 
 
 class NewViewStatement(Record, frozen=True, tag=3):
-    """What a NEW-VIEW says: these are the claims, by their SHA-256."""
+    """The signed content of a NEW-VIEW: the view and the SHA-256 of the claims that it quotes."""
 
     epoch: Epoch
     view: View
@@ -67,7 +67,7 @@ _DOMAINS: dict[StatementKind, Domain] = {
 
 
 def place_of(statement: Statement) -> Place:
-    """Where it stands."""
+    """Return a statement's kind, epoch, view and height."""
     match statement:
         case BlockStatement():
             return (statement.kind, statement.epoch, statement.view, statement.height)
@@ -78,12 +78,12 @@ def place_of(statement: Statement) -> Place:
 
 
 def contradict(first: Statement, second: Statement) -> bool:
-    """Whether no honest validator signs both: they stand at one place and differ."""
+    """Tell whether two statements have the same place but differ, so that no honest validator signs both."""
     return place_of(first) == place_of(second) and first != second
 
 
 def signing_bytes(statement: Statement, chain: ChainId, author: ValidatorId) -> bytes:
-    """The bytes that `author` signs to say it: purpose ‖ chain ‖ epoch ‖ canonical content."""
+    """Return the bytes that `author` signs for a statement: purpose ‖ chain ‖ epoch ‖ canonical content."""
     match statement:
         case BlockStatement():
             kind: StatementKind = statement.kind

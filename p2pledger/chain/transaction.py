@@ -1,8 +1,8 @@
-"""Transactions: what members and patients sign.
+"""Transactions: how members and patients build and sign them, and how nodes parse and verify them.
 
-On the wire a transaction is `[signatures, body, operations]`. The body is signed by the sender and by each cosigner
-and names the hash of the operations, which travel beside it: they can later be pruned and the signatures still
-verify. The signed bytes are the truth; they are never re-encoded to be verified.
+On the wire, a transaction is `[signatures, body, operations]`. The sender and each cosigner sign the body, which
+contains the hash of the operations. The operations can therefore be pruned later without invalidating the signatures.
+Signatures are always verified against the received bytes, never against a re-encoding.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -23,21 +23,21 @@ _TAG: Literal["p2pl/tx/1"] = "p2pl/tx/1"
 
 
 class Body(Record, frozen=True):
-    """The signed part. It begins with its own purpose tag, so no other signature can be taken for one of these."""
+    """The signed part of a transaction. It starts with a purpose tag, so no other signature can be mistaken for it."""
 
     tag: Literal["p2pl/tx/1"]
     chain: ChainId
     sender: AccountKey
     nonce: Nonce
     expires_ms: Millis
-    """The last block time at which it may execute."""
+    """The last block time at which the transaction may execute."""
     cosigners: tuple[AccountKey, ...]
-    """Strictly ascending; each signs the same bytes as the sender."""
+    """The cosigners' keys, in strictly ascending order. Each signs the same bytes as the sender."""
     operations_hash: Bytes32
 
 
 class Envelope(Record, frozen=True):
-    """What travels: the sender's signature, then one by each cosigner in their order."""
+    """A transaction's wire form. The sender's signature comes first, followed by the cosigners' in order."""
 
     signatures: tuple[Signature, ...]
     body: bytes
@@ -46,25 +46,25 @@ class Envelope(Record, frozen=True):
 
 
 class Transaction(Value, frozen=True, eq=False):
-    """A well-formed transaction with its exact bytes; whether its signatures hold is a separate question."""
+    """A well-formed transaction with its exact bytes. Its signatures have not necessarily been verified."""
 
     id: TransactionId
-    """SHA-256 of the body: signatures do not change it."""
+    """The SHA-256 of the body, which does not depend on the signatures."""
     body: Body
     envelope: Envelope
     data: bytes
     operations: Sequence[Record] | None = None
-    """Of the envelope, once an application has read them (`operations_by`)."""
+    """The decoded operations, cached by `operations_by`."""
     read_by: Callable[[bytes], Sequence[Record]] | None = None
     proofs: AbstractSet[Check] = frozenset()
-    """Those in its operations that were found to hold along with its signatures (`refusals`)."""
+    """The signatures inside the operations that `refusals` has already verified."""
     judged_by: Judge | None = None
 
     def operations_by(self, read: Callable[[bytes], Sequence[Record]]) -> Sequence[Record]:
-        """The operations as `read` has them; raises what it raises.
+        """Decode the operations with `read` and cache the result. Errors from `read` propagate.
 
-        It is asked once, at the door or in the block. Other rules may have come into force between the two, and read
-        the same bytes in another way.
+        Admission and execution share the cached result, unless a new protocol version with a different decoder has come
+        into force between the two.
         """
         known = self.operations
         if known is None or self.read_by != read:
@@ -74,7 +74,9 @@ class Transaction(Value, frozen=True, eq=False):
         return known
 
     def proofs_by(self, judge: Judge) -> AbstractSet[Check]:
-        """What is known to hold by this judge, as all that holds exactly does."""
+        """Return the inner signatures known to be valid under a rule. A signature valid under `exact` is
+        always valid.
+        """
         return self.proofs if self.judged_by in (judge, exact) else frozenset()
 
     def __eq__(self, other: object) -> bool:
@@ -85,9 +87,9 @@ class Transaction(Value, frozen=True, eq=False):
 
 
 def parse(data: bytes) -> Transaction:
-    """The transaction whose wire bytes are `data`, with all its structural rules checked, signatures not.
+    """Decode a transaction and check its structure, without verifying its signatures.
 
-    Raises Rejected with E_TOO_LARGE, E_FORMAT or E_COSIGNERS.
+    Raise Rejected with E_TOO_LARGE, E_FORMAT or E_COSIGNERS.
     """
     if len(data) > limits.TRANSACTION_BYTES_MAX:
         raise Rejected(
@@ -110,7 +112,7 @@ def parse(data: bytes) -> Transaction:
 def _check_cosigners(body: Body, envelope: Envelope) -> None:
     cosigners = body.cosigners
     if not cosigners and len(envelope.signatures) == 1:
-        return  # as most are
+        return  # the common case
     if len(cosigners) > limits.COSIGNERS_MAX:
         raise Rejected(Code.E_COSIGNERS, f"{len(cosigners)} cosigners, the limit is {limits.COSIGNERS_MAX}")
     if any(a >= b for a, b in pairwise(cosigners)):
@@ -125,7 +127,7 @@ def _check_cosigners(body: Body, envelope: Envelope) -> None:
 
 
 def check_signatures(transaction: Transaction) -> None:
-    """Raises Rejected(E_SIG) naming the first key whose signature over the body does not hold exactly."""
+    """Verify a transaction's signatures under the exact rule. Raise Rejected(E_SIG), naming the first invalid one."""
     body = transaction.envelope.body
     for signer, signature in zip(_signers(transaction), transaction.envelope.signatures, strict=True):
         if not verify(signer, body, signature):
@@ -133,20 +135,21 @@ def check_signatures(transaction: Transaction) -> None:
 
 
 ProofsIn: TypeAlias = Callable[[Transaction], Sequence[Check]]
-"""The signatures in a transaction's operations that its contracts will ask for."""
+"""A function that lists the signatures inside a transaction's operations that its contracts will verify."""
 
 
 def no_proofs(transaction: Transaction) -> Sequence[Check]:
-    """For who reads no operations."""
+    """Return no inner signatures. This is the default for callers that do not decode operations."""
     return ()
 
 
 def refusals(
     transactions: Sequence[Transaction], judge: Judge = exact, proofs_in: ProofsIn = no_proofs
 ) -> Iterator[Rejected | None]:
-    """Of each transaction: None, or the first key whose signature over the body does not hold.
+    """Verify the signatures of many transactions together, and yield None or a Rejected(E_SIG) for each.
 
-    Proofs are judged along with them, and those that hold are noted for the contracts.
+    The signatures inside their operations are verified at the same time. The valid ones are cached on the transaction,
+    so that the contracts need not verify them again.
     """
     found = [(one, _checks(one), proofs_in(one)) for one in transactions]
     verdicts = iter(judge([check for _, checks, proofs in found for check in (*checks, *proofs)]))
@@ -162,7 +165,7 @@ def refusals(
 
 
 def _checks(transaction: Transaction) -> Sequence[Check]:
-    """Of the signatures over its body."""
+    """Return the signatures over a transaction's body, ready for verification."""
     body, signatures = transaction.envelope.body, transaction.envelope.signatures
     if len(signatures) == 1 and not transaction.body.cosigners:
         return ((transaction.body.sender, body, signatures[0]),)
@@ -181,14 +184,14 @@ def build_body(
     operations: Sequence[Record],
     cosigners: Sequence[AccountKey] = (),
 ) -> tuple[bytes, bytes]:
-    """(body bytes to sign, operations bytes) of a new transaction."""
+    """Return the body to sign, and the encoded operations, of a new transaction."""
     operations_bytes = encode(tuple(operations))
     body = Body(_TAG, chain, sender, nonce, expires_ms, tuple(sorted(cosigners)), sha256(operations_bytes))
     return encode(body), operations_bytes
 
 
 def assemble(body: bytes, operations: bytes, signatures: Sequence[Signature]) -> bytes:
-    """The wire bytes from the sender's signature followed by the cosigners' in ascending order of their keys."""
+    """Return a transaction's wire bytes. Pass the sender's signature first, then the cosigners' in key order."""
     return encode(Envelope(tuple(signatures), body, operations))
 
 
@@ -200,7 +203,7 @@ def sign(
     operations: Sequence[Record],
     cosigners: Sequence[Ed25519Signer] = (),
 ) -> bytes:
-    """A signed transaction where all keys are at hand."""
+    """Build and sign a transaction when all its keys are available locally, and return its wire bytes."""
     ordered = sorted(cosigners, key=lambda key: key.public)
     body, operations_bytes = build_body(
         chain,

@@ -1,4 +1,4 @@
-"""Who votes, and how many of them make a quorum."""
+"""Validator sets and quorum sizes."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -12,17 +12,17 @@ from p2pledger.primitives.ids import Bytes16, Epoch, NodeId, ValidatorId, View
 
 
 def faults(n: int) -> int:
-    """f = ⌊(n−1)/3⌋: how many of n validators may lie."""
+    """Return f = ⌊(n−1)/3⌋, the number of Byzantine validators that n validators tolerate."""
     return (n - 1) // 3
 
 
 def quorum(n: int) -> int:
-    """q = ⌈(n+f+1)/2⌉: two quorums share a correct validator. Never 2f+1, which fails at n = 5."""
+    """Return q = ⌈(n+f+1)/2⌉, so that any two quorums share an honest validator. 2f+1 would fail at n = 5."""
     return (n + faults(n) + 2) // 2
 
 
 class Validator(Record, frozen=True):
-    """One seat: a consensus key, the node that speaks for it, and the organisation that owns it."""
+    """One validator: its consensus key, the node that runs it, and the organisation that owns it."""
 
     id: ValidatorId
     node: NodeId
@@ -41,7 +41,11 @@ class ValidatorSet:
 
     @staticmethod
     def of(members: Sequence[Validator]) -> "ValidatorSet":
-        """Sorted and checked: 1..50 seats, distinct keys, no organisation with more than f seats (n ≥ 4)."""
+        """Build a sorted validator set, or raise InvalidInput.
+
+        A set has 1 to 50 validators with distinct keys. No organisation may own more than f of them, or more than one
+        if f is 0.
+        """
         n = len(members)
         if not 1 <= n <= limits.VALIDATORS_MAX:
             raise InvalidInput(f"{n} validators, allowed are 1 to {limits.VALIDATORS_MAX}")
@@ -73,29 +77,29 @@ class ValidatorSet:
 
     @property
     def tolerated_faults(self) -> int:
-        """How many may lie before safety is lost: 0 below four."""
+        """The number of Byzantine validators that the set tolerates. It is 0 with fewer than four validators."""
         return self.n - self.q if self.n >= 4 else 0
 
     @property
     def hash(self) -> bytes:
-        """SHA-256 of the canonical list; headers carry it."""
+        """The SHA-256 of the canonical list, as it appears in headers."""
         return sha256(encode(self.members))
 
     def primary(self, epoch: Epoch, view: View) -> ValidatorId:
-        """validators[(e + v) mod n]."""
+        """Return the primary of a view: validators[(epoch + view) mod n]."""
         return self.members[(epoch + view) % len(self.members)].id
 
     def index(self, validator: ValidatorId) -> int | None:
-        """The seat number, or None for a stranger."""
+        """Return a validator's position in the set, or None if it is not in the set."""
         return self._index.get(validator)
 
     def __contains__(self, validator: object) -> bool:
         return validator in self._index
 
     def of_node(self, node: NodeId) -> ValidatorId | None:
-        """The validator for which a node speaks, if any."""
+        """Return the validator that a node runs, if any."""
         return next((member.id for member in self.members if member.node == node), None)
 
     def node_of(self, validator: ValidatorId) -> NodeId:
-        """The node that speaks for a validator of this set."""
+        """Return the node that runs a validator of this set."""
         return self.members[self._index[validator]].node

@@ -1,1 +1,1 @@
-"""One node's whole logic without I/O: replica, mempool, dissemination, sync and execution put together."""
+"""A node's logic without I/O: the replica, mempool, batch dissemination, sync and execution, wired together."""

@@ -1,6 +1,7 @@
-"""The door for clients: what is refused before it costs anybody else anything.
+"""Admission control: reject a client's invalid transaction before it costs other nodes any work.
 
-Cheap rules first; signatures are checked by the driver between `preview` and `admit`, off the engine's thread.
+The cheap checks come first, in `preview`. The driver then verifies the signatures off the engine's thread, and calls
+`admit`.
 """
 
 from collections.abc import Sequence
@@ -20,13 +21,13 @@ from p2pledger.primitives.ids import AccountKey, Height, Millis, TransactionId
 from p2pledger.state.view import StateView
 
 PREVIEWED_MAX = 2 * limits.MEMPOOL_TRANSACTIONS_MAX
-"""Previews remembered; beyond them a transaction is looked at twice."""
+"""The number of previewed transactions that are remembered. A forgotten one is simply checked twice."""
 SENDERS_MAX = 10_000
-"""Remembered until the next block."""
+"""The number of senders that are cached until the next block."""
 
 
 class _Sender(Value, frozen=True):
-    """What all transactions of one sender are judged by."""
+    """The state against which all of one sender's transactions are checked."""
 
     window: UsedNumbers
     is_validator: bool
@@ -34,35 +35,35 @@ class _Sender(Value, frozen=True):
 
 
 class Admission:
-    """Judges submissions against the current state and keeps what it lets in."""
+    """Checks submitted transactions against the current state, and adds the valid ones to the mempool."""
 
     def __init__(self, founding: Founding, executor: Executor, mempool: Mempool) -> None:
         self._chain = founding.chain
         self._executor = executor
         self.mempool = mempool
         self.has_seat = True
-        """Whether others would take a batch of this node."""
+        """Whether other nodes accept batches from this node."""
         self._previewed: set[TransactionId] = set()
         self._senders: dict[AccountKey, _Sender] = {}
         self._senders_at = Height(0)
 
     def preview(self, transaction: Transaction, now: Now) -> None:
-        """`precheck` of what `admit` will get: whether its nonce is free is all that it looks at then.
+        """Run `precheck` before the signatures are verified, so that `admit` only has to recheck the nonce.
 
-        Raises Rejected(E_BUSY) where there is no room for it.
+        Raise Rejected, with E_BUSY if the mempool has no room.
         """
         self.mempool.demand_room()
         self.precheck(transaction, now)
-        if len(self._previewed) >= PREVIEWED_MAX:  # of what never came back: its signatures did not hold
+        if len(self._previewed) >= PREVIEWED_MAX:  # left over from invalid signatures
             self._previewed.clear()
         self._previewed.add(transaction.id)
 
     def precheck(self, transaction: Transaction, now: Now) -> None:
-        """Everything but the signatures and the room; raises Rejected."""
+        """Check everything except the signatures and the room in the mempool. Raise Rejected if a check fails."""
         body = transaction.body
         if body.chain != self._chain:
             raise Rejected(Code.E_CHAIN, f"transaction is for chain {body.chain.hex()}, this is {self._chain.hex()}")
-        time_ms = Millis(max(now.wall_ms, self._executor.last.time_ms))  # P3: execution goes by the later one
+        time_ms = Millis(max(now.wall_ms, self._executor.last.time_ms))  # as in the next block (P3)
         if body.expires_ms < time_ms:
             raise Rejected(Code.E_TX_EXPIRED, f"transaction expired at {body.expires_ms}, it is {time_ms}")
         if body.expires_ms > time_ms + limits.EXPIRY_AHEAD_MS_MAX:
@@ -81,7 +82,7 @@ class Admission:
             raise Rejected(Code.E_QUOTA, f"key {body.sender.hex()} has drawn too many refusals lately; try again later")
 
     def _sender(self, account: AccountKey) -> "_Sender | None":
-        """What the state says of a key with an account; looked up once between two blocks."""
+        """Look up a sender's account, or return None if it has none. The result is cached until the next block."""
         if self._senders_at != self._executor.executed or len(self._senders) >= SENDERS_MAX:
             self._senders_at = self._executor.executed
             self._senders.clear()
@@ -121,17 +122,17 @@ class Admission:
             raise Rejected(Code.E_SUSPENDED, f"the identity of key {account.hex()} is suspended")
 
     def admit(self, transaction: Transaction, now: Now) -> None:
-        """Take in a transaction whose signatures hold; raises Rejected."""
+        """Add a transaction with verified signatures to the mempool, or raise Rejected."""
         sender = self._sender(transaction.body.sender)
         if sender is None or transaction.id not in self._previewed:
             self.precheck(transaction, now)
         else:
             self._previewed.remove(transaction.id)
-            self._check_nonce(transaction.body, sender)  # what else a block has changed, execution judges
+            self._check_nonce(transaction.body, sender)  # Execution catches any other change since the preview.
         self.mempool.add(transaction, now.monotonic_ms)
 
     def answer(self, event: Submitted, now: Now) -> Answer:
-        """What became of a submission."""
+        """Try to admit each submitted transaction, and return the results."""
         if not self.has_seat:
             refusal = Rejected(Code.E_UNAVAILABLE, "this node has no seat among the validators now; ask another")
             return Answer(event.ticket, [refusal] * len(event.transactions))
@@ -141,5 +142,5 @@ class Admission:
                 self.admit(transaction, now)
                 refusals.append(None)
             except Rejected as refusal:
-                refusals.append(refusal.with_traceback(None))  # it would hold the list that it stands in
+                refusals.append(refusal.with_traceback(None))  # The traceback would form a cycle with this list.
         return Answer(event.ticket, refusals)

@@ -1,8 +1,8 @@
-"""Old blocks with all that belongs to them, as an archive keeps them: whoever knows the chain's id can check it alone.
+"""The archive format for old blocks with their batches and receipts. Verifying one needs only the chain id.
 
-It begins with the genesis, the epochs since, and the header before its first block. What follows is what a node tells
-another one that takes the past from it (`engine/statesync/pruned_blocks.py`), and each part proves itself to who
-has read those before it.
+An archive starts with the genesis, the epoch change proofs, and the header before its first block. The remaining parts
+are the same replies that state sync uses for old blocks (`engine/statesync/pruned_blocks.py`). Each part can be
+verified against the parts before it.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -24,17 +24,17 @@ from p2pledger.state.view import StateView
 
 FORMAT = 1
 STEP_BYTES = 16 * 1024 * 1024
-"""After so much an archive ends, though more could go: the stores let go what it has in one write each."""
+"""The size at which an archive ends, because each store drops an archive's contents in a single write."""
 
 
 class ArchiveHead(Record, frozen=True, tag=1):
-    """From what everything else is proven."""
+    """The first part of an archive, against which the rest is verified."""
 
     format: int
     genesis: bytes
-    """As every home has it."""
+    """The signed genesis, as stored in every node's home directory."""
     passages: tuple[Passage, ...]
-    """Out of all epochs that ended before the first block."""
+    """The epoch change proofs of all epochs that ended before the first block."""
     before: Header
 
 
@@ -43,26 +43,26 @@ ArchivePart: TypeAlias = ArchiveHead | PastReply
 
 @dataclass(frozen=True, slots=True)
 class StoredOutcomes:
-    """What blocks came to, as the state store has it; for threads that the executor is not in."""
+    """Execution results read from a state snapshot, for threads that cannot use the executor."""
 
     genesis: Height
     state: StateSnapshot
 
     @property
     def gone(self) -> Height:
-        """Up to this height there are no receipts any more."""
+        """The height up to which receipts have been dropped."""
         return self.state.gone()
 
     def receipt(self, account: int, nonce: int) -> Executed | None:
-        """That of a decided transaction."""
+        """Return the receipt of a committed transaction, if it is stored."""
         return self.state.receipt(account, nonce)
 
     def receipts_at(self, height: Height) -> Sequence[Executed]:
-        """All of a height, in order."""
+        """Return all receipts of a height, in order."""
         return list(self.state.receipts_at(height))
 
     def effects_leaves(self, height: Height) -> Sequence[bytes]:
-        """Of its effects tree."""
+        """Return the leaf hashes of a height's effects tree."""
         return self.state.effects_leaves(height)
 
 
@@ -70,7 +70,7 @@ class StoredOutcomes:
 
 
 def archive_head(founding: Founding, ledger: LedgerStore, first: Height) -> ArchiveHead | None:
-    """That of an archive which begins with this block; None where an epoch's end is not proven yet."""
+    """Build the head of an archive that starts at `first`. Return None if an epoch's last block lacks a certificate."""
     before = ledger.block(Height(first - 1))
     passages = []
     for charter in ledger.charters():
@@ -85,7 +85,7 @@ def archive_head(founding: Founding, ledger: LedgerStore, first: Height) -> Arch
 
 
 def archived(ledger: LedgerStore, outcomes: StoredOutcomes, first: Height, last: Height) -> Iterator[PastReply]:
-    """The blocks from `first` on, up to `last` or as far as they are proven here and make one archive."""
+    """Yield an archive's parts from `first` up to `last`, stopping early at the size limit or if a proof is missing."""
     size = 0
     while first <= last and size < STEP_BYTES:
         reply = told_from(ledger, outcomes, first, last)
@@ -97,7 +97,7 @@ def archived(ledger: LedgerStore, outcomes: StoredOutcomes, first: Height, last:
 
 
 def keys_of(part: PastReply, state: StateView) -> list[tuple[int, int]]:
-    """(account number, nonce) by which the receipts of these blocks are looked up."""
+    """Return the (account number, nonce) keys under which these blocks' receipts are indexed."""
     return [key for block in part.blocks for key in receipt_keys(block, state) if key != (0, 0)]
 
 
@@ -105,7 +105,7 @@ def keys_of(part: PastReply, state: StateView) -> list[tuple[int, int]]:
 
 
 class ArchiveReader:
-    """The blocks of one archive, each proven; raises ProofError naming what does not hold."""
+    """Reads and verifies the blocks of one archive. Raises ProofError if any part is invalid."""
 
     def __init__(self, parts: Iterable[ArchivePart]) -> None:
         self._parts = iter(parts)
@@ -122,7 +122,7 @@ class ArchiveReader:
         self._before = head.before
 
     def replies(self) -> Iterator[PastReply]:
-        """Each part, after it was checked."""
+        """Verify and yield each part."""
         for part in self._parts:
             if not isinstance(part, PastReply):
                 raise ProofError("the archive does not hold: it has a second head")
@@ -134,6 +134,6 @@ class ArchiveReader:
             yield part
 
     def blocks(self) -> Iterator[PastBlock]:
-        """One after the other."""
+        """Verify and yield each block, in order."""
         for part in self.replies():
             yield from part.blocks

@@ -1,4 +1,4 @@
-"""Headers and ranges of committed blocks: what others ask for, and what this node asks for when it is behind (P21)."""
+"""Block sync: serve headers and ranges of committed blocks to peers, and request them when we are behind (P21)."""
 
 from collections.abc import Iterator, Sequence
 
@@ -28,14 +28,14 @@ from p2pledger.primitives.ids import BatchId, BlockHash, Height, NodeId
 from p2pledger.sync import RETRY_MS, Descent, PrunedRange, Syncer, Unproven, check_range
 
 Synced = tuple[CommittedRecord, Bodies, tuple[bytes, ...]]
-"""A block to apply, with its bodies parsed and as bytes."""
+"""A block to apply, with its bodies both parsed and as bytes."""
 
 
 def range_reply(ledger: LedgerStore, start: Height, bare: BareStretches | None = None) -> RangeReply | None:
-    """Blocks from `start` within the limits of a range, with what proves them; None if there is nothing to tell.
+    """Build a reply with the blocks from `start` and their certificate, or return None if there is nothing to send.
 
-    The range ends with the last block that has a certificate of its own, so that whoever takes it in can pass it on as
-    well. Where none has one, the headers up to the next certified block come along, if they are few.
+    The range ends at the last block that has its own certificate, so that the receiver can serve it in turn. If no
+    block has one, the reply includes the headers up to the next certified block, provided that they are few.
     """
     blocks: list[SyncBlock] = []
     certified: CommittedRecord | None = None
@@ -65,9 +65,9 @@ def range_reply(ledger: LedgerStore, start: Height, bare: BareStretches | None =
 
 
 def passages(ledger: LedgerStore, first: int = 0) -> Iterator[Passage]:
-    """Out of this epoch and those after it, as far as this ledger proves them.
+    """Yield the epoch change proofs from epoch `first` on, for as long as the ledger has their certificates.
 
-    After a crash the last certificate may be missing.
+    The last certificate may be missing after a crash.
     """
     for charter in ledger.charters()[first:]:
         last = ledger.block(Height(charter.first - 1))
@@ -77,7 +77,7 @@ def passages(ledger: LedgerStore, first: int = 0) -> Iterator[Passage]:
 
 
 def _kept(ledger: LedgerStore, key: BatchId, header: Header) -> bytes:
-    """A body, or what is left of it: nobody can execute that, but whoever asked learns why."""
+    """Return a batch body or its pruned form. A pruned batch cannot be executed, but it tells the peer why not."""
     if (body := ledger.body(key)) is not None:
         return body
     if (left := ledger.pruned(key)) is not None:
@@ -88,7 +88,7 @@ def _kept(ledger: LedgerStore, key: BatchId, header: Header) -> bytes:
 
 
 class Catchup:
-    """Answers from what is here; and what this node has asked for and not got yet."""
+    """Answers peers' requests for headers and blocks, and tracks this node's own outstanding requests."""
 
     def __init__(
         self,
@@ -117,10 +117,10 @@ class Catchup:
         self._headers: dict[BlockHash, Height] = {}
         self._next_ask_ms = 0
 
-    # What others ask for
+    # Serving peers' requests
 
     def known_header(self, height: Height, block_hash: BlockHash) -> Header | None:
-        """The header of an open or committed block, or None if it is not known here."""
+        """Return the header of an uncommitted or committed block, or None if it is not known."""
         header = self._replica.window.headers.get(block_hash)
         if header is not None:
             return header
@@ -132,7 +132,7 @@ class Catchup:
         return record.header if record is not None and record.header.hash == block_hash else None
 
     def answer_header(self, node: NodeId, request: HeaderRequest) -> Iterator[EngineEffect]:
-        """The header, if it is known here."""
+        """Send the requested header if we have it, or pass a state sync request on."""
         if request.block_hash == STATE_WANTED:
             yield from self._transfers.hear(node, request)
             return
@@ -141,7 +141,7 @@ class Catchup:
             yield from transmit(self._router.send(node, HeaderReply(header)))
 
     def answer_range(self, node: NodeId, request: RangeRequest) -> Iterator[EngineEffect]:
-        """Blocks for who is behind, if there are any."""
+        """Send the requested blocks. If there are none yet, an observer gets them when they are committed."""
         reply = self.range_from(request.start)
         if reply is None:
             self._serving.wait(node, request.start)
@@ -151,36 +151,38 @@ class Catchup:
         yield from transmit(self._router.send(node, reply))
 
     def range_from(self, start: Height) -> RangeReply | None:
-        """As `range_reply`, with what is known of blocks without certificates."""
+        """Call `range_reply`, using the cache of ranges that have no certificates."""
         return range_reply(self._ledger, start, self.certificates.bare)
 
-    # What this node asks for
+    # Our own requests
 
     def aim(self, certificate: Certificate) -> Iterator[EngineEffect]:
-        """This block is committed, and far ahead."""
+        """Start or extend block sync towards a certified block that is far ahead."""
         if not self.syncer.is_active and self.syncer.follows:
-            self.syncer.asked_at_ms = (
-                self._timers.monotonic_ms
-            )  # it was asked before the block was there: now it counts
+            # An observer asks before the block exists, so the timeout for the reply starts only now.
+            self.syncer.asked_at_ms = self._timers.monotonic_ms
             self._timers.after("sync", RETRY_MS)
         elif not self.syncer.is_active:
             yield Note("sync_started", (("height", certificate.height),))
         self.syncer.aim(certificate)
 
     def fetch_header(self, height: Height, block_hash: BlockHash) -> Iterator[EngineEffect]:
-        """A certificate names this block and nobody here knows it."""
+        """Ask all peers for an unknown header that a certificate names."""
         self._headers[block_hash] = height
         self._timers.after("fetch", FETCH_RETRY_MS)
         return transmit(self._router.broadcast(HeaderRequest(height, block_hash)))
 
     def fetch_headers_again(self, committed: Height) -> Iterator[EngineEffect]:
-        """Those above the committed height that have not come."""
+        """Request again the headers above the committed height that have not arrived."""
         self._headers = {key: height for key, height in self._headers.items() if height > committed}
         for block_hash, height in list(self._headers.items()):
             yield from self.fetch_header(height, block_hash)
 
     def learn(self, header: Header) -> bool:
-        """A header came: whether the replica waits for it. It may be one on the way down from a distant certificate."""
+        """Process a received header, and return whether the replica is waiting for it.
+
+        It may instead be one of the headers that we are walking back through from a distant certificate.
+        """
         self._descend(header)
         return self._headers.pop(header.hash, None) is not None
 
@@ -188,10 +190,10 @@ class Catchup:
         if self._descent.take(header, self._executor.executed):
             self._header_retry_ms = 0
             if self._descent.wanted(self._executor.executed) is None:
-                self._next_ask_ms = 0  # what is proven now can be asked for
+                self._next_ask_ms = 0  # The blocks are proven now, so request them at once.
 
     def _ask_header(self) -> Iterator[EngineEffect]:
-        """The next one on that way, of one peer until it is silent."""
+        """Request the next header on the walk back from a distant certificate, using one peer until it fails."""
         wanted = self._descent.wanted(self._executor.executed)
         links = sorted(self._router.links)
         now = self._timers.monotonic_ms
@@ -204,9 +206,9 @@ class Catchup:
         yield from transmit(self._router.send(links[self._header_turn % len(links)], HeaderRequest(*wanted)))
 
     def ask_range(self) -> Iterator[EngineEffect]:
-        """One request at a time, to one peer after another, and not faster than they answer (P23).
+        """Request the next blocks, with one request at a time, rotating peers and keeping to their rate limit (P23).
 
-        Beside that, the state is taken where more than f have only what is left of the blocks.
+        Also run state sync if more than f peers have pruned the blocks that we need.
         """
         yield from self._transfers.due(self._is_stuck())
         if self.syncer.is_active:
@@ -226,12 +228,15 @@ class Catchup:
             self._timers.after("sync", RETRY_MS)
 
     def _is_stuck(self) -> bool:
-        """Whether nobody has the next blocks whole: more than f members say so, or all whom an observer can ask."""
+        """Tell whether the next blocks are pruned, according to more than f members or all of an observer's sources."""
         f, pruned_by = self._replica.validators.f, self.syncer.pruned_by
         return len(pruned_by) > f or (self.syncer.follows and bool(pruned_by) and pruned_by >= self._router.links)
 
     def check(self, node: NodeId, reply: RangeReply) -> Sequence[Synced] | Note:
-        """The blocks of a reply that continue our tip and are certified; anything else costs the peer its turn."""
+        """Return the certified blocks in a reply that extend our tip, or a log note if the reply is unusable.
+
+        A peer that sends an unusable reply is asked later than the others.
+        """
         tip = self._executor.last
         if not self.syncer.is_answered_by(node) or not self.syncer.wants_blocks:
             return ()
@@ -246,7 +251,7 @@ class Catchup:
             parsed = [parse_bodies(block.bodies) for block in blocks]
         except Unproven as error:
             return self._go_down_from(error.certificate, node)
-        except PrunedRange as error:  # no lie: the members have agreed to it
+        except PrunedRange as error:  # Not the peer's fault: the members approved the pruning.
             self.syncer.pruned_by.add(node)
             self.syncer.refuse(node, self._timers.monotonic_ms, str(error))
             return Note("range_pruned", (("node", node.hex()), ("reason", str(error))))
@@ -262,7 +267,7 @@ class Catchup:
         ]
 
     def _go_down_from(self, certificate: Certificate, node: NodeId) -> Note:
-        """Its ledger has none that is nearer, which is no lie. Others may; meanwhile we go down from this one."""
+        """Walk back from a distant certificate. The peer simply has no nearer one, so we also ask others."""
         self.syncer.fault(node)
         self._descent.begin(certificate, self._executor.executed)
         self._next_ask_ms = self._timers.monotonic_ms + RETRY_MS
@@ -270,5 +275,5 @@ class Catchup:
 
 
 def _is_distant(reply: RangeReply) -> bool:
-    """Whether the certificate is of a block beyond all headers of the reply."""
+    """Tell whether the reply's certificate is for a block above all of its headers."""
     return reply.certificate.height > reply.blocks[-1].header.height + len(reply.tail)

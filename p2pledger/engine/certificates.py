@@ -1,7 +1,7 @@
-"""The commit certificates beside the chain: kept as they come, and looked for where the ledger has too few (P21).
+"""Store commit certificates with their blocks, and fetch more from peers where the ledger has too few (P21).
 
-A certificate proves its block and all below it. Ranges for who is behind and proofs for clients reach a limited number
-of headers up to the next one, so none may be further from the one before than `REACH`.
+A certificate proves its block and all blocks below it. Sync ranges and clients' proofs can include only a limited
+number of headers to reach the next certificate, so certificates must be at most `REACH` heights apart.
 """
 
 from collections import deque
@@ -23,31 +23,35 @@ from p2pledger.primitives.ids import Height, NodeId
 
 DEADLINE = "certificates"
 REACH = limits.SYNC_RANGE_BLOCKS_MAX
-"""Heights from one certificate to the next: a range of so many blocks, or a proof with so many headers, spans them."""
+"""The largest gap between certificates that a sync range or a client's proof can span."""
 TO_COME_MAX = 64
-"""Certificates of blocks that have not come yet: the lowest are needed first."""
+"""The number of certificates kept for blocks that have not arrived yet. The lowest are kept, as they are
+needed first.
+"""
 LOOK_MS = 10_000
-"""Between two looks at what was committed meanwhile."""
+"""The interval between checks of newly committed blocks for gaps."""
 SLICE_MS = 50
 SLICE = 32
-"""Certificates looked for before others get their turn."""
+"""The number of certificates looked up before yielding to other work."""
 ASK_MS = 250
-"""Between two questions: others answer them beside their work."""
+"""The pause between two requests, because peers answer them on top of their normal work."""
 ANSWER_MS = 2_000
 AGAIN_MS = 600_000
-"""Until peers are asked once more for what nobody had: one that was away may have it."""
+"""The delay before asking again for a certificate that nobody had. A peer that was offline may have it."""
 _BACK = (0, limits.WINDOW_MAX, REACH - 1)
-"""How far below a gap ranges are asked for. The first question brings the highest useful certificate. A node of 0.1.0
-proves a full range by its next one: of it the second question brings one as high as is useful, the third the lowest."""
+"""How far below a gap each request starts. The first request returns the highest useful certificate. A 0.1.0 node
+proves a full range with its next certificate, so from such a node the second request returns the highest useful one,
+and the third the lowest.
+"""
 
 
 class Certificates:
-    """Those of one ledger."""
+    """Keeps one ledger's commit certificates close enough together."""
 
     def __init__(
         self, charters: Charters, router: Router, ledger: LedgerStore, timers: Timers, is_busy: Callable[[], bool]
     ) -> None:
-        """`is_busy`: while this node catches up it asks for nothing else."""
+        """`is_busy` tells whether block sync is running. No certificates are requested while it is."""
         self._charters = charters
         self._router = router
         self._ledger = ledger
@@ -55,48 +59,48 @@ class Certificates:
         self._timers = timers
         self._is_busy = is_busy
         self._to_come: dict[Height, Certificate] = {}
-        """Checked ones of blocks that are not appended yet."""
+        """Verified certificates of blocks that have not been appended yet."""
         self._base = charters.founding.header.height
         self._certified = self._base
-        """Up to this height no two certificates are too far apart, but for gaps that nobody could fill."""
+        """The height up to which all gaps are short enough, except those that no peer could fill."""
         self._is_short = False
-        """There are such gaps."""
+        """Whether there are gaps that no peer could fill."""
         self._tried: set[Height] = set()
-        """Ends of certified stretches behind which everybody was asked for more."""
+        """The heights at which a gap starts that all peers have been asked to fill."""
         self._missed: set[Height] = set()
-        """Places from which a range was wanted, and had no certificate nearby."""
+        """The heights from which a peer requested a range for which we had no nearby certificate."""
         self._questions: deque[tuple[NodeId, Height]] = deque()
         self._asked: NodeId | None = None
 
-    # As they come
+    # Certificates that arrive before their blocks
 
     def expect(self, certificate: Certificate) -> None:
-        """Keep a checked certificate until its block is appended."""
+        """Keep a verified certificate until its block is appended."""
         self._to_come[certificate.height] = certificate
         if len(self._to_come) > TO_COME_MAX:
             del self._to_come[max(self._to_come)]
 
     def beside(self, record: CommittedRecord) -> CommittedRecord:
-        """The block that is appended now, with its certificate if one came before it."""
+        """Return the block that is about to be appended, with its certificate attached if that arrived earlier."""
         known = self._to_come.pop(record.header.height, None)
         if record.certificate is None and known is not None and known.block_hash == record.header.hash:
             return CommittedRecord(record.header, known)
         return record
 
-    # What is missing
+    # Filling gaps
 
     def look_later(self) -> None:
-        """Begin, once the node has settled."""
+        """Schedule the next check for gaps."""
         self._timers.after(DEADLINE, LOOK_MS)
 
     def missed(self, start: Height) -> None:
-        """A range from here has no certificate near its end: somebody else may know one."""
+        """Ask peers for a certificate, because a range from `start` has none near its end."""
         if not self._questions and start not in self._missed:
             self._missed.add(start)
             self._questions.extend((node, start) for node in sorted(self._router.links))
 
     def due(self) -> Iterator[EngineEffect]:
-        """The deadline has passed: ask the next question, or find out what to ask."""
+        """Send the next request, or look for the next gap. Call this when the timer expires."""
         self._asked = None
         if self._is_busy() or not self._router.links:
             self.look_later()
@@ -109,7 +113,7 @@ class Certificates:
             yield from transmit(self._router.send(self._asked, RangeRequest(start)))
 
     def _look(self) -> None:
-        """Go up from certificate to certificate, as far apart as they may be, until one is missing."""
+        """Walk up the ledger in the longest allowed steps from certificate to certificate, until there is a gap."""
         for _ in range(SLICE):
             if self._certified + REACH > self._ledger.tip():
                 self._rest()
@@ -144,7 +148,7 @@ class Certificates:
         return None
 
     def take(self, node: NodeId, reply: RangeReply) -> Iterator[EngineEffect]:
-        """Keep the certificate of an answer if our block has none. Raises InvalidInput for a forged one."""
+        """Store a reply's certificate if our block has none. Raise InvalidInput if it is forged."""
         if node != self._asked:
             return
         self._asked = None

@@ -1,7 +1,7 @@
-"""What is wrong with a node's part in the chain, and what mends it: one judgement, from facts alone.
+"""Diagnose a node's health: find its problems and their remedies from a snapshot of what it sees.
 
-A `Condition` is what one node sees at one moment. `judge` finds its troubles; a node is ready while none of them is in
-its way. `status`, /readyz, the metrics, the alerts and the log all show this judgement and have none of their own.
+A `Condition` is what one node sees at one moment, and `judge` lists the problems in it. A node is ready as long as no
+problem fails a readiness check. `status`, /readyz, the metrics, the alerts and the log all show this one diagnosis.
 """
 
 from collections.abc import Iterator, Sequence
@@ -13,40 +13,40 @@ from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, Height, NodeId, View
 
 MISSED_MS_MAX = 10_000
-"""Who lacked in all blocks for longer than this does not vote."""
+"""A validator counts as not voting once its votes have been missing from all blocks for longer than this."""
 AWAY = "is its node running? 'p2pledger doctor' at its home says why not; are the links up?"
 MISSING = "bring the missing nodes back with 'p2pledger start', or their links"
-"""Remedies that whoever puts several nodes' words together gives as well."""
+"""Remedies that are also used by commands that combine several nodes' reports."""
 
 
 class Seen(Record, frozen=True):
-    """One validator as a node sees it; the node itself is among them."""
+    """One validator as this node sees it. The node also lists itself."""
 
     node: NodeId
     organisation: str
     is_linked: bool
-    """There is a direct link; of the node itself always."""
+    """Whether there is a direct link. Always true for the node itself."""
     is_heard: bool
-    """It says where it stands, over a link or through others."""
+    """Whether its messages arrive, directly or relayed by other nodes."""
     voted: Height
-    """The highest height that it voted for; 0: for none since the node started."""
+    """The highest height at which it has voted, or 0 if it has not voted since this node started."""
     missed_ms: U64
-    """For how long all blocks have been committed without its votes."""
+    """How long blocks have been committed without its votes."""
     clock_ms: int | None
-    """Its clock less the node's; None: it does not say."""
+    """Its clock minus this node's clock, or None if it does not report its time."""
     promised: int | None = None
-    """Which rules it has promised to vote by (A2); None: it does not say, as release 0.1.0."""
+    """The protocol version that it has promised to vote by (A2), or None if it does not say, as in release 0.1.0."""
     failure: str = ""
-    """Why there is no direct link, where this node has tried."""
+    """Why this node's attempt to connect to it failed, if it did."""
 
     @property
     def votes(self) -> bool:
-        """Whether it takes part: it can be reached, and its votes come."""
+        """Whether it takes part in consensus: it is reachable and its votes arrive."""
         return self.is_heard and self.missed_ms <= MISSED_MS_MAX
 
 
 class Check(StrEnum):
-    """What readiness consists of."""
+    """The checks that a node must pass to be ready."""
 
     VOTING = "voting"
     CAUGHT_UP = "caught_up"
@@ -55,132 +55,132 @@ class Check(StrEnum):
 
 
 class ProblemKind(StrEnum):
-    """What can be wrong with a node or what it sees. A label of a metric: known in advance, and few."""
+    """The kinds of problem that a node can report. They are metric labels, so the set is small and fixed."""
 
     NO_SEAT = "no_seat"
-    """It follows the chain and has no vote."""
+    """The node follows the chain, but is not in the validator set."""
     NO_SOURCE = "no_source"
-    """An observer that no node serves."""
+    """The node is an observer, and no other node is serving it blocks."""
     KEPT_BEHIND = "kept_behind"
-    """An observer whose last block is older than the chain's heartbeat allows."""
+    """The node is an observer whose last block is older than the chain's heartbeat allows."""
     SIGNER_AWAY = "signer_away"
-    """The signer of its votes does not answer."""
+    """The node's remote signer does not answer."""
     ASKING = "asking"
-    """It has started, and asks the others what it signed before."""
+    """The node has just started, and is asking the other validators what it signed before."""
     JOURNAL_OLD = "journal_old"
-    """Its key has signed more than its journal knows."""
+    """The node's key has signed messages that are missing from its vote journal."""
     BEHIND = "behind"
-    """It fetches blocks."""
+    """The node is behind and is fetching blocks."""
     CLOCK_OFF = "clock_off"
-    """Its clock differs from that of most by a quarter of `drift_ms`; beyond `drift_ms` it cannot accept blocks."""
+    """The node's clock is off by more than a quarter of `drift_ms`. Beyond `drift_ms`, it cannot accept blocks."""
     CLOCK_SET = "clock_set"
-    """Its clock was set in the last ten minutes."""
+    """The node's clock jumped in the last ten minutes."""
     VOTES_MISSING = "votes_missing"
-    """Blocks are committed without its votes."""
+    """Blocks are being committed without the node's votes."""
     QUORUM_MISSING = "quorum_missing"
-    """Fewer than a quorum can be reached."""
+    """Fewer validators than a quorum are reachable."""
     CHAIN_STANDS = "chain_stands"
-    """No block has come for two of the longest timeouts although work waits."""
+    """The chain has stalled: work is waiting, but no block has been committed for twice the longest timeout."""
     CHAIN_TIME_AHEAD = "chain_time_ahead"
-    """All clocks were ahead when the last block was made."""
+    """The last block's time is in the future, because the validators' clocks were ahead when it was made."""
     DISK_FULL = "disk_full"
     """Less than eight times `node.free_mib_min` is free."""
     ARCHIVE_FAILED = "archive_failed"
-    """Old blocks should go, and stay, since no archive of them can be written."""
+    """Old blocks are due to be dropped, but are kept because their archive cannot be written."""
     MEMBER_AWAY = "member_away"
     """Another member cannot be reached."""
     MEMBER_SILENT = "member_silent"
-    """It can be reached, but has not voted for more than ten seconds."""
+    """Another member is reachable, but has not voted for more than ten seconds."""
     MEMBER_CLOCK_OFF = "member_clock_off"
-    """Its clock is off, as in `clock_off`."""
+    """Another member's clock is off, as in `clock_off`."""
 
 
 class Problem(Record, frozen=True):
-    """One thing that is wrong."""
+    """One finding about a node's health."""
 
     kind: str
-    """A `ProblemKind`; a later version may know more of them."""
+    """A `ProblemKind`. It is a string because a later release may add kinds."""
     reason: str
-    """What is wrong, with who and how much."""
+    """What is wrong, with the names and numbers involved."""
     remedy: str
     """What to do about it."""
     breaks: str | None = None
-    """The `Check` that fails by it; None: the node is ready all the same."""
+    """The `Check` that this problem fails, or None if the node is ready in spite of it."""
     member: str | None = None
-    """Whom it is about, where that is another member."""
+    """The member that the problem concerns, if it is not this node."""
 
 
 @dataclass(frozen=True)
 class Condition:
-    """How a node's part in the chain stands."""
+    """A snapshot of what one node knows about its own health and the chain's."""
 
     node: NodeId
-    """Whose condition it is."""
+    """The node that this snapshot describes."""
     quorum: int
     drift_ms: int
-    """By so much a block's time may differ from a validator's clock."""
+    """How far a block's time may differ from a validator's clock."""
     patience_ms: int
-    """For so long the chain may stand although work waits."""
+    """How long the chain may go without a block, while work is waiting, before it counts as stalled."""
     height: Height
     view: View
     is_active: bool
-    """It is in a view, not between two."""
+    """False during a view change."""
     primary: str
     is_asking: bool
-    """It has started and asks the others what it signed before (P20)."""
+    """Whether the node has just started and is still asking the others what it signed before (P20)."""
     silent_up_to: tuple[int, int] | None
-    """Height and view up to which it says nothing: it may have signed more than its journal knows (P20)."""
+    """The height and view up to which the node signs nothing, because its journal may be missing votes (P20)."""
     fetching: Height | None
-    """It is behind and fetches blocks up to this one (P21)."""
+    """The height that block sync is fetching up to, or None if the node is not behind (P21)."""
     still_ms: int
-    """For how long no block has come although work waits."""
+    """How long work has been waiting without a new block."""
     ahead_ms: int
-    """The last block's time less this node's clock."""
+    """The last block's time minus this node's clock."""
     set_ms: int
-    """By how much this node's clock was set lately."""
+    """How far this node's clock has jumped recently."""
     seen: tuple[Seen, ...]
-    """All validators, by name."""
+    """All validators, sorted by name."""
     refused: str = ""
-    """Why it takes none of those that the others send."""
+    """Why block sync rejected the last blocks that a peer sent."""
     scarce_mib: int | None = None
-    """What is left on the node's disk, where that is little."""
+    """The free space on the node's disk, if it is running low."""
     unarchived: str = ""
-    """Why old blocks that should go have stayed."""
+    """Why old blocks that are due to be dropped could not be archived."""
     sources: int | None = None
-    """How many nodes serve it, if it is an observer."""
+    """The number of nodes that serve this observer, or None if the node is not an observer."""
     unserved: str = ""
-    """Why others do not."""
+    """Why the other configured sources do not serve this observer."""
     is_stale: bool = False
-    """By its signed time the last block is older than it may be."""
+    """Whether the last block's signed time is older than the heartbeat allows."""
     unsigned: str = ""
-    """Why the signer of its votes does not answer, where it has one."""
+    """Why the node's remote signer does not answer, if it has one."""
 
     @property
     def clock_limit_ms(self) -> int:
-        """A clock that differs by more is worth a word: it soon costs votes."""
+        """The clock difference above which we warn, because a little more would cost votes."""
         return self.drift_ms // 4
 
     @cached_property
     def common_ms(self) -> int:
-        """The time that most validators have, less this node's clock.
+        """The median of the validators' clocks, minus this node's clock.
 
-        That is the middle one of all known clocks; of two middle ones that which is nearer to ours.
+        With an even number of clocks, the middle one that is nearer to ours is used.
         """
         known = sorted(one.clock_ms for one in self.seen if one.clock_ms is not None)
         return min(known[(len(known) - 1) // 2], known[len(known) // 2], key=abs) if known else 0
 
     @property
     def is_clock_off(self) -> bool:
-        """Whether this node's own clock differs from that of most."""
+        """Whether this node's clock differs too much from the median."""
         return abs(self.common_ms) > self.clock_limit_ms
 
     def clock_off_ms(self, one: Seen) -> int:
-        """A validator's clock less that of most; 0 where it does not say."""
+        """Return a validator's clock minus the median, or 0 if it does not report its time."""
         return 0 if one.clock_ms is None else one.clock_ms - self.common_ms
 
 
 def judge(condition: Condition) -> list[Problem]:
-    """All troubles, those of the node itself first."""
+    """Return all problems that a condition shows, starting with those of the node itself."""
     if condition.sources is not None:
         return [*_follows(condition), *_stores(condition), *_own_clock(condition)]
     own = [*_votes(condition), *_stores(condition), *_own_clock(condition)]
@@ -188,9 +188,10 @@ def judge(condition: Condition) -> list[Problem]:
 
 
 def failed(troubles: Sequence[Problem]) -> frozenset[str]:
-    """The checks that fail. A node is ready while there is none.
+    """Return the readiness checks that these problems fail. A node is ready if there are none.
 
-    Then it takes part, its votes count, a quorum can be reached, and the chain moves while there is work.
+    Ready means that the node is caught up and voting, a quorum is reachable, and the chain advances whenever there is
+    work.
     """
     return frozenset(trouble.breaks for trouble in troubles if trouble.breaks is not None)
 
@@ -301,7 +302,7 @@ def _own_clock(condition: Condition) -> Iterator[Problem]:
         )
 
 
-# What concerns everybody
+# The chain as a whole
 
 
 def _common(condition: Condition) -> Iterator[Problem]:
@@ -337,7 +338,7 @@ def _is_time_ahead(condition: Condition) -> bool:
 
 
 def _why(condition: Condition) -> str:
-    """What the next block waits for, as far as this node can tell; nothing is named that a block does not wait for."""
+    """Explain what the next block is waiting for, as far as this node can tell. Name only real obstacles."""
     heard = [one for one in condition.seen if one.is_heard]
     height = condition.height + 1
     if len(heard) < condition.quorum:
@@ -358,13 +359,13 @@ def _why(condition: Condition) -> str:
 
 
 def _why_clocks(condition: Condition, heard: Sequence[Seen]) -> str | None:
-    """Whether clocks keep every primary from a quorum (P3)."""
+    """Explain the stall if clock differences prevent every possible primary from getting a quorum (P3)."""
     clocks = [condition.clock_off_ms(one) for one in heard]
     most = max(sum(abs(clock - primary) <= condition.drift_ms for clock in clocks) for primary in clocks)
     if most < condition.quorum:
         apart = [one.organisation for one in heard if abs(condition.clock_off_ms(one)) > condition.drift_ms]
         return f"too few validators have the same time; clocks that are off: {', '.join(apart)}"
-    waiting = [one.organisation for one in heard if one.clock_ms is None]  # as those of release 0.1.0
+    waiting = [one.organisation for one in heard if one.clock_ms is None]  # nodes of release 0.1.0
     if _is_time_ahead(condition) and len(heard) - len(waiting) < condition.quorum:
         return f"the chain's time is ahead of the clocks, and release 0.1.0 waits for them: {', '.join(waiting)}"
     return None
@@ -391,7 +392,7 @@ def _others(condition: Condition) -> Iterator[Problem]:
             yield Problem(ProblemKind.MEMBER_CLOCK_OFF, reason, f"tell {name} to set it", member=name)
 
 
-# Words
+# Formatting
 
 
 def _apart(offset_ms: int) -> str:
@@ -399,7 +400,7 @@ def _apart(offset_ms: int) -> str:
 
 
 def _long(span_ms: int) -> str:
-    """A span as people say it: its two largest units."""
+    """Format a duration in its two largest units, such as "3 min 20 s"."""
     minutes, seconds = divmod(round(abs(span_ms) / 1000), 60)
     hours, minutes = divmod(minutes, 60)
     if hours:

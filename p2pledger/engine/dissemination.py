@@ -1,4 +1,7 @@
-"""Batches on their way: sealed here, pushed once, announced, asked for, held until they are ordered."""
+"""Batch dissemination: create our own batches and push them to peers, and hold everybody's until they are ordered.
+
+A batch is pushed once. After that it is announced by id, and peers that lack it request it.
+"""
 
 from collections.abc import Iterable, Iterator
 
@@ -25,24 +28,24 @@ from p2pledger.primitives.ids import BatchId, NodeId
 
 FETCH_RETRY_MS = 300
 REQUESTED_MAX = 4 * limits.BLOCK_BATCHES_MAX
-"""Requests remembered, so that the same batch is not asked for twice at once; more are forgotten when they are old."""
+"""The number of requests remembered to avoid asking twice for one batch. Beyond it, old ones are forgotten."""
 BATCHES_IN_FLIGHT_IDLE = 0
-"""Own batches unordered at which the next one is sealed at once."""
+"""With no more than this many of our batches unordered, the next batch is closed immediately."""
 
 Bodies = list[tuple[Batch, list[Transaction]]]
 
 
 def transmit(transmissions: Iterable[Transmission]) -> Iterator[EngineEffect]:
-    """As effects."""
+    """Wrap transmissions as effects."""
     return (Transmit(transmission) for transmission in transmissions)
 
 
 ANSWER_BYTES_MAX = 2 * limits.BLOCK_BYTES_MAX
-"""What one request may draw: a block and its like."""
+"""The most that is sent in reply to one request: two blocks' worth of batches."""
 
 
 class Dissemination:
-    """The batches of one node: its own, and everybody's that wait to be ordered."""
+    """The batches that one node holds while they wait to be ordered, both its own and other nodes'."""
 
     def __init__(
         self,
@@ -70,17 +73,19 @@ class Dissemination:
         self._is_cued = False
         self._requested: dict[BatchId, int] = {}
         self._needed: dict[BatchId, None] = {}
-        """Of the requested ones those that a block names: for them there is always room."""
+        """The requested batches that a block names. They are accepted even if the pool is full."""
         self._verifying: dict[BatchId, tuple[NodeId, int]] = {}
-        """(origin, bytes) of each batch that is being verified."""
+        """The origin and size of each batch that is being verified."""
         self._overtaken: set[BatchId] = set()
         self.ordered_ms = 0
         """When a block with batches was last committed."""
         self.waited_ms = 0
-        """How long the oldest of its batches had waited then: who sends transactions hears from us as late as that."""
+        """How long that block's oldest batch had waited, which is the latency that clients currently see."""
 
     def follow(self, charter: Charter) -> None:
-        """Its epoch begins: who left fills no pool any more, and its clients ask others."""
+        """Start a new epoch, and drop the batches of nodes that left the validator set. Their clients will go
+        elsewhere.
+        """
         self._voters = self.origins = frozenset(member.node for member in charter.validators.members)
         self._seated |= self._voters
         self.pool.origins = len(self.origins)
@@ -92,20 +97,20 @@ class Dissemination:
         self._may_send()
 
     def let_in(self) -> bool:
-        """Whoever is to vote soon says so in a batch of its own. Tells whether others take this node's batches."""
+        """Accept batches from candidate validators too, so that they can report ready. Return whether we may send."""
         self.origins = self._voters | validator_set.speakers(self._executor.state)
         self.pool.origins = len(self.origins)
         return self._may_send()
 
     def _may_send(self) -> bool:
-        """Without a seat nothing waits here: it would count as work that the chain neglects."""
+        """Tell whether peers accept our batches. If not, empty the mempool, or it would look like neglected work."""
         may_send = self._me in self.origins
         if not may_send:
             self._mempool.forget()
         return may_send
 
     def resume(self, is_new_chain: bool, open_headers: Iterable[Header]) -> None:
-        """After a start: number on from beyond what may still be under way; hold what was kept for open blocks."""
+        """After a restart, skip the sequence numbers that may be in flight and reload uncommitted blocks' batches."""
         self._sequence = 0 if is_new_chain else self.window_of(self._me).highest + limits.ORIGIN_WINDOW // 2
         for header in open_headers:
             for key in header.batches:
@@ -116,19 +121,21 @@ class Dissemination:
                     self.pool.add(pooled, is_wanted=True)
 
     def window_of(self, origin: NodeId) -> UsedNumbers:
-        """The batch sequences of an origin that the executed chain has used."""
+        """Return the window of an origin's batch sequence numbers, as of the last executed block."""
         return keys.window_at(keys.origin(origin), self._executor.state)
 
-    # Sealing
+    # Creating our own batches
 
     def note_own(self, message: Message) -> None:
-        """What is sealed with a backup's COMMIT travels while that is written, just in time for the next block."""
+        """Close a batch when we send a COMMIT as a backup. It then reaches the primary in time for the next block."""
         self._is_cued |= isinstance(message, Commit)
 
     def seal_due(self) -> Iterator[EngineEffect]:
-        """Seal what waits: at once when nothing of ours is under way, else once a block, at 200, or after a while.
+        """Turn waiting transactions into batches and push them, if it is time to.
 
-        A small batch costs nearly as much as a large one, and would wait for the next block all the same.
+        A batch is closed at once if none of ours is in flight. Otherwise it is closed once per block, at 200
+        transactions, or after a delay, because a small batch costs almost as much as a large one and would wait for the
+        next block anyway.
         """
         mempool, is_cued, self._is_cued = self._mempool, self._is_cued, False
         while len(mempool) and self._me in self.origins and not self.pool.is_full(self._me):
@@ -154,20 +161,20 @@ class Dissemination:
         for transmission in self._router.broadcast(BatchPush(data)):
             yield Transmit(transmission, is_ahead=self._router.reaches_all)
 
-    # What comes
+    # Receiving batches
 
     @property
     def is_verifying(self) -> bool:
-        """Whether batches have come that are not in the pool yet."""
+        """Whether any batches have arrived but are still being verified."""
         return bool(self._verifying)
 
     def _lacks(self, key: BatchId) -> bool:
         return key not in self.pool and key not in self._verifying and self._ledger.body(key) is None
 
     def on_push(self, link: NodeId, data: bytes) -> Iterator[EngineEffect]:
-        """A batch in full: worth verifying if it is new, and was asked for or may be ordered and has room.
+        """Have a received batch verified if it is new, and either a block needs it or it can be ordered and fits.
 
-        Raises InvalidInput for what is no batch.
+        Raise InvalidInput if the bytes are not a batch.
         """
         key = batch_id(data)
         if not self._lacks(key):
@@ -176,33 +183,33 @@ class Dissemination:
             return
         batch = parse_batch(data)
         if batch.origin not in self.origins and not (key in self._needed and self._is_known(batch.origin)):
-            return  # no lie of whoever sent it: members change, and not everywhere at the same moment
+            return  # Not the sender's fault: nodes learn of a membership change at different times.
         is_open = self.window_of(batch.origin).use(batch.sequence) is not None
         if key in self._needed or (is_open and self._has_room(batch.origin)):
             self._verifying[key] = (batch.origin, len(data))
             yield VerifyBatch(link, data, key)
 
     def _is_known(self, origin: NodeId) -> bool:
-        """Whether it has or had a seat, or was to get one: a block may still name a batch of it.
+        """Tell whether a node is or ever was a validator or a candidate, so that a block may name its batches.
 
-        Once true it stays so, or nodes that are behind could never get what the others have voted for.
+        This must never revert to false, or a lagging node could not fetch batches that the others have voted for.
         """
         state = self._executor.state
         return origin in self._seated or any(state.get(key(origin)) for key in (keys.node_pass, keys.origin))
 
     def _has_room(self, origin: NodeId) -> bool:
-        """Whether one more batch of an origin fits its share, with those that are being verified."""
+        """Tell whether another batch fits in an origin's share of the pool, counting those being verified."""
         return not self.pool.is_full(origin, sum(size for by, size in self._verifying.values() if by == origin))
 
     def on_bad(self, key: BatchId | None, junk_of: NodeId | None = None) -> None:
-        """A batch that does not hold, or that nobody looked at: it may come again, unless its origin signed it so."""
+        """Forget a batch that failed or skipped verification. It may be sent again, unless its origin signed junk."""
         if key is not None:
             self._verifying.pop(key, None)
             if junk_of is not None:
                 self.quota.convict(junk_of, key)
 
     def on_verified(self, event: BatchVerified, wanted: Iterable[Header]) -> None:
-        """File a batch whose signatures hold, if a block that is looked at names it or it may yet be ordered."""
+        """Add a verified batch to the pool if a pending block names it or it can still be ordered."""
         self._verifying.pop(event.id, None)
         self._requested.pop(event.id, None)
         self._needed.pop(event.id, None)
@@ -218,14 +225,14 @@ class Dissemination:
             self.pool.add(pooled, is_wanted)
 
     def announce(self, nodes: Iterable[NodeId]) -> Iterator[EngineEffect]:
-        """Tell peers what waits here; who lacks a batch asks for it."""
+        """Send peers the ids of the waiting batches, so that they can request any that they lack."""
         ids = tuple(self.pool.batches)[: limits.BLOCK_BATCHES_MAX]
         if ids:
             for node in nodes:
                 yield from transmit(self._router.send(node, BatchAnnounce(ids)))
 
     def ask_for(self, ids: Iterable[BatchId], nodes: Iterable[NodeId]) -> Iterator[EngineEffect]:
-        """Request those that are lacking and were not asked for just now."""
+        """Request those of these batches that we lack and have not just requested."""
         now = self._timers.monotonic_ms
         if len(self._requested) > REQUESTED_MAX:
             self._requested = {key: at for key, at in self._requested.items() if now - at < FETCH_RETRY_MS}
@@ -239,14 +246,14 @@ class Dissemination:
             self._timers.after("fetch", FETCH_RETRY_MS)
 
     def ask_missing(self, header: Header) -> Iterator[EngineEffect]:
-        """The bodies of a block that are not here: everybody may have them."""
+        """Request a block's missing bodies from all peers, since any of them may have them."""
         if len(self._needed) > REQUESTED_MAX:
-            self._needed.clear()  # whatever is still needed is asked for again
+            self._needed.clear()  # Any batch that is still needed will be requested again.
         self._needed.update(dict.fromkeys(key for key in header.batches if self._lacks(key)))
         return self.ask_for(header.batches, sorted(self._router.links))
 
     def on_request(self, node: NodeId, request: BatchRequest) -> Iterator[EngineEffect]:
-        """Send what is asked for, each batch once and no more than a block's worth; the rest is asked for again."""
+        """Send each requested batch once, up to `ANSWER_BYTES_MAX`. The peer will ask again for the rest."""
         room = ANSWER_BYTES_MAX
         for key in dict.fromkeys(request.ids):
             data = self.body(key)
@@ -254,14 +261,15 @@ class Dissemination:
                 room -= len(data)
                 yield from transmit(self._router.send(node, BatchPush(data)))
 
-    # What is held
+    # Batches that we hold
 
     def body(self, key: BatchId) -> bytes | None:
+        """Return a batch's bytes from the pool or the ledger, or None."""
         pooled = self.pool.get(key)
         return pooled.data if pooled is not None else self._ledger.body(key)
 
     def bodies(self, header: Header) -> Bodies | None:
-        """All bodies of a block, or None while one is missing; what is missing is asked for by the caller."""
+        """Return all of a block's bodies, or None if one is missing. The caller requests what is missing."""
         bodies: Bodies = []
         for key in header.batches:
             pooled = self.pool.get(key)
@@ -275,20 +283,20 @@ class Dissemination:
         return bodies
 
     def keep(self, header: Header) -> Iterator[EngineEffect]:
-        """P16b: durable together with the journal record that names them, until the height is committed."""
+        """Store a block's bodies in the same write as its journal record, until its height is committed (P16b)."""
         for key in header.batches:
             data = self.body(key)
             assert data is not None, "a block is journalled or committed with all its bodies at hand"
             yield Write(PutBody(key, data))
 
     def judge(self, header: Header, bodies: Bodies, effects: BlockEffects) -> None:
-        """What the batches of a committed block were worth, before they are let go."""
+        """Score a committed block's batches for their origins' quotas. Call this before `ordered` removes them."""
         waited = [self.pool.get(key) for key in header.batches]
         came = [None if pooled is None else pooled.came_ms for pooled in waited]
         self.quota.judge(header.time_ms, bodies, came, effects)
 
     def ordered(self, header: Header, bodies: Bodies) -> None:
-        """A block is committed: its batches wait no more, nor do those that its batches made impossible."""
+        """Remove a committed block's batches from the pool, and any batches that can no longer be ordered."""
         ordered = [pooled for key in header.batches if (pooled := self.pool.remove(key)) is not None]
         self._own_unordered.difference_update(header.batches)
         if header.batches:
@@ -302,7 +310,7 @@ class Dissemination:
         self._drop_dead()
 
     def _note_overtaken(self, ordered: list[PooledBatch]) -> None:
-        """Which waiting batches came before one that was ordered now (P24)."""
+        """Record which waiting batches arrived before one that has just been ordered (P24)."""
         latest = max((pooled.held_since_ms for pooled in ordered), default=0)
         self._overtaken &= self.pool.batches.keys()
         for pooled in self.pool.batches.values():
@@ -311,12 +319,13 @@ class Dissemination:
             self._overtaken.add(pooled.id)
 
     def oldest_neglected_ms(self) -> int | None:
-        """Since when a batch waits that the primary passed over, or that waits while nothing at all is ordered (P24).
+        """Return since when the primary has neglected a batch, or None if no batch is waiting (P24).
 
-        A backlog that is worked off in its order is nobody's fault.
+        A batch is neglected if a later one was ordered first, or while nothing is ordered at all. A backlog that is
+        processed in order is not the primary's fault.
         """
         overtaken = [pooled for key in self._overtaken if (pooled := self.pool.get(key)) is not None]
-        # Who sends junk has less room at the primary than here, perhaps; that is not the primary's fault.
+        # An origin that sends junk may have less room at the primary than here, which is not the primary's fault.
         passed_over = [one.held_since_ms for one in overtaken if not self.pool.halvings.get(one.batch.origin)]
         oldest = self.pool.oldest_ms()
         if oldest is not None:
@@ -324,7 +333,7 @@ class Dissemination:
         return min(passed_over, default=None)
 
     def _drop_dead(self) -> None:
-        """Batches whose sequence another batch of their origin has used, or that fell out of the window."""
+        """Drop the batches whose sequence number has been used by another batch or has left the window."""
         windows: dict[NodeId, UsedNumbers] = {}
         for pooled in list(self.pool.batches.values()):
             origin = pooled.batch.origin
@@ -334,5 +343,5 @@ class Dissemination:
             if not is_ahead and windows[origin].use(pooled.batch.sequence) is None:
                 self.pool.remove(pooled.id)
                 self._own_unordered.discard(pooled.id)
-                if pooled.is_own:  # a sequence used twice, as after a restart: the transactions go into a new batch
+                if pooled.is_own:  # We reused a sequence number, perhaps after a restart, so batch these again.
                     self._mempool.put_back(pooled.transactions)

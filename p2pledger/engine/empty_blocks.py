@@ -1,7 +1,7 @@
-"""Empty blocks for a validator that votes again only above some height (P15, P20).
+"""Produce empty blocks for a silenced validator that can vote again only above a certain height (P15, P20).
 
-On a quiet chain it would wait for an hour. Nobody else needs these blocks, so each seat has an allowance: a liar buys
-a few hundred, and then no more than a quiet chain has anyway.
+On an idle chain it would otherwise wait an hour. Nobody else needs these blocks, so each validator has an allowance: a
+Byzantine one can trigger a few hundred, and after that no more than an idle chain produces anyway.
 """
 
 from dataclasses import dataclass, field
@@ -11,25 +11,25 @@ from p2pledger.engine.timers import Timers
 from p2pledger.primitives.ids import Height, NodeId
 
 EVERY_MS = 100
-"""From one empty block to the next, without waiting for agreement on it: it may take as long on slow machines."""
+"""The interval between these blocks. The primary does not wait for each to commit, which may take just as long."""
 AT_ONCE = 256
-"""For one seat that has had none for long: a lost journal takes up to 74, and may be lost again."""
+"""The burst allowed for one validator. Recovering from a lost journal takes up to 74 blocks, and may recur."""
 EACH_MS = 60_000
-"""In the long run a seat gets one in so long."""
+"""In the long run, a validator gets one block in this interval."""
 
 
 @dataclass(slots=True)
 class AwaitedHeights:
-    """What each seat has had lately. The primary asks."""
+    """The primary's record of how much of its allowance each validator has used."""
 
     pulse: Pulse
     timers: Timers
     _paid_ms: dict[NodeId, int] = field(default_factory=dict)
-    """Until when the blocks count that were made for a validator: `EACH_MS` each."""
+    """The time until which each validator's allowance is used up. Each block adds `EACH_MS`."""
     _due_ms: int = 0
 
     def draw(self, height: Height) -> bool:
-        """Whether to make an empty block now because somebody waits for this height; it is on that seat's account."""
+        """Decide whether to propose an empty block at this height for waiting validators, and charge them if so."""
         now = self.timers.monotonic_ms
         latest = now + (AT_ONCE - 1) * EACH_MS
         waiting = [one for one in self.pulse.waiting_for(height) if self._paid_ms.get(one, now) <= latest]

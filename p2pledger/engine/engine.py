@@ -1,8 +1,8 @@
-"""A node's whole logic as one state machine: what the driver of a real node and the simulator both run.
+"""The engine: all of a node's logic as one state machine, run by both the real node's driver and the simulator.
 
-Events carry the moment at which they happen; effects are performed in order, all Writes of one turn first and
-durably; only own batches go ahead of them. The engine owns the replica, the executor, the pools and the router; each
-decides its own matters, and the engine carries answers between them.
+Each event comes with the current time, and `handle` returns the effects to perform in order. All Writes of one turn are
+made durable first; only the node's own batches may be sent before that. The engine owns the replica, the executor, the
+pools and the router. Each of them makes its own decisions, and the engine passes events between them.
 """
 
 from collections import deque
@@ -53,7 +53,7 @@ ANNOUNCE_MS = 1_000
 
 
 class Engine:
-    """One node of one chain."""
+    """The state machine of one node on one chain."""
 
     def __init__(
         self,
@@ -70,9 +70,10 @@ class Engine:
         shelf: Shelf | None = None,
         is_observer: bool = False,
     ) -> None:
-        """`life`: drawn at random for each start, so that no answer to an earlier life is taken for one to this.
+        """Wire up a node's parts.
 
-        `is_observer`: its links are to nodes that serve it, and give it blocks but no votes.
+        `life` is a random number chosen at each start, so that a reply meant for an earlier run is not mistaken for a
+        current one. `is_observer` means that the node's links go to nodes that send it blocks but no votes.
         """
         self.founding, self._is_observer = founding, is_observer
         self.charters = charters_of(founding, ledger)
@@ -81,7 +82,7 @@ class Engine:
         self.validator, self._rules, self._life, self._ledger = validator, rules, life, ledger
         self._generations: dict[str, int] = {}
         self._stopped = self._is_performing = False
-        self._news: deque[replica_event.Event] = deque()
+        self._replica_events: deque[replica_event.Event] = deque()
         self.view_changes = 0
         executor = self.executor = Executor(self.charters, rules, ledger, state)
         self.admission = Admission(founding, executor, Mempool() if mempool is None else mempool)
@@ -98,10 +99,10 @@ class Engine:
         self._serving = Serving(self.router, ledger, timers, self._limit)
         self._transfers = Transfers(founding, executor, ledger, shelf, self.router, timers, self._limit)
         self.flushing = Flushing(executor, ledger, timers, self._transfers.shown)
-        self._convene(charter)
+        self._set_up_epoch(charter)
 
-    def _convene(self, charter: Charter) -> None:
-        """A new replica with all that is about its epoch alone; raises UnknownRules."""
+    def _set_up_epoch(self, charter: Charter) -> None:
+        """Create the replica and every other part that lasts for one epoch. Raise UnknownRules if we cannot run it."""
         if charter.rules not in self._rules:
             raise UnknownRules(charter.rules, max(self._rules), charter.boundary.height + 1)
         seat = self.validator if self.validator in charter.validators else None
@@ -128,7 +129,9 @@ class Engine:
     # Start
 
     def start(self) -> list[EngineEffect]:
-        """Recover from the stores, then the first effects. Raises StoreError, Divergence for a node that has halted."""
+        """Recover from the stores and return the first effects. Raise StoreError, or Divergence if the node
+        has halted.
+        """
         tip, records = self._ledger.tip(), self._ledger.journal()
         for record in records:
             if isinstance(record, EvidenceRecord):
@@ -139,7 +142,7 @@ class Engine:
             self.executor.recover(tip)
         except RootMismatch as error:
             return self._halt(error)
-        missed = list(self._ending.missed(self.executor.last, self._succeed))
+        missed = list(self._ending.missed(self.executor.last, self._switch_epoch))
         self.replica.restore(records, self._ledger.block(tip), lambda header: self._batches.bodies(header) is not None)
         self.replica.ballots.last = self._ending.last
         open_headers = [record.header for record in records if isinstance(record, BlockRecord)]
@@ -150,18 +153,18 @@ class Engine:
         return done
 
     def next_wake(self) -> int | None:
-        """The monotonic moment at which to call again with Woke, or None."""
+        """Return the monotonic time at which the driver must send `Woke`, or None."""
         return self._timers.next()
 
     @property
     def is_at_tip(self) -> bool:
-        """Whether the state here is that of the chain's tip, or nearly: the others were asked, and none is ahead."""
+        """Whether this node is at or near the chain's tip: it has asked the others, and none is far ahead."""
         return not self.replica.recovery.is_waiting and not self.syncer.is_active and not self.replica.is_halted
 
     # Events
 
     def handle(self, event: on.EngineEvent, now: Now) -> list[EngineEffect]:
-        """What must be done now, in order."""
+        """Process an event and return the effects to perform, in order."""
         if self._stopped:
             return []
         self._timers.now = now
@@ -170,12 +173,12 @@ class Engine:
             done.extend(self._dispatch(event, now))
             done += self._after()
         except RootMismatch as error:
-            # What came before becomes durable, so that the ledger ends below the disputed header; nothing is said.
+            # Persist the earlier writes, so that the ledger ends just below the disputed header, but send nothing.
             return [*(effect for effect in done if isinstance(effect, Write)), *self._halt(error)]
         return done
 
     def _halt(self, error: RootMismatch) -> list[EngineEffect]:
-        """P22: stop, and stay stopped across restarts."""
+        """Stop the node, and record the divergence so that it stays stopped across restarts (P22)."""
         self._stopped = True
         return [Write(PutJournal(HaltRecord(str(error), error.header))), Stop(str(error), is_divergence=True)]
 
@@ -213,7 +216,7 @@ class Engine:
                 assert_never(event)
 
     def _after(self) -> list[EngineEffect]:
-        """What any event may have made possible."""
+        """Do the work that any event may have made possible."""
         entered = self._ending.take()
         done = [] if entered is None else list(self._enter(entered))
         if self._stopped:
@@ -226,8 +229,10 @@ class Engine:
         return done if serial is None else [*done, Write(ReserveSerials(serial))]
 
     def _tell(self, event: replica_event.Event) -> Iterator[EngineEffect]:
-        """Let the replica know; what it asks for comes after everything that it asked for before."""
-        self._news.append(event)
+        """Queue an event for the replica. Its effects are performed after all those that the replica
+        returned earlier.
+        """
+        self._replica_events.append(event)
         if not self._is_performing:
             yield from self._perform([])
 
@@ -239,8 +244,8 @@ class Engine:
         try:
             for effect in effects:
                 yield from self._perform_one(effect)
-            while self._news:
-                for effect in self.replica.handle(self._news.popleft()):
+            while self._replica_events:
+                for effect in self.replica.handle(self._replica_events.popleft()):
                     yield from self._perform_one(effect)
         finally:
             self._is_performing = False
@@ -275,12 +280,12 @@ class Engine:
             case do.SyncBlocks():
                 yield from self._catchup.aim(effect.certificate)
             case do.ViewEntered():
-                self._start_anew()
+                self._reset_watches()
                 self._proposing.view_changed()
                 yield Note("view_entered", (("view", effect.view),))
             case do.ViewLeft():
                 self.view_changes += 1
-                self._start_anew()
+                self._reset_watches()
                 self._proposing.view_changed()
                 yield Note("view_left", (("view", effect.view), ("target", effect.target)))
                 yield from self._batches.announce(sorted(self.router.links))  # P9
@@ -296,8 +301,8 @@ class Engine:
             case _:
                 assert_never(effect)
 
-    def _start_anew(self) -> None:
-        """Patience with others."""
+    def _reset_watches(self) -> None:
+        """Restart the timeouts with which we watch the primary and the other validators."""
         self._watch.view_changed()
         self._following.start_anew()
 
@@ -308,19 +313,19 @@ class Engine:
 
     # Epochs
 
-    def _succeed(self, charter: Charter) -> None:
-        """The replica of the next epoch: neither lock nor vote goes along, but a silence does (P20)."""
+    def _switch_epoch(self, charter: Charter) -> None:
+        """Create the next epoch's replica. A silence carries over, but locks and votes do not (P20)."""
         before = self.replica.recovery
-        self._convene(charter)
+        self._set_up_epoch(charter)
         self.replica.recovery.follow(before, charter.epoch)
 
     def _enter(self, charter: Charter) -> Iterator[EngineEffect]:
-        """P18: the next epoch begins."""
+        """Start the next epoch (P18)."""
         for name in self._generations:
             self._timers.cancel(name)
-        self._news.clear()
+        self._replica_events.clear()
         try:
-            self._succeed(charter)
+            self._switch_epoch(charter)
         except UnknownRules as error:  # the epoch's last block becomes durable first
             self._stopped = True
             yield Stop(str(error), is_divergence=False, cause=error)
@@ -346,7 +351,7 @@ class Engine:
             yield Disconnect(link, str(error))
 
     def _on_message(self, link: NodeId, origin: NodeId, message: wire.PeerMessage) -> Iterator[EngineEffect]:
-        """`link` is who handed it over, `origin` whose message it is: they differ for relayed ones."""
+        """Handle a peer's message. `link` delivered it and `origin` wrote it; they differ if it was relayed."""
         if link in self.router.served and not isinstance(message, wire.ObserverQuestion):
             return
         self.pulse.hears(origin, message)
@@ -398,7 +403,7 @@ class Engine:
                 assert_never(message)
 
     def _on_relayed(self, link: NodeId, origin: NodeId, body: bytes) -> Iterator[EngineEffect]:
-        """What is wrong inside is the origin's fault, never that of whoever carried it."""
+        """Handle a relayed message. Any fault in it is blamed on its origin, never on the node that relayed it."""
         try:
             message = wire.parse_message(body)
             if isinstance(message, wire.LiveLinks) or (isinstance(message, wire.Relay) and message.origin != self.me):
@@ -416,7 +421,7 @@ class Engine:
             yield Disconnect(event.node, event.reason)
 
     def _update_work(self) -> Iterator[EngineEffect]:
-        """P8: the timer runs while transactions, unsealed roots or a due heartbeat wait."""
+        """Tell the replica when a block becomes needed, or is no longer needed, so it can run its timer (P8)."""
         has_work = bool(len(self.pool) or len(self.admission.mempool)) or self._proposing.wants_empty_block()
         if self.pulse.work_is(has_work):
             yield from self._tell(replica_event.WorkChanged(has_work))
@@ -425,16 +430,16 @@ class Engine:
 
     def _commit(self, record: CommittedRecord) -> Iterator[EngineEffect]:
         header = record.header
-        if self.executor.has_applied(header):  # P21: in a range whose end is still under way
+        if self.executor.has_applied(header):  # Block sync has already applied it (P21).
             return
         bodies = self._batches.bodies(header)
         assert bodies is not None, "the replica commits what is held"
-        yield from self._batches.keep(header)  # again: bodies of a height that another block won may be pruned
+        yield from self._batches.keep(header)  # Store them again: the journal may have pruned them with a rival block.
         yield from self._apply(record, bodies)
         self.syncer.reached(header.height)
 
     def _apply(self, record: CommittedRecord, bodies: Bodies) -> Iterator[EngineEffect]:
-        """The single apply path: append, execute, tell."""
+        """Execute, append and report a committed block. Both consensus and block sync use this one path."""
         header = record.header
         effects = self.executor.apply(header, bodies)
         self.pulse.block_came(header.height)
@@ -449,7 +454,7 @@ class Engine:
     # Ranges
 
     def _on_range(self, node: NodeId, reply: wire.RangeReply) -> Iterator[EngineEffect]:
-        """P21: apply what continues our tip and is certified."""
+        """Apply the certified blocks in a sync reply that extend our tip (P21)."""
         yield from self._catchup.certificates.take(node, reply)
         checked = self._catchup.check(node, reply)
         if isinstance(checked, Note):
@@ -462,16 +467,16 @@ class Engine:
         if checked:
             last = checked[-1][0].header
             self.syncer.reached(last.height)
-            if not self.syncer.follows:  # an observer gets all blocks so
+            if not self.syncer.follows:  # An observer gets every block this way, so it does not log them.
                 yield Note("blocks_synced", (("height", last.height),))
-            if last.height == reply.certificate.height:  # else the rest of what it commits is asked for next
+            if last.height == reply.certificate.height:  # Otherwise the rest is requested next.
                 yield from self._tell(replica_event.CaughtUp(last, reply.certificate))
 
     # Time
 
     def _on_woke(self) -> Iterator[EngineEffect]:
-        if self._timers.has_overslept(self.replica.parameters.timeout_ms // 2):  # P8: this node stood still
-            self._start_anew()
+        if self._timers.has_overslept(self.replica.parameters.timeout_ms // 2):  # This node was paused (P8).
+            self._reset_watches()
             self._timers.postpone("progress", self.replica.parameters.timeout_ms)
         for name in self._timers.take_due():
             if name in {"progress", "retransmit"}:

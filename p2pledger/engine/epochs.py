@@ -1,4 +1,4 @@
-"""What a node knows of its chain's epochs, from its own ledger (P17, P18)."""
+"""Track the chain's epochs from the node's own ledger, and detect when the current epoch ends (P17, P18)."""
 
 from collections.abc import Callable, Iterator
 
@@ -19,7 +19,7 @@ from p2pledger.primitives.ids import Epoch, Height, View
 
 
 def charters_of(founding: Founding, ledger: LedgerStore) -> Charters:
-    """Those of all epochs that this ledger has reached."""
+    """Load the configurations of all epochs that a ledger has reached."""
     later: list[Charter] = []
     for following in ledger.charters():
         last = ledger.block(Height(following.first - 1))
@@ -33,7 +33,7 @@ def charters_of(founding: Founding, ledger: LedgerStore) -> Charters:
 
 
 class Ending:
-    """Watches what is executed for the end of the present epoch."""
+    """Watches executed blocks for the end of the current epoch."""
 
     def __init__(self, charters: Charters, executor: Executor) -> None:
         self._charters = charters
@@ -42,12 +42,14 @@ class Ending:
 
     @property
     def last(self) -> Height:
-        """The last height of the present epoch, as far as is known."""
+        """The last height of the current epoch, or `NO_END` if that is not known yet."""
         following = self._executor.next_charter
         return NO_END if following is None else Height(following.first - 1)
 
     def look_ahead(self, header: Header, replica: Replica, tell: Tell) -> Iterator[EngineEffect]:
-        """This block was executed and is being appended. The replica hears of an end before it might vote above it."""
+        """Check a block that was just executed, and tell the replica where the epoch ends before it can
+        vote past it.
+        """
         following = self._executor.next_charter
         if following is None:
             return
@@ -57,7 +59,9 @@ class Ending:
             yield from self._end(following, header)
 
     def missed(self, tip: Header, convene: Callable[[Charter], None]) -> Iterator[EngineEffect]:
-        """At a start: the epoch's last block was committed by an older program, which did not know what follows."""
+        """At startup, enter the next epoch if an older release committed the last block without knowing
+        what follows.
+        """
         following = self._executor.next_charter
         if following is not None and self.last == tip.height:
             yield from self._end(following, tip)
@@ -71,18 +75,18 @@ class Ending:
         yield from map(Write, entering(following, last))
 
     def take(self) -> Charter | None:
-        """The charter of an epoch that begins now; once."""
+        """Return the configuration of an epoch that has just begun, once, or else None."""
         entered, self._entered = self._entered, None
         return entered
 
 
 def entering(following: NextCharter, last: Header) -> list[LedgerWrite]:
-    """What is written with the last block of an epoch, however that came: the journal must never lag behind it."""
+    """Return the writes that must accompany an epoch's last block, so that the journal never lags behind the ledger."""
     view = ViewRecord(following.epoch, View(0), True, *following.after(last).base, None)
     return [KeepCharter(following), PutJournal(view)]
 
 
 def end_of(epoch: Epoch, charters: Charters, ledger: LedgerStore) -> Certificate | None:
-    """What brings a member that still speaks in an earlier epoch to its end: there it sees for itself what follows."""
+    """Return the certificate of an epoch's last block. A peer still in that epoch needs it to reach the next one."""
     last = ledger.block(charters.of(Epoch(epoch + 1)).boundary.height)
     return None if last is None else last.certificate

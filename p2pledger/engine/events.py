@@ -1,4 +1,4 @@
-"""What can happen to a node's engine, and what it asks its driver to do."""
+"""The events that the engine handles, and the effects that it asks its driver to perform."""
 
 from collections.abc import Mapping, Sequence
 from typing import TypeAlias
@@ -19,7 +19,7 @@ from p2pledger.primitives.ids import BatchId, Epoch, Height, NodeId
 
 
 class Now(Value, frozen=True):
-    """The moment of an event: a monotonic clock for patience, the wall clock for block time. Milliseconds."""
+    """The time of an event, in milliseconds: a monotonic clock for timeouts, and the wall clock for block times."""
 
     monotonic_ms: int
     wall_ms: int
@@ -29,52 +29,54 @@ class Now(Value, frozen=True):
 
 
 class LinkUp(Value, frozen=True):
-    """A direct, authenticated link to a member stands."""
+    """A direct, authenticated link to a member has been established."""
 
     node: NodeId
 
 
 class LinkDown(Value, frozen=True):
+    """The direct link to a member has closed."""
+
     node: NodeId
 
 
 class ObserverLinked(Value, frozen=True):
-    """A node without a vote has come to be served, or is gone."""
+    """An observer has connected to this node or disconnected from it."""
 
     node: NodeId
     is_up: bool
 
 
 class FromPeer(Value, frozen=True):
-    """One message's bytes over a direct link."""
+    """The bytes of one message, received over a direct link."""
 
     node: NodeId
     body: bytes
 
 
 class MessageVerified(Value, frozen=True):
-    """The answer to VerifyMessage; bad ones are answered with MessageBad."""
+    """The reply to `VerifyMessage` for a valid message. An invalid one gets `MessageBad`."""
 
     node: NodeId
     verified: Verified
 
 
 class MessageBad(Value, frozen=True):
-    """A message or batch whose signatures do not hold."""
+    """A message or batch failed verification, or could not be verified."""
 
     node: NodeId
     reason: str
     batch: BatchId | None = None
     is_forged: bool = True
-    """False: nobody looked, the queue was full; or only later rules let it in, and its bearer may know them."""
+    """False if the sender is not to blame: our queue was full, or a newer protocol version accepts the batch."""
     junk_of: NodeId | None = None
-    """The origin that has signed this batch all the same."""
+    """The origin of the batch, if it signed the batch in spite of its invalid transactions."""
     epoch: Epoch | None = None
-    """By whose rules the batch is junk."""
+    """The epoch under whose protocol version the batch is junk."""
 
 
 class BatchVerified(Value, frozen=True):
-    """The answer to VerifyBatch; bad ones are answered with MessageBad."""
+    """The reply to `VerifyBatch` for a valid batch. An invalid one gets `MessageBad`."""
 
     node: NodeId
     id: BatchId
@@ -84,26 +86,26 @@ class BatchVerified(Value, frozen=True):
 
 
 class OwnSigned(Value, frozen=True):
-    """The answer to SignMessage."""
+    """The reply to `SignMessage`."""
 
     signed: Signed
     is_sent: bool = False
-    """Whether the driver has sent it already, as `Speech.directly` said."""
+    """Whether the driver has already sent the message, using `Speech.directly`."""
 
 
 class Submitted(Value, frozen=True):
-    """Clients' transactions, well formed, their signatures checked: all since the last turn, whoever sent them."""
+    """All transactions that clients have submitted since the last turn, parsed and with verified signatures."""
 
     ticket: int
     transactions: Sequence[Transaction]
 
 
 class DutiesOwed(Value, frozen=True):
-    """This validator owes the chain these operations: to be sent with the node's own key, as one transaction."""
+    """Operations that this validator must submit, as one transaction signed with its node key."""
 
     operations: Sequence[Duty]
     cosigners: Sequence[Ed25519Signer] = ()
-    """Keys of this home that sign, too."""
+    """Other keys of this node that must also sign."""
 
 
 class Woke(Value, frozen=True):
@@ -111,16 +113,16 @@ class Woke(Value, frozen=True):
 
 
 class Flushed(Value, frozen=True):
-    """The answer to Flush."""
+    """The reply to `Flush`."""
 
     height: Height
 
 
 class Archived(Value, frozen=True):
-    """The answer to Archive."""
+    """The reply to `Archive`."""
 
     upto: Height | None
-    """So far it was done; None: not now."""
+    """The last height that was archived, or None if nothing could be archived now."""
 
 
 EngineEvent: TypeAlias = (
@@ -143,19 +145,19 @@ EngineEvent: TypeAlias = (
 
 
 class Write(Value, frozen=True):
-    """Make durable before performing any effect that is not a Write."""
+    """Write durably before performing any effect that is not a Write."""
 
     write: LedgerWrite
 
 
 class SignMessage(Value, frozen=True):
-    """Sign with the consensus key and answer with OwnSigned; only after the Writes before it are durable."""
+    """Sign with the consensus key and reply with `OwnSigned`, but only after the preceding Writes are durable."""
 
     message: Message
 
 
 class VerifyMessage(Value, frozen=True):
-    """Check the signatures of an agreement message."""
+    """Verify the signatures of a consensus message."""
 
     node: NodeId
     signed: Signed
@@ -167,85 +169,87 @@ class VerifyBatch(Value, frozen=True):
     node: NodeId
     data: bytes
     id: BatchId | None = None
-    """Of `data`, where that was hashed already."""
+    """The hash of `data`, if it has been computed already."""
 
 
 class Transmit(Value, frozen=True):
+    """Send bytes to peers."""
+
     transmission: Transmission
     is_ahead: bool = False
-    """It promises nothing, so it leaves before the Writes of its turn."""
+    """Whether to send before this turn's Writes, which is safe for a message that commits us to nothing."""
 
 
 class Disconnect(Value, frozen=True):
-    """A peer broke the protocol."""
+    """Close the link to a peer that broke the protocol."""
 
     node: NodeId
     reason: str
 
 
 class Answer(Value, frozen=True):
-    """What became of a submission: each of its transactions was taken in (None) or turned away."""
+    """Reply to a submission, with None for each accepted transaction and the error for each rejected one."""
 
     ticket: int
     refusals: Sequence[Rejected | None]
 
 
 class BlockExecuted(Value, frozen=True):
-    """Receipts of a durable block, for those who wait for them."""
+    """Deliver the receipts of a durable block to the clients that are waiting for them."""
 
     height: Height
     receipts: Sequence[Executed]
     keys: Sequence[tuple[int, int]]
     """(account number, nonce) of each receipt."""
     root: bytes
-    """Of the effects tree."""
+    """The block's effects root."""
     alarms: Sequence[str]
 
 
 class Flush(Value, frozen=True):
-    """Write to the state store in the background and answer with Flushed."""
+    """Write to the state store in the background, and reply with `Flushed`."""
 
     flush: StateFlush
 
 
 class Archive(Value, frozen=True):
-    """Put these blocks into an archive, durably, then let the state store's part of them go; answer with Archived."""
+    """Archive these blocks durably, drop their receipts from the state store, and reply with `Archived`."""
 
     first: Height
     last: Height
 
 
 class HandOver(Value, frozen=True):
-    """For whoever keeps nodes and clients in touch: the engine has no part in it."""
+    """Pass a peer's message to the node's services, because the engine does not handle it."""
 
     node: NodeId
     message: ConditionRequest | ConditionAnswer | ForwardRequest | ForwardAnswer
 
 
 class Shelve(Value, frozen=True):
-    """Put on the shelf, durably, before any effect that comes after; None deletes."""
+    """Write rows to the state sync staging store durably, before any later effect. None deletes a row."""
 
     rows: Mapping[bytes, bytes | None]
 
 
 class Reopen(Value, frozen=True):
-    """The shelf holds a whole state: put it into the stores, and begin a new life with them."""
+    """The staging store holds a complete state. Install it in the stores, and restart the engine."""
 
 
 class Note(Value, frozen=True):
-    """For logs and metrics: a past-tense name and values that are never personal."""
+    """Report an event to logs and metrics. Its name is in the past tense, and its values are never personal data."""
 
     name: str
     values: tuple[tuple[str, str | int], ...] = ()
 
 
 class Stop(Value, frozen=True):
-    """Go down loudly; `is_divergence` is P22."""
+    """Stop the node with an error. `is_divergence` means that its execution disagrees with the chain (P22)."""
 
     reason: str
     is_divergence: bool
     cause: ConfigError | None = None
-    """What the operator has to change first."""
+    """The problem that the operator must fix before restarting, if there is one."""
 
 
 EngineEffect: TypeAlias = (
@@ -268,5 +272,5 @@ EngineEffect: TypeAlias = (
 
 
 def goes_ahead(effect: EngineEffect) -> bool:
-    """Whether it is performed before the Writes of its turn."""
+    """Tell whether an effect is performed before the Writes of its turn."""
     return isinstance(effect, Transmit) and effect.is_ahead

@@ -1,8 +1,8 @@
-"""Proof against validators that contradicted themselves: kept in the journal, offered to the chain (P14).
+"""Keep evidence of equivocation in the journal, and submit it to the chain (P14).
 
-The node offers it with its own key, in a transaction like any other. Validators take turns, beginning with the seat
-after the liar's, a base timeout apart: whose turn comes when the chain has the evidence already says nothing, so
-normally one is sent. An offer that expired unnoticed by the chain is made again, with another nonce.
+The node submits evidence in an ordinary transaction signed with its own key. Validators take turns, one base timeout
+apart, starting with the one after the equivocator. A validator skips its turn if the chain already has the evidence, so
+normally only one transaction is sent. If that transaction expires unexecuted, it is submitted again with a new nonce.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -22,21 +22,21 @@ from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import Height, NodeId, ValidatorId
 
 DEADLINE = "evidence"
-"""The name of its entry on the timers."""
+"""The name of this module's timer."""
 
 
 @dataclass(frozen=True, slots=True)
 class Contradiction:
-    """That a validator said two things at one place."""
+    """A report that a validator signed two different statements for one slot."""
 
     author: ValidatorId
     place: Place
     recorded: Height | None
-    """The height of the block that put it onto the chain; None: this node has proof, the chain has none yet."""
+    """The height at which the chain recorded the evidence, or None if only this node has it so far."""
 
 
 class Evidence:
-    """The first pair of statements of each liar that this node has seen, and whether the chain knows."""
+    """The first conflicting pair of messages that this node has seen from each equivocator."""
 
     def __init__(
         self,
@@ -47,7 +47,7 @@ class Evidence:
         timers: Timers,
         is_at_tip: Callable[[], bool],
     ) -> None:
-        """`is_at_tip`: whether the state here is that of the chain's tip, or nearly."""
+        """`is_at_tip` tells whether this node's state is at or near the chain's tip."""
         self._me = me
         self._account = account
         self._executor = executor
@@ -55,12 +55,12 @@ class Evidence:
         self._is_at_tip = is_at_tip
         self._kept: dict[ValidatorId, EvidenceRecord] = {}
         self._due_ms: dict[ValidatorId, int] = {}
-        """When to offer what the chain was not seen to hold."""
+        """When to submit each piece of evidence that we have not yet seen on the chain."""
         self._seat: int | None = None
         self.follow(charter)
 
     def follow(self, charter: Charter) -> None:
-        """Its epoch begins: who has a seat now takes its turn with all that is kept."""
+        """Start a new epoch, and reschedule all evidence according to our position in the new validator set."""
         self._validators = charter.validators
         own = charter.validators.of_node(self._me)
         self._seat = None if own is None else charter.validators.index(own)
@@ -71,11 +71,11 @@ class Evidence:
 
     @property
     def kept(self) -> Mapping[ValidatorId, EvidenceRecord]:
-        """By author."""
+        """The evidence in the journal, by equivocator."""
         return self._kept
 
     def known(self) -> list[Contradiction]:
-        """What the chain holds, and what only this node does, by validator."""
+        """List the evidence on the chain and the evidence that only this node has, sorted by validator."""
         found = {
             author: Contradiction(author, place_of(statement_of(record.first.message)), None)
             for author, record in self._kept.items()
@@ -86,11 +86,11 @@ class Evidence:
         return [found[author] for author in sorted(found)]
 
     def recall(self, record: EvidenceRecord) -> None:
-        """Take up what the journal holds, after a start."""
+        """Load evidence from the journal, and schedule our turn to submit it."""
         author = record.first.message.author
         self._kept[author] = record
         found = self._validators.index(author)
-        seat = -1 if found is None else found  # a liar may have left since
+        seat = -1 if found is None else found  # The equivocator may have left the validator set.
         if self._seat is None or self._is_on_chain(author):
             return
         turns = (self._seat - seat - 1) % self._validators.n
@@ -98,26 +98,26 @@ class Evidence:
         self._set_deadline()
 
     def keep(self, record: EvidenceRecord) -> Iterator[EngineEffect]:
-        """One pair of an author is proof enough; more would be a way to fill our disk."""
+        """Journal the first evidence against a validator. One pair is enough, and more could fill our disk."""
         assert contradicts(record.first.message, record.second.message), "evidence of nothing"
         if record.first.message.author not in self._kept:
             yield Write(PutJournal(record))
             self.recall(record)
 
     def offer_due(self) -> Iterator[EngineEffect]:
-        """Offer what nobody has brought onto the chain by our turn."""
+        """Submit the evidence for which our turn has come and that is not on the chain yet."""
         self._due_ms = {author: due for author, due in self._due_ms.items() if not self._is_on_chain(author)}
         now = self._timers.monotonic_ms
         for author in sorted(author for author, due in self._due_ms.items() if due <= now):
             if self._is_at_tip():
                 self._due_ms[author] = now + self._timeout_ms
                 yield from self._offer(author)
-            else:  # looked at more often than turns change, so that whose turn it is keeps its lead after a start
+            else:  # Check more often than turns change, so that validators keep their order after a restart.
                 self._due_ms[author] = now + self._timeout_ms // 4
         self._set_deadline()
 
     def _offer(self, author: ValidatorId) -> Iterator[EngineEffect]:
-        """Later, if the mempool is full; again, if the offer expires and the chain still knows nothing."""
+        """Submit evidence. Retry later if the mempool is full, or if the transaction expires unexecuted."""
         try:
             transaction = self._account.offer([evidence_of(self._kept[author])])
         except Rejected as refusal:
@@ -135,7 +135,7 @@ class Evidence:
 
 
 def evidence_of(record: EvidenceRecord) -> ValidatorEvidence:
-    """The operation that shows what was kept: the statements without what travelled beside them."""
+    """Build the on-chain operation for journalled evidence: the two statements without their attachments."""
     first, second = record.first, record.second
     return ValidatorEvidence(
         first.message.author,

@@ -1,8 +1,8 @@
-"""Runs committed blocks over the state, remembers their effects roots, and decides what is flushed when.
+"""Execute committed blocks, keep their effects and state roots, and prepare flushes to the state store.
 
-The state store only ever holds the state at a checkpoint, together with the authenticated tree of that very state, so
-that a proof against the last checkpoint's root can always be made. What was executed since lives in memory and
-is executed again from the ledger after a restart.
+The state store only ever holds the state at a checkpoint, together with that state's Merkle tree, so a proof against
+the last checkpoint's root is always possible. Everything executed since then is held in memory, and is executed again
+from the ledger after a restart.
 """
 
 from bisect import bisect_left, bisect_right
@@ -34,7 +34,7 @@ StateRows = Sequence[tuple[bytes, bytes]]
 
 
 class RootMismatch(Divergence):
-    """A committed header lists another root than our own execution has (P22)."""
+    """A committed header lists a root that differs from the one that our execution produced (P22)."""
 
     def __init__(self, header: Header, kind: str, height: int, listed: bytes, own: bytes) -> None:
         super().__init__(
@@ -49,17 +49,17 @@ class RootMismatch(Divergence):
 
 @dataclass(slots=True)
 class _Since:
-    """What was executed since the last freeze."""
+    """The results of the blocks executed since the last flush began."""
 
     receipts: list[Executed] = field(default_factory=list)
     keys: list[tuple[int, int]] = field(default_factory=list)
     leaves: dict[Height, list[bytes]] = field(default_factory=dict)
     index: dict[tuple[int, int], Executed] = field(default_factory=dict)
-    """By (account number, nonce)."""
+    """The receipts by (account number, nonce)."""
 
 
 class Executor:
-    """Owns the state as of the last executed height, which is always the last committed one."""
+    """The owner of the state as of the last executed height, which is always the last committed height."""
 
     def __init__(self, charters: Charters, rules: Rulebook, ledger: LedgerStore, store: StateStore) -> None:
         self._charters = charters
@@ -69,13 +69,13 @@ class Executor:
         self._store = store
         self._snapshot: StateSnapshot = store.snapshot()
         self._shown = deque([self._snapshot])
-        """Of the last checkpoints, up to the store's own: from the newest on whose root a header is known to list."""
+        """Snapshots of recent checkpoints, from the newest whose root is in a header up to the store's own."""
         self._lent: StateSnapshot | None = None
         self._overlay = Overlay(self._snapshot)
         self._tree: dict[bytes, bytes | None] = {}
         self._tree_frozen: dict[bytes, bytes | None] = {}
         self._nodes: tree.InnerNodes | None = None
-        """Of the tree as it stands at the last checkpoint, and what has changed since; None before the first block."""
+        """The tree's inner nodes at the last checkpoint, with the changes since. None before the first block."""
         self._since = _Since()
         self._frozen = _Since()
         self._flushing: Height | None = None
@@ -83,15 +83,15 @@ class Executor:
         self.checkpoint = self.executed
         self.last: Header = charters.founding.header
         self._adopted: tuple[int, NextCharter | None] = (-1, None)
-        """What the members had adopted after this height."""
+        """A height, and the configuration that the members had last adopted at that height."""
         self.effects_roots: dict[Height, bytes] = {}
         self.state_roots: dict[Height, bytes] = {}
         self.significant: set[Height] = set()
-        """Heights whose roots must reach a header even if nothing else happens (P15)."""
+        """The heights whose roots must appear in a header even if the chain is otherwise idle (P15)."""
 
     @property
     def genesis(self) -> Height:
-        """Where this chain begins; what lies below is another's."""
+        """The height of the genesis block. Lower heights belong to the chain that this one continues."""
         return self._charters.founding.header.height
 
     @property
@@ -100,28 +100,28 @@ class Executor:
 
     @property
     def application(self) -> Application:
-        """By the rules of the next block."""
+        """The application for the next block's protocol version."""
         return self._rules[self._past.charter.rules]
 
     @property
     def next_charter(self) -> NextCharter | None:
-        """That of the epoch after the present one, once the members have decided on it (P17)."""
+        """The next epoch's configuration, once the members have adopted it (P17)."""
         at, adopted = self._adopted
-        if at != self.executed:  # every event asks
+        if at != self.executed:  # Cached, because every event reads this.
             adopted = self.application.next_charter(self._overlay, self._past)
             self._adopted = self.executed, adopted
         return adopted if adopted is not None and adopted.epoch > self._past.charter.epoch else None
 
     def recover(self, tip: Height) -> None:
-        """Execute again what the ledger holds above the state store. Nothing is answered or sent.
+        """Re-execute the ledger's blocks above the state store's height, without sending anything.
 
-        Raises WrongRoot if the chain's roots are not ours (P22), StoreError if the stores do not fit together.
+        Raise RootMismatch if the chain's roots differ from ours (P22), and StoreError if the two stores do not match.
         """
         for _ in self.replay(tip):
             pass
 
     def replay(self, tip: Height) -> Iterator[Header]:
-        """`recover`, block by block, for who wants to look on: each header after it was executed."""
+        """Do the same as `recover`, but yield each header after executing it, so that the caller can show progress."""
         base = self._store.height()
         check_not_ahead(base, tip)
         self.executed = self.checkpoint = base
@@ -160,7 +160,7 @@ class Executor:
         return record.header
 
     def _recall_roots(self, base: Height) -> None:
-        """Roots of the last heights at or below the store's height: headers to come may still have to list them."""
+        """Reload the roots of the last heights up to the store's, because future headers may have to list them."""
         epoch = self.last.epoch
         window = max(self._charters.upto(one).parameters.window for one in (Epoch(max(0, epoch - 1)), epoch))
         for height in range(max(1, self.genesis, base - 2 * window), base + 1):
@@ -180,7 +180,7 @@ class Executor:
         return self._is_checkpoint(header, self._follows_empty(header))
 
     def _follows_empty(self, header: Header) -> bool:
-        """Whether its parent is empty. A genesis that took over a state is a checkpoint as if that one were not."""
+        """Tell whether a block's parent is empty. A recovered chain's genesis gives False, making it a checkpoint."""
         if header.height == self.genesis:
             return False
         return header.height == 1 or self._header(Height(header.height - 1)).is_empty
@@ -196,7 +196,7 @@ class Executor:
         return due
 
     def has_applied(self, header: Header) -> bool:
-        """Whether this block was executed before; raises Divergence if another one was, at its height (P7)."""
+        """Tell whether a block has been executed. Raise Divergence if a different block was, at its height (P7)."""
         if header.height > self.executed:
             return False
         known = self._ledger.block(header.height)
@@ -205,7 +205,7 @@ class Executor:
         return True
 
     def apply(self, header: Header, bodies: Bodies) -> BlockEffects:
-        """Execute the next committed block; raises RootMismatch where its roots are not ours (P22), UnknownRules."""
+        """Execute the next committed block. Raise RootMismatch if its roots differ from ours (P22), or UnknownRules."""
         if header.version not in self._rules:
             raise UnknownRules(header.version, max(self._rules), header.height)
         assert header.height == self.executed + 1, f"block {header.height} executed after {self.executed}"
@@ -236,7 +236,7 @@ class Executor:
         return effects
 
     def compare(self, header: Header) -> None:
-        """Hold the roots that the next header lists against our own; raises WrongRoot at the first that differs."""
+        """Compare the roots that the next header lists with our own, and raise RootMismatch at the first difference."""
         first = self.last.executed_height + 1
         for offset, root in enumerate(header.effects_roots):
             own = self.effects_roots.get(Height(first + offset))
@@ -264,7 +264,7 @@ class Executor:
         return self._nodes
 
     def learn_tree(self) -> None:
-        """Read the tree of the last checkpoint before there is work, so that the first one to come need not."""
+        """Load the last checkpoint's tree in advance, so that the first checkpoint under load is not delayed."""
         self._tree_nodes().learn(self._read_tree)
 
     def _read_tree(self, key: bytes) -> bytes | None:
@@ -273,7 +273,7 @@ class Executor:
         return self._tree_frozen[key] if key in self._tree_frozen else self._snapshot.tree(key)
 
     def _forget_below(self, height: Height) -> None:
-        """Roots that every header to come has behind it."""
+        """Drop the roots that no future header will list."""
         for known in (self.effects_roots, self.state_roots):
             for old in [key for key in known if key < height]:
                 del known[old]
@@ -282,7 +282,9 @@ class Executor:
     # Roots for headers
 
     def roots_between(self, above: Height, upto: Height) -> tuple[tuple[bytes, ...], tuple[StateRoot, ...]]:
-        """(effects roots, state roots of checkpoints) of the heights in (above, upto], as a header lists them."""
+        """Return the effects roots and checkpoint state roots of the heights in (above, upto], as a header
+        lists them.
+        """
         heights = range(above + 1, upto + 1)
         effects = tuple(self.effects_roots[Height(height)] for height in heights)
         states = tuple(
@@ -293,43 +295,43 @@ class Executor:
         return effects, states
 
     def has_unsealed(self, above: Height) -> bool:
-        """Whether a root above this height must still reach a header (P15)."""
+        """Tell whether a root above this height still has to appear in a header (P15)."""
         return any(height > above for height in self.significant)
 
     # Flushing
 
     @property
     def unflushed(self) -> int:
-        """Receipts that the state store does not hold yet: what a restart would execute again."""
+        """The number of receipts not yet in the state store, which a restart would have to execute again."""
         return len(self._since.receipts) + len(self._frozen.receipts)
 
     @property
     def may_flush(self) -> bool:
-        """Whether the state stands exactly at a checkpoint that is not in the store, and no flush is under way."""
+        """Whether the state is exactly at a checkpoint that is not stored yet, and no flush is in progress."""
         return self._flushing is None and self.executed == self.checkpoint and self.executed != self._store.height()
 
     @property
     def durable(self) -> Height:
-        """The height that the state store shows: nothing up to it is ever executed again."""
+        """The height of the state store. Blocks up to this height are never executed again."""
         return self._snapshot.height
 
     @property
     def forgotten(self) -> tuple[int, Height]:
-        """The last pruning that was begun, and the height up to which it is done."""
+        """The number of the last pruning that was started, and the height up to which it is done."""
         return self._snapshot.forgotten()
 
     @property
     def gone(self) -> Height:
-        """Up to this height the state store has no receipts."""
+        """The height up to which the state store has dropped its receipts."""
         return self._snapshot.gone()
 
     @property
     def receipt_bytes(self) -> int:
-        """What receipts take of the disk."""
+        """The disk space used by receipts."""
         return self._store.receipt_bytes()
 
     def take_flush(self, forgetting: Forgetting | None = None) -> StateFlush | None:
-        """What to write now, or None where nothing may be flushed."""
+        """Start a flush and return what to write, or return None if a flush is not possible now."""
         if not self.may_flush:
             return None
         self._flushing = self.executed
@@ -346,7 +348,7 @@ class Executor:
         )
 
     def flushed(self, height: Height) -> None:
-        """That flush is in the store: read from it."""
+        """Finish a flush, and read from a new snapshot that includes it."""
         assert self._flushing == height
         self._flushing = None
         self._snapshot = self._store.snapshot()
@@ -356,7 +358,7 @@ class Executor:
         self._frozen = _Since()
 
     def _close_superseded(self) -> None:
-        """Old snapshots keep pages from being reused, so they go before the next flush, which follows a block."""
+        """Close old snapshots before the next flush, because they stop the store from reusing pages."""
         while len(self._shown) > 1 and self._shown[1].height <= self.last.executed_height:
             old = self._shown.popleft()
             if old is not self._lent:
@@ -365,26 +367,26 @@ class Executor:
     # Reading for clients
 
     def checkpoints(self) -> Iterator[StateSnapshot]:
-        """The newest first, down to one that can be proven; the executor closes them.
+        """Iterate over checkpoint snapshots, from the newest back to one that can be proven. Do not close them.
 
-        The root of the newest may be in no header yet, and the chain may stand still at just that moment.
+        The newest root may not be in a header yet, and the chain could stall at that very moment.
         """
         return reversed(self._shown)
 
     def lend(self) -> StateSnapshot | None:
-        """The newest checkpoint whose root a header lists, to be read until it is taken back; None before the first."""
+        """Return the newest checkpoint whose root is in a header, if any, and keep it open until `take_back`."""
         self.take_back()
         self._lent = next((one for one in self.checkpoints() if 0 < one.height <= self.last.executed_height), None)
         return self._lent
 
     def take_back(self) -> None:
-        """What was lent is not read any more."""
+        """Release the snapshot that `lend` returned."""
         if self._lent is not None and self._lent not in self._shown:
             self._lent.close()
         self._lent = None
 
     def recent_receipt(self, account: int, nonce: int) -> Executed | None:
-        """A receipt that is not in the state store yet."""
+        """Look up a receipt among those that are not in the state store yet."""
         for since in (self._since, self._frozen):
             executed = since.index.get((account, nonce))
             if executed is not None:
@@ -392,11 +394,11 @@ class Executor:
         return None
 
     def receipt(self, account: int, nonce: int) -> Executed | None:
-        """The receipt of a decided transaction."""
+        """Return the receipt of a committed transaction, or None."""
         return self.recent_receipt(account, nonce) or self._snapshot.receipt(account, nonce)
 
     def receipts_at(self, height: Height, first: int = 0) -> list[Executed]:
-        """All receipts of an executed height from an index on."""
+        """Return the receipts of an executed height, from index `first` on."""
         for since in (self._since, self._frozen):
             if height in since.leaves:
                 start = bisect_left(since.receipts, height, key=_height) + first
@@ -404,34 +406,35 @@ class Executor:
         return list(self._snapshot.receipts_at(height, first))
 
     def count_receipts(self, height: Height) -> int:
-        """How many an executed height has, without reading them: each is a leaf; what the height wrote is one more."""
+        """Count a height's receipts without reading them all. Each has a leaf, and the writes may have one more."""
         leaves = len(self.effects_leaves(height))
         return leaves if leaves == 0 or self.receipts_at(height, leaves - 1) else leaves - 1
 
     def effects_leaves(self, height: Height) -> list[bytes]:
-        """The leaf hashes of an executed height's effects tree."""
+        """Return the leaf hashes of an executed height's effects tree."""
         for since in (self._since, self._frozen):
             if height in since.leaves:
                 return since.leaves[height]
         return self._snapshot.effects_leaves(height)
 
     def close(self) -> None:
+        """Close all snapshots."""
         self.take_back()
         for snapshot in self._shown:
             snapshot.close()
 
 
 def check_not_ahead(state: Height, tip: Height) -> None:
-    """Raises UnusableStore for a state of blocks that the ledger does not have."""
+    """Raise UnusableStore if the state store is ahead of the ledger."""
     if state > tip:
         raise UnusableStore(f"state store is at height {state}, the ledger only at {tip}; restore both together")
 
 
 def genesis_flush(rules: Rulebook, founding: Founding, inherited: StateRows = ()) -> StateFlush:
-    """The first flush of a new state store: the state at the height of the genesis.
+    """Return the first flush of a new state store, which writes the state at the genesis.
 
-    `inherited`: all of the old chain's last state, where this one goes on from it. Raises InvalidInput where that is
-    not the one which the genesis names.
+    For a recovered chain, `inherited` is the old chain's entire last state. Raise InvalidInput if its root is not the
+    one that the genesis names.
     """
     application, genesis = rules[first_charter(founding).rules], founding.genesis
     writes: Writes
@@ -463,5 +466,5 @@ def _parsed(data: bytes) -> tuple[Batch, list[Transaction]]:
 
 
 def parse_bodies(bodies: Iterable[bytes]) -> Bodies:
-    """Bodies whose signatures a quorum has checked already."""
+    """Parse batch bodies without verifying their signatures, which a quorum has already done."""
     return [_parsed(body) for body in bodies]

@@ -1,11 +1,11 @@
-"""When the state is written, and what of old blocks goes (docs/decisions.md).
+"""Decide when to flush the state, and carry out the prunings that the members have approved (docs/decisions.md).
 
-An approved pruning is carried out in steps, one with each flush. A step first takes operations out of bodies, which is
-durable before the flush begins, then the flush takes the events out of the same transactions' receipts and remembers
-how far it has come. A crash between the two repeats the step, which finds the operations gone and does the rest. Only
-heights that the state store holds durably are touched, so a restart never has to execute a pruned block.
+A pruning proceeds in steps, one per flush. Each step first removes operations from batch bodies, durably. The flush
+then removes the events from the same transactions' receipts and records the progress. After a crash between the two,
+the step is repeated: it finds the operations gone and does the rest. Only heights that are durable in the state store
+are pruned, so a restart never has to execute a pruned block.
 
-`retention.py` decides what this node lets go by itself.
+The node's own retention policy is in `retention.py`.
 """
 
 from collections.abc import Callable, Iterator
@@ -23,29 +23,31 @@ from p2pledger.primitives.ids import BatchId, Height, TransactionId
 
 STEP_HEIGHTS = 1_000
 STEP_BYTES = 8 * 1024 * 1024
-"""A step is one durable write, for which votes wait: some tens of milliseconds."""
+"""A step is one durable write, which delays votes. This size keeps it to some tens of milliseconds."""
 
 
 class Flushing:
-    """Flushes at checkpoints, each with the next step of what was approved."""
+    """Flushes the state at checkpoints, each time with the next step of any approved pruning."""
 
     def __init__(
         self, executor: Executor, ledger: LedgerStore, timers: Timers, shown: Callable[[], Height | None]
     ) -> None:
-        """`shown`: the checkpoint that others take from here now."""
+        """`shown` returns the checkpoint that we are currently serving for state sync, if any."""
         self.letting_go = LettingGo(executor, ledger, timers, shown)
         self._executor = executor
         self._ledger = ledger
 
     def hear(self, event: Flushed | Archived) -> Iterator[EngineEffect]:
-        """What was asked for is done."""
+        """Handle the completion of a flush or an archive."""
         if isinstance(event, Archived):
             yield from self.letting_go.done(event.upto)
         else:
             self._executor.flushed(event.height)
 
     def due(self) -> Iterator[EngineEffect]:
-        """What to do now; no state is written between checkpoints, or while a flush is under way."""
+        """Start an archive or a flush if one is due. A flush starts only at a checkpoint, and only one runs
+        at a time.
+        """
         yield from self.letting_go.due()
         if not self._executor.may_flush:
             return
@@ -84,7 +86,7 @@ class Flushing:
         return self._executor.application.pruning(number, self._executor.state) if number else None
 
     def _prune(self, height: Height, pruning: Pruning, places: list[tuple[Height, int]]) -> list[PutPruned]:
-        """The batches of a height that lose something now; adds the receipts that do."""
+        """Return the writes that prune a height's batches, and add the receipts to prune to `places`."""
         record = self._ledger.block(height)
         assert record is not None, f"block {height} is below the tip"
         receipts = {executed.receipt.transaction: executed for executed in self._executor.receipts_at(height)}
@@ -109,7 +111,7 @@ class Flushing:
         return writes
 
     def _batch(self, key: BatchId, height: Height) -> PrunedBatch | None:
-        """None: it was let go."""
+        """Load a batch for pruning, or return None if the retention policy has dropped it."""
         left = self._ledger.pruned(key)
         if left is not None:
             return left

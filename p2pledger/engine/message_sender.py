@@ -1,4 +1,4 @@
-"""How the replica's words reach other nodes: which message carries them, and to whom."""
+"""Send the replica's output to other nodes, choosing the wire message and the recipients."""
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -19,7 +19,7 @@ Spoken: TypeAlias = do.SendSigned | do.SendCertificate | do.SendStatus | do.Send
 
 @dataclass(frozen=True, slots=True)
 class Speech:
-    """What needs no signature any more, or never did."""
+    """Sends the replica's messages that are already signed or need no signature."""
 
     replica: Replica
     router: Router
@@ -27,47 +27,47 @@ class Speech:
     is_stopped: Callable[[], bool]
 
     def say(self, effect: Spoken) -> Iterator[EngineEffect]:
-        """To one validator, or to all."""
+        """Perform one of the replica's send effects, to one validator or to all."""
         match effect:
             case do.SendSigned():
                 return self._send(effect.to, Agreement(effect.signed))
             case do.SendCertificate():
                 return self._send(effect.to, Certified(effect.certificate))
             case do.SendStatus():
-                return self._stand(None, Status(effect.epoch, effect.view, effect.is_active, effect.committed))
+                return self._send_status(None, Status(effect.epoch, effect.view, effect.is_active, effect.committed))
             case do.SendInquiry():
                 return self._send(None, self.inquiries.own)
             case _:
                 assert_never(effect)
 
     def directly(self, signed: Signed) -> Transmit | None:
-        """What takes our statement to all members, if that needs no relay."""
+        """Return the effect that sends our signed message to all members, or None if it would need a relay."""
         if self.is_stopped() or not self.router.reaches_all:
             return None
         [transmission] = self.router.broadcast(Agreement(signed))
         return Transmit(transmission)
 
     def own(self, event: OwnSigned) -> Iterator[EngineEffect]:
-        """Our statement to all, unless it has gone `directly`."""
-        return iter(()) if event.is_sent else self._pass(None, Agreement(event.signed))
+        """Broadcast our signed message, unless the driver has already sent it through `directly`."""
+        return iter(()) if event.is_sent else self._route(None, Agreement(event.signed))
 
     def greet(self, node: NodeId) -> Iterator[EngineEffect]:
-        """A new neighbour hears where we stand, and then what we ask everybody: it shows us first what it has (P20)."""
+        """Send a new peer our status and then any open inquiry, so that it shows us its progress first (P20)."""
         replica = self.replica
-        yield from self._stand(node, Status(replica.epoch, *replica.status()))
+        yield from self._send_status(node, Status(replica.epoch, *replica.status()))
         if replica.recovery.is_waiting:
             yield from transmit(self.router.send(node, self.inquiries.own))
 
-    def _stand(self, to: NodeId | None, status: Status) -> Iterator[EngineEffect]:
-        """Where we stand, and which height we need before we vote again, if we do (P15)."""
-        yield from self._pass(to, status)
+    def _send_status(self, to: NodeId | None, status: Status) -> Iterator[EngineEffect]:
+        """Send our status and, if we are silenced, the height that we need before we can vote again (P15)."""
+        yield from self._route(to, status)
         height = self.replica.awaited_height()
         if height is not None:
-            yield from self._pass(to, HeaderRequest(height, AWAITED))
+            yield from self._route(to, HeaderRequest(height, AWAITED))
 
     def _send(self, to: ValidatorId | None, message: PeerMessage) -> Iterator[EngineEffect]:
-        return self._pass(None if to is None else self.replica.validators.node_of(to), message)
+        return self._route(None if to is None else self.replica.validators.node_of(to), message)
 
-    def _pass(self, to: NodeId | None, message: PeerMessage) -> Iterator[EngineEffect]:
-        """To one node, or to all."""
+    def _route(self, to: NodeId | None, message: PeerMessage) -> Iterator[EngineEffect]:
+        """Send a message to one node, or to all if `to` is None."""
         return transmit(self.router.broadcast(message) if to is None else self.router.send(to, message))

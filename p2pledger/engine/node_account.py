@@ -1,8 +1,8 @@
-"""What a validator's node sends with its own key; the one source of nonces for all who owe the chain something.
+"""Submit the transactions that a validator's node signs with its own key, and assign their nonces in one place.
 
-Evidence (evidence.py) and the words of key ceremonies and release reports (health/threshold_key/key_keeper.py) go
-out here, into the
-node's own mempool, from where they go the way of every transaction. Nothing is promised: who is owed says it again.
+Evidence (`evidence.py`), key generation messages and key release reports (`health/threshold_key/key_keeper.py`) all go
+through here into the node's own mempool, and are then ordered like any other transaction. Delivery is not guaranteed,
+so callers must submit again if their operation does not reach the chain.
 """
 
 from collections.abc import Iterator, Sequence
@@ -21,7 +21,7 @@ from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import AccountKey, Millis, Nonce
 
 OFFER_MS = 60_000
-"""An offer expires after this, and the drift of clocks."""
+"""A transaction expires after this time plus the allowed clock drift."""
 
 
 class NodeAccount:
@@ -31,21 +31,21 @@ class NodeAccount:
         self, founding: Founding, node_key: SigningKey, executor: Executor, admission: Admission, timers: Timers
     ) -> None:
         self.offer_ms = OFFER_MS + founding.parameters.drift_ms
-        """After so long, what the chain has not executed it never will."""
+        """The time after which a transaction that has not been executed never will be."""
         self._chain = founding.chain
         self._key = node_key
         self._executor = executor
         self._admission = admission
         self._timers = timers
         self._nonce = 0
-        """The last one used since the start; what is older stands in the state."""
+        """The last nonce used since the node started. Earlier ones are in the state."""
 
     def follow(self, charter: Charter) -> None:
-        """Its epoch begins."""
+        """Adopt a new epoch's parameters."""
         self.offer_ms = OFFER_MS + charter.parameters.drift_ms
 
     def offer(self, operations: Sequence[Duty], cosigners: Sequence[Ed25519Signer] = ()) -> Transaction:
-        """Into our own mempool, as one transaction; raises Rejected where that is full or a rule is broken."""
+        """Sign the operations as one transaction and add it to our mempool. Raise Rejected if admission fails."""
         now = self._timers.now
         nonce = self._next_nonce()
         expires_ms = Millis(max(now.wall_ms, self._executor.last.time_ms) + self.offer_ms)
@@ -55,9 +55,9 @@ class NodeAccount:
         return transaction
 
     def on_owed(self, event: DutiesOwed) -> Iterator[EngineEffect]:
-        """Offer what somebody beside the engine owes; a refusal is only noted."""
+        """Submit duties on behalf of a component outside the engine. A rejection is only logged."""
         if not self._admission.has_seat:
-            return  # others take nothing of this node yet, or no more
+            return  # Peers do not accept this node's batches at present.
         names = ", ".join(type(operation).__name__ for operation in event.operations)
         try:
             transaction = self.offer(event.operations, event.cosigners)
@@ -67,10 +67,10 @@ class NodeAccount:
         yield Note("duties_offered", (("duties", names), ("transaction", transaction.id.hex())))
 
     def _next_nonce(self) -> Nonce:
-        """Above all that the chain has seen and all that we have used since we started.
+        """Return a nonce above all those on the chain and all those used since the node started.
 
-        What an earlier life has used and the chain has not seen may come to be used twice: then one of the two is
-        executed, and either says the same or is said again.
+        A nonce that was used before a restart, but is not on the chain, may be used again. Only one of the two
+        transactions is then executed; the other either says the same or is submitted again.
         """
         state = self._executor.state
         number = keys.account_number(AccountKey(self._key.public), state)

@@ -1,4 +1,4 @@
-"""What observers get from this node: they ask for the next block before it is there, and have it as soon as it is."""
+"""Feed blocks to observers. An observer asks for the next block in advance, and gets it as soon as it is committed."""
 
 from collections.abc import Callable, Iterator
 
@@ -15,11 +15,11 @@ from p2pledger.primitives.ids import Height, NodeId
 
 DEADLINE = "observers"
 SOON_MS = 5
-"""After a block: by then it is in the ledger, and blocks that follow each other closely go out together."""
+"""The delay after a commit. By then the block is in the ledger, and blocks in quick succession are sent together."""
 
 
 class Serving:
-    """The observers that are linked to this node. Each costs a reply per block, made once for all."""
+    """The observers that are connected to this node. Each gets one reply per block, which is built once for all."""
 
     def __init__(self, router: Router, ledger: LedgerStore, timers: Timers, limit: RateLimit) -> None:
         self._router = router
@@ -29,7 +29,7 @@ class Serving:
         self._waiting: dict[NodeId, Height] = {}
 
     def link(self, event: ObserverLinked) -> Iterator[EngineEffect]:
-        """It may ask from now on, or is gone."""
+        """Add an observer that has connected, or remove one that has disconnected."""
         if event.is_up:
             self._router.served[event.node] = Height(0)
         else:
@@ -38,21 +38,21 @@ class Serving:
         return iter(())
 
     def wait(self, node: NodeId, start: Height) -> None:
-        """There is nothing to tell yet from this block on. Members hear of new blocks by themselves.
+        """Remember that an observer wants the blocks from `start`, which do not exist yet. Ignore members.
 
-        Who asks may be a little ahead, by what another source gave it.
+        The observer may be slightly ahead of us, because it also has other sources.
         """
         if node in self._router.served and 0 < start <= self._ledger.tip() + 1 + limits.WINDOW_MAX:
             self._waiting[node] = start
             self._router.served[node] = Height(start - 1)
 
     def block_came(self) -> None:
-        """It is being written."""
+        """Schedule the replies to waiting observers for a block that is being written."""
         if self._waiting and not self._timers.is_set(DEADLINE):
             self._timers.after(DEADLINE, SOON_MS)
 
     def due(self, reply_from: Callable[[Height], RangeReply | None]) -> Iterator[EngineEffect]:
-        """Tell everybody who waits for what is there now."""
+        """Send the available blocks to every observer that is waiting for them."""
         for start in sorted(set(self._waiting.values())):
             reply = reply_from(start)
             if reply is None:

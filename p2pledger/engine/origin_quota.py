@@ -1,13 +1,18 @@
-"""What each origin's batches were worth, and how much room its next ones get (P23).
+"""Penalise origins that send junk batches, by shrinking their share of the batch pool (P23).
 
-A batch is *junk* when its origin has signed it and no correct node would have sealed it: a transaction in it is
-malformed or badly signed; or most of them, once ordered, are of senders or kinds that nobody knows, had expired by more
-than the drift of clocks when the batch came, or were decided already through the same origin or long ago. Junk halves
-the origin's share of the pool and of what is verified for it, down to one batch at a time; good batches restore it step
-by step. What others can bring about does not count: a batch without its origin's signature is nobody's, a transaction
-that a client also gave to another node is decided there without this one's fault, and what is old when it is ordered
-may have waited for the primary. All of it is local policy: no vote depends on it, and a batch that a block names is
-always taken.
+A batch is *junk* if its origin signed it although no correct node would have created it. Either it contains a malformed
+or badly signed transaction, or, once it is ordered, most of its transactions turn out to:
+- have an unknown sender or operation;
+- have been expired by more than the clock drift when the batch arrived; or
+- have been committed already, through the same origin or long ago.
+
+Junk halves the origin's share of the pool and of verification work, down to one batch at a time. Good batches restore
+the share step by step.
+
+An origin is never penalised for what others can cause. A batch without its signature is not its batch. A client may
+also send a transaction to another node, which commits it first. A transaction that has expired by the time it is
+ordered may have been delayed by the primary. All of this is local policy: no vote depends on it, and a batch that a
+block names is always accepted.
 """
 
 from collections.abc import Mapping, Sequence
@@ -22,44 +27,44 @@ from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, BatchId, Millis, NodeId, Nonce, TransactionId
 
 GOOD_PER_STEP = 8
-"""Good batches that double a halved share again: whoever mixes junk with good ones gains nothing by it."""
+"""The good batches needed to undo one halving, enough that mixing junk with good batches gains nothing."""
 DECIDED_REMEMBERED = 65_536
-"""Transactions decided lately, and through whom; ten full blocks. An older one was known to everybody."""
+"""How many recently committed transactions are remembered with their origin. Every node knew of older ones."""
 _FORGOTTEN_AT_ONCE = 4_096
-"""A dict that loses its first key over and over looks for it among all those that it has lost: 50 µs for each."""
+"""Entries are evicted in bulk, because repeatedly deleting a dict's first key costs 50 µs each time."""
 _DONE = (int(Code.OK), True)
 _NOTHING = (None, False)
 JUNK_REMEMBERED = 1_024
-"""Ids of junk that was verified, so that the same bytes are neither verified nor counted twice."""
+"""How many ids of junk batches are remembered, so that the same bytes are not verified or counted twice."""
 NEVER_ADMITTED = frozenset({Code.E_TOO_LARGE, Code.E_UNKNOWN_KIND, Code.E_ALONE, Code.E_UNKNOWN_SENDER})
-"""Admission refuses these by what does not change between it and the block."""
+"""Failures that a correct origin would have caught at admission, because their cause cannot arise later."""
 NOBODYS_FAULT = frozenset({Code.E_FORMAT, Code.E_NONCE})
-"""A client can bring these about behind admission: a contract's own rules, a window moved away under what waits."""
+"""Failures that a client can cause after admission, by breaking a contract's rule or moving its nonce window."""
 
 
 class OriginQuota:
-    """Convicts and rehabilitates origins; the shares themselves are the pool's."""
+    """Penalises origins for junk and restores them for good batches. The pool stores the shares themselves."""
 
     def __init__(self, pool: BatchPool, me: NodeId, drift_ms: int) -> None:
         self._pool = pool
         self._me = me
         self._drift_ms = drift_ms
         self._good: dict[NodeId, int] = {}
-        """Good batches since the last step up."""
+        """Each origin's good batches since its share last changed."""
         self._decided: dict[tuple[AccountKey, Nonce], NodeId] = {}
         self._junk: dict[BatchId, None] = {}
 
     def follow(self, drift_ms: int) -> None:
-        """An epoch begins: its rules may take what was junk by those before."""
+        """Start a new epoch, and forget known junk, which a new protocol version may accept."""
         self._drift_ms = drift_ms
         self._junk.clear()
 
     def is_known_junk(self, batch: BatchId) -> bool:
-        """Whether these very bytes were convicted already; they will not get better in this epoch."""
+        """Tell whether this exact batch has already been found to be junk in this epoch."""
         return batch in self._junk
 
     def convict(self, origin: NodeId, batch: BatchId) -> None:
-        """The origin has signed transactions that are malformed or badly signed."""
+        """Penalise an origin for signing a batch with malformed or badly signed transactions."""
         if batch in self._junk:
             return
         self._junk[batch] = None
@@ -74,7 +79,7 @@ class OriginQuota:
         came_ms: Sequence[int | None],
         effects: BlockEffects,
     ) -> None:
-        """The batches of a block that was executed at `time_ms`; `came_ms`: when each came here by the wall clock."""
+        """Score the batches of a block executed at `time_ms`. `came_ms` has each batch's wall-clock arrival time."""
         results: dict[TransactionId, tuple[int | None, bool]] = {
             done.receipt.transaction: (done.receipt.code, key != NOT_INDEXED)
             for done, key in zip(effects.receipts, effects.receipt_keys, strict=True)
@@ -98,7 +103,7 @@ class OriginQuota:
         came_ms: int | None,
         results: Mapping[TransactionId, tuple[int | None, bool]],
     ) -> tuple[int, int]:
-        """(transactions that were worth ordering, transactions that no correct origin would have sealed)."""
+        """Count a batch's useful transactions, and those that no correct origin would have included."""
         useful = junk = 0
         decided = self._decided
         for transaction in transactions:
@@ -106,7 +111,7 @@ class OriginQuota:
             place = (body.sender, body.nonce)
             through = decided.get(place)
             result = results.get(transaction.id, _NOTHING)
-            if result == _DONE and through is None:  # as nearly all are
+            if result == _DONE and through is None:  # the common case
                 useful += 1
                 decided[place] = origin
                 continue
@@ -124,7 +129,7 @@ class OriginQuota:
         return useful, junk
 
     def _was_hopeless(self, expires_ms: Millis, time_ms: Millis, came_ms: int | None) -> bool:
-        """Whether an expiry was wrong by more than clocks may differ when the batch came."""
+        """Tell whether an expiry time was already invalid, by more than the clock drift, when the batch arrived."""
         if expires_ms > time_ms + limits.EXPIRY_AHEAD_MS_MAX + self._drift_ms:
             return True
         return came_ms is not None and expires_ms + self._drift_ms < came_ms

@@ -1,8 +1,8 @@
-"""What the members let a node hear: who is there, who votes, whose clock says what, and since when the chain stands.
+"""Monitor the other validators: who is reachable, who votes, what their clocks say, and whether the chain has stalled.
 
-A certificate holds q votes, so it does not tell who else voted. This counts every vote that its author brings, also one
-that comes too late to be needed. Signatures are not checked for it: the link or the relay proves who brought the vote,
-and a member can only lie about itself. Nothing here takes part in the agreement.
+A certificate holds only q votes, so it does not show who else voted. This module counts every vote received from its
+author, even one that arrives too late to be needed. It does not verify signatures: the link or relay authenticates the
+sender, so a member can only lie about itself. Nothing here affects the safety of consensus.
 """
 
 from dataclasses import dataclass
@@ -15,34 +15,36 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.ids import Height, NodeId, ValidatorId
 
 SILENCE_MS_LEAST = 30_000
-"""A member without a link is heard through others; it repeats its status at least once in the longest timeout (P16)."""
+"""The least silence after which a member counts as unreachable. It resends its status once per longest
+timeout (P16).
+"""
 
 
 @dataclass(slots=True)
 class Signs:
-    """What came from one validator."""
+    """What we have heard from one validator."""
 
     id: ValidatorId
     heard_ms: int | None = None
-    """When it last said anything; None: nothing since the link to it was lost."""
+    """When we last received a message from it, or None if we have not since its link went down."""
     committed: Height | None = None
-    """What it says that it has committed."""
+    """The committed height that it reports."""
     voted: int = 0
-    """The highest height that it voted for; 0: for none since this node started."""
+    """The highest height at which it has voted, or 0 if it has not voted since this node started."""
     missed_since_ms: int | None = None
-    """When the first of the latest heights was committed that lack its vote; None: none does."""
+    """When the current run of blocks without its vote began, or None if it voted for the latest block."""
     clock_ms: int | None = None
-    """Its wall clock, when this node's monotonic clock said 0."""
+    """Its wall clock minus this node's monotonic clock."""
     awaited: int = 0
-    """Up to this height it needs blocks before it votes again (P20)."""
+    """The height that the chain must reach before it can vote again (P20)."""
     promised: int | None = None
-    """Which rules it has promised to vote by (A2); None: its program does not say."""
+    """The protocol version that it has promised to vote by (A2), or None if its release does not say."""
     gone: int = 0
-    """Of the blocks up to this height it has only headers."""
+    """The height up to which it has only headers."""
 
 
 class Pulse:
-    """Told by the engine as things happen."""
+    """The activity of all validators, which the engine updates as events happen."""
 
     def __init__(self, replica: Replica, timers: Timers) -> None:
         self._replica = replica
@@ -51,10 +53,10 @@ class Pulse:
         self.members = {member.node: Signs(member.id) for member in replica.validators.members}
         self._has_work = False
         self._moved_ms = timers.monotonic_ms
-        """When the last block came, or work after a time without any."""
+        """When the last block was committed, or work arrived after an idle period."""
 
     def hears(self, origin: NodeId, message: PeerMessage) -> None:
-        """A message came, over a link or relayed; or this node itself speaks."""
+        """Record a message from a validator, whether direct, relayed or this node's own."""
         signs = self.members.get(origin)
         if signs is None:
             return
@@ -84,13 +86,13 @@ class Pulse:
             signs.missed_since_ms = None if vote.height >= committed else self._timers.monotonic_ms
 
     def loses(self, node: NodeId) -> None:
-        """The link is down: from now on the member is heard through others, or not at all."""
+        """Record that a member's link is down. Until a relayed message arrives, the member counts as unreachable."""
         signs = self.members.get(node)
         if signs is not None:
             signs.heard_ms = signs.committed = signs.clock_ms = signs.promised = None
 
     def block_came(self, height: Height) -> None:
-        """A block was committed; for one that came in a range (P21) nobody's votes were to be heard here."""
+        """Record a committed block. One from block sync does not count as a missed vote for anybody (P21)."""
         self._moved_ms = self._timers.monotonic_ms
         is_fetched = height > self._replica.committed
         for signs in self.members.values():
@@ -100,7 +102,7 @@ class Pulse:
                 signs.missed_since_ms = self._moved_ms
 
     def work_is(self, has_work: bool) -> bool:
-        """Whether anything waits for the next block now; tells whether that is news."""
+        """Record whether anything is waiting for a block, and return whether that has changed."""
         if has_work == self._has_work:
             return False
         if has_work:
@@ -108,31 +110,31 @@ class Pulse:
         self._has_work = has_work
         return True
 
-    # Questions
+    # Queries
 
     def waiting_for(self, height: Height) -> list[NodeId]:
-        """Who needs this height before it votes again."""
+        """Return the nodes that need this height to be committed before they can vote again."""
         return [node for node, signs in self.members.items() if signs.awaited >= height]
 
     def keepers_of(self, height: Height) -> list[NodeId]:
-        """Who can be reached and says nothing of having let this block go."""
+        """Return the reachable nodes that have not reported dropping the block at this height."""
         now_ms = self._timers.monotonic_ms
         return [node for node, signs in self.members.items() if signs.gone < height and self.hears_from(node, now_ms)]
 
     def heights(self) -> list[Height]:
-        """What the others say that they have committed, each for itself."""
+        """Return the committed height that each of the other validators reports."""
         return [signs.committed for signs in self.members.values() if signs.committed is not None]
 
     def hears_from(self, node: NodeId, now_ms: int) -> bool:
-        """Whether it said anything lately, over whatever way."""
+        """Tell whether a node has sent anything recently, directly or by relay."""
         heard_ms = self.members[node].heard_ms
         return heard_ms is not None and now_ms - heard_ms < self._silence_ms
 
     def missed_ms(self, node: NodeId) -> int:
-        """For how long all heights were committed without this validator's vote; 0 where a single one was."""
+        """Return how long blocks have been committed without a validator's vote. Missing a single block gives 0."""
         since_ms = self.members[node].missed_since_ms
         return 0 if since_ms is None else max(0, self._moved_ms - since_ms)
 
     def still_ms(self, now_ms: int) -> int:
-        """For how long no block has come although work waits; 0 while nothing does."""
+        """Return how long work has been waiting without a new block, or 0 if there is no work."""
         return max(0, now_ms - self._moved_ms) if self._has_work else 0

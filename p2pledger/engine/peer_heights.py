@@ -1,4 +1,4 @@
-"""How far others are, by the certificates and statuses that they show; whoever is ahead moves the other on (P16)."""
+"""Compare our height with peers' certificates and statuses, so that whoever is ahead helps the other catch up (P16)."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -22,7 +22,7 @@ from p2pledger.primitives.ids import NodeId
 
 @dataclass(frozen=True, slots=True)
 class Heads:
-    """Compares them with the own one."""
+    """Handles the certificates and statuses that peers send."""
 
     charters: Charters
     replica: Replica
@@ -33,7 +33,7 @@ class Heads:
     tell: Tell
 
     def on_certificate(self, node: NodeId, certificate: Certificate) -> Iterator[EngineEffect]:
-        """Raises InvalidInput for a forged one."""
+        """Verify and act on a commit certificate that is news to us. Raise InvalidInput if it is forged."""
         replica, syncer = self.replica, self.catchup.syncer
         if replica.wants_certificate(certificate):
             check_certificate(certificate, self.charters.chain, replica.validators)
@@ -50,7 +50,7 @@ class Heads:
         return record is not None and record.header.hash == certificate.block_hash
 
     def on_status(self, node: NodeId, status: Status) -> Iterator[EngineEffect]:
-        """Where another node stands. An observer hears in any case how far this one is."""
+        """Handle a peer's status, and send it a certificate if it is behind. An observer always gets one."""
         replica, certificate = self.replica, self.replica.committed_certificate
         if node in self.router.served:
             self.router.served[node] = status.committed

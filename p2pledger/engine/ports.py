@@ -1,9 +1,11 @@
-"""What the engine reads from its stores, and what it asks to be written. Storage implements these, twice.
+"""The storage interfaces that the engine reads from, and the writes that it requests.
 
-The *ledger store* is the truth: committed blocks, certificates, batch bodies and the vote journal in one
-environment, so that one transaction with one sync makes a whole turn durable (P19). The *state store* is derived:
-state, receipts and the authenticated tree, flushed with their height in the background and re-executed above
-it after a crash; it could be deleted and rebuilt.
+The `storage` package implements them twice, on LMDB and in memory.
+
+The *ledger store* is the source of truth. It keeps committed blocks, certificates, batch bodies and the vote journal in
+one database, so that one transaction with one fsync makes a whole turn durable (P19). The *state store* holds derived
+data: the state, the receipts and the Merkle tree. It is flushed in the background together with its height, and after a
+crash the blocks above that height are executed again. It can be deleted and rebuilt.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -20,35 +22,35 @@ from p2pledger.state.view import StateView, Writes
 
 
 class PutJournal(Value, frozen=True):
-    """Write a journal record; a vote that contradicts a recorded one raises StoreError and nothing is written."""
+    """Write a journal record. A vote that contradicts a recorded one raises StoreError, and nothing is written."""
 
     record: JournalRecord
 
 
 class PutBody(Value, frozen=True):
-    """Keep a batch body: its block is about to be prepared or committed."""
+    """Store a batch body whose block is about to be prepared or committed."""
 
     id: BatchId
     data: bytes
 
 
 class AppendBlock(Value, frozen=True):
-    """Append the next committed block and prune the journal at and below it.
+    """Append the next committed block, and prune the journal up to its height.
 
-    Raises StoreError unless height = tip + 1, parent = tip's hash, and every body is in the store or this write.
+    Raises StoreError unless the block directly follows the tip, and every body is in the store or in the same write.
     """
 
     record: CommittedRecord
 
 
 class LiftHalt(Value, frozen=True):
-    """Drop the halt mark: a fresh execution of the whole chain agrees with it (P22). Votes and locks stay."""
+    """Remove the halt record, because re-executing the whole chain gave matching roots (P22). Votes and locks stay."""
 
 
 class PutPruned(Value, frozen=True):
-    """Keep what is left of a batch in the place of its body, or of none: the members have approved it.
+    """Store a batch's pruned form, replacing its body if there is one.
 
-    Raises StoreError unless it is well formed; whether it is that batch is for the caller to know (`check_batches`).
+    Raises StoreError if it is malformed. The caller must check that it belongs to this id (`check_batches`).
     """
 
     id: BatchId
@@ -56,51 +58,52 @@ class PutPruned(Value, frozen=True):
 
 
 class KeepCertificate(Value, frozen=True):
-    """Put a commit certificate beside a committed block that has none; one that is there stays.
+    """Attach a commit certificate to a committed block that has none. An existing certificate is kept.
 
-    Raises StoreError unless it is of that block; its signatures are for the caller to check.
+    Raises StoreError if the certificate is for a different block. The caller must verify its signatures.
     """
 
     certificate: Certificate
 
 
 class KeepCharter(Value, frozen=True):
-    """Keep the charter that an epoch's last block names (P18).
+    """Store the next epoch's configuration, which an epoch's last block names (P18).
 
-    Raises StoreError unless that block is the last one.
+    Raises StoreError unless that block is the ledger's tip.
     """
 
     charter: NextCharter
 
 
 class LetGo(Value, frozen=True):
-    """Keep only headers and certificates of the blocks up to a height; above the tip it is said of those to come.
+    """Drop the batches of all blocks up to a height, keeping their headers and certificates.
 
-    Raises StoreError where that was said before, or of a higher one.
+    A height above the tip also applies to blocks that are appended later. Raises StoreError unless the height is above
+    that of every earlier LetGo.
     """
 
     upto: Height
     quoted: Sequence[int] = ()
-    """Blocks that keep their batches: the state names transactions of theirs, and who signed them may be asked for."""
+    """The heights whose batches are kept, because the state refers to their transactions' signers."""
 
 
 class TakeBack(Value, frozen=True):
-    """Blocks from this height on have their batches again; raises StoreError where one is missing."""
+    """Record that the blocks from this height on have their batches again. Raises StoreError if one is missing."""
 
     first: Height
 
 
 class TakeJournal(Value, frozen=True):
-    """What the key of this node has said elsewhere takes the place of what the journal has of it (P25).
+    """Replace the journal's votes with those that this node's key has signed on another copy of the node (P25).
 
-    Evidence and marks that are this node's own stay. Raises StoreError where the journal is closed.
+    This node's own evidence and halt records stay. Raises StoreError if the journal is closed.
     """
 
     records: Sequence[JournalRecord]
 
 
 class ReserveSerials(Value, frozen=True):
-    """Relays up to this serial may have been sent: the next life of this node goes on above. Never goes down."""
+    """Reserve relay serial numbers up to this one, so that the node continues above it after a restart."""
 
     upto: int
 
@@ -121,51 +124,51 @@ LedgerWrite: TypeAlias = (
 
 
 class LedgerStore(Protocol):
-    """Blocks, certificates, bodies and the vote journal."""
+    """The store of blocks, certificates, batch bodies and the vote journal."""
 
     def apply(self, writes: Sequence[LedgerWrite]) -> None:
-        """All of `writes` in order, durable when this returns, or none of them. StoreError is final: stop."""
+        """Apply the writes in order, atomically and durably. After a StoreError, the node must stop."""
 
     def tip(self) -> Height:
-        """The last committed height; 0 for a new chain."""
+        """Return the last committed height, which is 0 for a new chain."""
 
     def block(self, height: Height) -> CommittedRecord | None:
-        """The committed block at a height > 0."""
+        """Return the committed block at a height above 0, or None."""
 
     def certified_from(self, height: Height) -> CommittedRecord | None:
-        """The first block at or above `height` that has its own commit certificate."""
+        """Return the first block at or above `height` that has its own commit certificate, or None."""
 
     def body(self, batch: BatchId) -> bytes | None:
-        """The bytes of a batch that is kept whole."""
+        """Return the bytes of an unpruned batch, or None."""
 
     def pruned(self, batch: BatchId) -> PrunedBatch | None:
-        """What is left of a batch that was pruned."""
+        """Return the pruned form of a batch, or None."""
 
     def gone(self) -> Height:
-        """Up to this height there may be nothing of a block but its header and certificate."""
+        """Return the height up to which blocks may have only a header and a certificate."""
 
     def batch_bytes(self) -> int:
-        """What batches take of the disk."""
+        """Return the disk space used by batches."""
 
     def journal(self) -> list[JournalRecord]:
-        """All journal records above the committed floor."""
+        """Return all journal records that have not been pruned by a commit."""
 
     def charters(self) -> Sequence[NextCharter]:
-        """Those of all epochs after the first, in their order."""
+        """Return the configurations of all epochs after the first, in order."""
 
     def reserved_serial(self) -> int:
-        """The highest serial that a relay of this node may have had; 0 where none was reserved."""
+        """Return the highest relay serial number that this node may have used, or 0 if none is reserved."""
 
 
 class Forgetting(Value, frozen=True):
-    """A step in carrying out a pruning that was approved; docs/decisions.md."""
+    """One step of an approved pruning, as it applies to the state store (docs/decisions.md)."""
 
     number: int
-    """Of the pruning, from 1."""
+    """The number of the pruning, from 1."""
     upto: Height
-    """Done with all heights up to this one."""
+    """The height up to which the pruning is done after this step."""
     places: Sequence[tuple[Height, int]]
-    """(height, index) of receipts whose events go now."""
+    """The (height, index) of each receipt whose events this step removes."""
 
 
 class StateFlush(Value, frozen=True):
@@ -184,32 +187,32 @@ class StateFlush(Value, frozen=True):
 
 
 class StateStore(Protocol):
-    """State, receipts and the authenticated tree up to one height."""
+    """The store of the state, the receipts and the Merkle tree, as of one height."""
 
     def height(self) -> Height:
-        """The height up to which this store has executed."""
+        """Return the last height whose execution is in the store."""
 
     def flush(self, flush: StateFlush) -> None:
-        """Write it all or nothing; snapshots taken before keep what they saw."""
+        """Write a flush atomically. Existing snapshots are not affected."""
 
     def install(self, pieces: Iterable[StateFlush], gone: Height) -> None:
-        """Have the state of a later height, which all of these name. Each is written by itself, and may be repeated.
+        """Replace the state with that of a later height, which every piece names. Pieces are written one by one.
 
-        Up to `gone` there may be no receipts. After a crash on the way the store is torn: only installing the same
-        state again mends it.
+        Receipts may be missing up to `gone`. A crash during the installation leaves the store inconsistent, and only
+        installing the same state again repairs it.
         """
 
     def snapshot(self) -> "StateSnapshot":
-        """A consistent read view; close it after use."""
+        """Open a consistent read view. Close it after use."""
 
     def let_go(self, upto: Height, keys: Sequence[tuple[int, int]]) -> None:
-        """Keep no receipts of the blocks up to a height, nor what proves them; snapshots taken before keep theirs.
+        """Drop the receipts and effects leaves of all blocks up to a height. Existing snapshots are not affected.
 
-        `keys`: (account number, nonce) by which these receipts are looked up.
+        `keys` lists the (account number, nonce) under which those receipts are indexed.
         """
 
     def receipt_bytes(self) -> int:
-        """What receipts, and what finds and proves them, take of the disk."""
+        """Return the disk space used by receipts, their index and their effects leaves."""
 
 
 class StateSnapshot(StateView, Protocol):
@@ -220,38 +223,38 @@ class StateSnapshot(StateView, Protocol):
         """The height this snapshot shows."""
 
     def tree(self, key: bytes) -> bytes | None:
-        """A record of the authenticated tree."""
+        """Return a record of the Merkle tree, or None."""
 
     def receipt(self, account: int, nonce: int) -> Executed | None:
-        """The receipt of a sender's transaction."""
+        """Return the receipt for an account number and nonce, or None."""
 
     def receipts_at(self, height: Height, first: int = 0) -> Iterator[Executed]:
-        """All receipts of a height from an index on, in order."""
+        """Yield the receipts of a height from index `first` on, in order."""
 
     def effects_leaves(self, height: Height) -> list[bytes]:
-        """The leaf hashes of a height's effects tree; empty where nothing was executed."""
+        """Return the leaf hashes of a height's effects tree, which is empty if the block did nothing."""
 
     def forgotten(self) -> tuple[int, Height]:
-        """(number of the last pruning that was begun, height up to which it is done); (0, 0) where there was none."""
+        """Return the number of the last pruning started and the height that it has reached, or (0, 0)."""
 
     def gone(self) -> Height:
-        """Up to this height there are no receipts any more."""
+        """Return the height up to which receipts have been dropped."""
 
     def close(self) -> None:
         """End the read transaction."""
 
 
 class Shelf(Protocol):
-    """What a node has taken of others' state so far, proven row by row; it outlives the process (P21)."""
+    """The staging store for state sync. It holds the verified rows received so far, and survives a restart (P21)."""
 
     def put(self, rows: Mapping[bytes, bytes | None]) -> None:
-        """Write these, None deletes; durable when this returns."""
+        """Write rows durably. None deletes a row."""
 
     def get(self, key: bytes) -> bytes | None:
-        """The value, or None."""
+        """Return a key's value, or None."""
 
     def scan(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """(key without the prefix, value) of all keys that begin with it, from `prefix + start` on, ascending."""
+        """Yield (key without the prefix, value) for the keys with `prefix`, ascending from `prefix + start`."""
 
     def clear(self) -> None:
-        """Forget everything."""
+        """Delete all rows."""

@@ -1,4 +1,4 @@
-"""The watch on the primary: whether it orders what waits, or passes something over (P24)."""
+"""Detect a primary that censors or neglects waiting batches (P24)."""
 
 from p2pledger.consensus.events import PrimaryUnfair
 from p2pledger.consensus.replica import Replica
@@ -6,11 +6,11 @@ from p2pledger.engine.dissemination import Dissemination
 from p2pledger.engine.timers import Timers
 
 PATIENCE_TIMEOUTS = 4
-"""For so many base timeouts of one view a batch may be left unordered."""
+"""The number of base timeouts for which a batch may stay unordered within one view."""
 
 
 class PrimaryWatch:
-    """Since when the present primary has had its chance, and what it did with it."""
+    """Tracks how long the current primary has left a batch unordered."""
 
     def __init__(self, replica: Replica, batches: Dissemination, timers: Timers) -> None:
         self._patience_ms = PATIENCE_TIMEOUTS * replica.parameters.timeout_ms
@@ -20,11 +20,11 @@ class PrimaryWatch:
         self._view_since_ms = timers.monotonic_ms
 
     def view_changed(self) -> None:
-        """The view was left or entered: patience starts anew."""
+        """Restart the timeout, because a view was left or entered."""
         self._view_since_ms = self._timers.monotonic_ms
 
     def complaint(self) -> PrimaryUnfair | None:
-        """A batch was left unordered for four timeouts although the primary could order it."""
+        """Return a complaint if the primary has neglected a batch for four timeouts, or else None."""
         oldest = self._batches.oldest_neglected_ms()
         if oldest is None or not self._replica.is_active:
             return None

@@ -1,4 +1,4 @@
-"""Builds blocks and judges them (P3), as functions of what a node holds; it decides, the engine fetches and waits."""
+"""Pure functions that build and validate blocks (P3). Fetching and waiting are left to `proposer.py`."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
@@ -16,16 +16,18 @@ from p2pledger.primitives.ids import Height, Millis, NodeId
 
 
 class Verdict(Enum):
-    """What a replica may do with a proposed block."""
+    """The result of validating a proposed block."""
 
     GOOD = auto()
     BAD = auto()
     WAIT = auto()
-    """For its time to come, or for a height to be executed."""
+    """The block's time is in the future, or a height that it lists has not been executed here yet."""
 
 
 @dataclass(frozen=True, slots=True)
 class Judgement:
+    """A verdict with its reason."""
+
     verdict: Verdict
     reason: str = ""
 
@@ -35,28 +37,28 @@ GOOD = Judgement(Verdict.GOOD)
 
 @dataclass(slots=True)
 class OriginWindows:
-    """Which batch sequences stand in the chain up to some block: the executed windows moved on by the open blocks.
+    """The batch sequence numbers used up to some block: the executed state's, plus those of uncommitted blocks.
 
-    Execution uses batches one by one, and each may push older sequences out of the window; so does this.
+    Execution uses batches one at a time, and each can push older numbers out of the window. This class does the same.
     """
 
     windows: dict[NodeId, UsedNumbers]
     executed: Callable[[NodeId], UsedNumbers] = lambda origin: EMPTY
-    """Those of all others: batches of members who have left still have their places."""
+    """Returns the executed window of any other origin, including members that have left."""
 
     def admits(self, batch: Batch) -> bool:
-        """Whether this batch may be ordered next."""
+        """Tell whether a batch may be ordered next."""
         return self._of(batch.origin).use(batch.sequence) is not None
 
     def use(self, batch: Batch) -> bool:
-        """It is ordered next; False if it must not be."""
+        """Mark a batch as ordered next. Return False if it may not be."""
         moved = self._of(batch.origin).use(batch.sequence)
         if moved is not None:
             self.windows[batch.origin] = moved
         return moved is not None
 
     def copied(self) -> "OriginWindows":
-        """The same, to be moved on alone."""
+        """Return an independent copy."""
         return OriginWindows(dict(self.windows), self.executed)
 
     def _of(self, origin: NodeId) -> UsedNumbers:
@@ -74,7 +76,7 @@ def judge(
     charter: Charter,
     wall_ms: int,
 ) -> Judgement:
-    """Whether a block with all its bodies at hand may be prepared on top of `parent`."""
+    """Decide whether a block, whose bodies are all here, may be prepared on top of `parent`."""
     bad = structure_fault(header, parent, charter) or _contents(header, parent, bodies, windows, charter)
     if bad:
         return Judgement(Verdict.BAD, bad)
@@ -87,7 +89,7 @@ def judge(
 
 
 def structure_fault(header: Header, parent: Header, charter: Charter) -> str:
-    """What is wrong with a block whose bodies nobody needs to see; empty if nothing is."""
+    """Check a header against its parent and epoch. Return what is wrong, or an empty string."""
     if header.version != charter.rules:
         return f"protocol version {header.version}, this is {charter.rules}"
     if (header.chain, header.epoch, header.height) != (parent.chain, charter.epoch, parent.height + 1):
@@ -141,7 +143,7 @@ def _roots(header: Header, parent: Header, executor: Executor, charter: Charter)
     effects, states = executor.roots_between(parent.executed_height, executed)
     if header.effects_roots != effects or header.state_roots != states:
         return Judgement(Verdict.BAD, "an effects root or state root is not ours")
-    following = ended_by(header.height, executor)  # known by now: what is W below was executed
+    following = ended_by(header.height, executor)  # Known by now, because the block W below has been executed.
     named = None if following is None else following.hash
     if header.next_validators_hash != named:
         return Judgement(Verdict.BAD, "it does not say which charter follows the epoch that ends here, or none ends")
@@ -151,7 +153,7 @@ def _roots(header: Header, parent: Header, executor: Executor, charter: Charter)
 
 
 def ended_by(height: Height, executor: Executor) -> NextCharter | None:
-    """The charter after the epoch whose last block is at this height (P17); None for all other heights."""
+    """Return the next epoch's configuration if the current epoch ends at this height, or else None (P17)."""
     following = executor.next_charter
     return following if following is not None and following.first == height + 1 else None
 
@@ -166,7 +168,7 @@ class Selection:
 
 
 def select(pool: BatchPool, windows: OriginWindows, target: int = limits.BLOCK_TRANSACTIONS_MAX) -> Selection:
-    """Waiting batches in the order in which they came, up to `target` transactions and what a block may hold."""
+    """Choose waiting batches in order of arrival, up to `target` transactions and within the block limits."""
     chosen = Selection()
     for pooled in pool.batches.values():
         if not windows.admits(pooled.batch):
@@ -184,7 +186,7 @@ def select(pool: BatchPool, windows: OriginWindows, target: int = limits.BLOCK_T
 
 
 def build(parent: Header, chosen: Selection, executor: Executor, charter: Charter, wall_ms: int) -> Header:
-    """The header of the next block."""
+    """Build the header of the next block."""
     executed = executor.executed
     effects, states = executor.roots_between(parent.executed_height, executed)
     following = ended_by(Height(parent.height + 1), executor)

@@ -1,4 +1,6 @@
-"""The replica's questions about blocks: build one (P1, P15), check one (P3), get the bodies of a certified one."""
+"""Serve the replica's requests about blocks: build one (P1, P15), validate one (P3), or fetch a certified
+one's bodies.
+"""
 
 from collections.abc import Callable, Iterator
 
@@ -30,36 +32,36 @@ FindHeader = Callable[[Height, BlockHash], Header | None]
 
 
 PARTS_OF_TIMEOUT = 2
-"""A block that takes half of the time that others grant a primary is too large."""
+"""A block that takes more than half the view change timeout is too large."""
 
 
 class Pace:
-    """How many transactions our next blocks should hold, so that one follows the other within `time_ms`.
+    """The target size of our next blocks, adjusted so that each block takes at most `time_ms`.
 
-    Under overload blocks as large as they may be take longer than the timeout on a slow machine, and views would change
-    although nobody is at fault. Falls by half, rises by a quarter; local policy, no vote depends on it.
+    On a slow machine under overload, full blocks would take longer than the timeout and cause view changes although
+    nobody is faulty. The target falls by half and rises by a quarter. It is local policy, and no vote depends on it.
     """
 
     def __init__(self, time_ms: int) -> None:
         self.transactions = limits.BLOCK_TRANSACTIONS_TARGET
         self._time_ms = time_ms
         self._open: dict[Height, int] = {}
-        """Transactions of the blocks that we have proposed and not executed, ascending."""
+        """The transaction counts of the blocks that we have proposed but not executed, by ascending height."""
         self._since_ms = 0
-        """When the block before the first of them was executed; if that is longer ago, when it was built."""
+        """When the first of those blocks was built, or when its parent was executed if that was later."""
 
     def built(self, height: Height, transactions: int, now_ms: int) -> None:
-        """We propose this block now."""
+        """Record that we are proposing a block."""
         if not self._open:
             self._since_ms = now_ms
         self._open[height] = transactions
 
     def forget(self) -> None:
-        """What was built may never be executed."""
+        """Forget the proposed blocks, which may never be executed after a view change."""
         self._open.clear()
 
     def executed(self, height: Height, now_ms: int) -> None:
-        """All blocks up to this one are."""
+        """Record that all blocks up to a height are executed, and adjust the target by how long they took."""
         done = [self._open.pop(one) for one in list(self._open) if one <= height]
         if not done:
             return
@@ -71,7 +73,7 @@ class Pace:
 
 
 class Proposing:
-    """Open questions, each answered as soon as what it waits for is here."""
+    """The replica's open requests about blocks. Each is answered as soon as everything that it needs is here."""
 
     def __init__(
         self,
@@ -94,33 +96,35 @@ class Proposing:
         self._checks: dict[BlockHash, do.CheckProposal] = {}
         self._wanted: dict[BlockHash, Header] = {}
         self._quiet: tuple[Height, int] | None = None
-        """The last height that was executed, and since when nothing came after it; None before the first look."""
+        """The last executed height and the time since which the chain has been idle. None before the first check."""
         self._pace = Pace(replica.parameters.timeout_ms // PARTS_OF_TIMEOUT)
         self._selected: tuple[tuple[BlockHash, Height, int], Selection] | None = None
-        """The last selection, and what it was made from: every event asks for it."""
+        """The last selection of batches and its inputs, cached because every event asks for it."""
 
     @property
     def is_waiting(self) -> bool:
+        """Whether a block is waiting to be validated or to get its bodies."""
         return bool(self._checks or self._wanted)
 
     def wanted_headers(self) -> Iterator[Header]:
-        """The blocks whose bodies are needed, whoever sends them."""
+        """Yield the blocks whose bodies we need, and will accept from any peer."""
         yield from self._wanted.values()
         for check in self._checks.values():
             yield check.header
 
     def view_changed(self) -> None:
-        """Questions of the view before are stale."""
+        """Drop the requests of the previous view."""
         self._checks.clear()
         self._pace.forget()
         if self._build is not None and self._build.view != self._replica.view:
             self._build = None
 
     def ask_build(self, question: do.BuildProposal) -> None:
+        """Note a request to build a block. `build_due` answers it."""
         self._build = question
 
     def check(self, question: do.CheckProposal) -> Iterator[EngineEffect]:
-        """P3, as far as it can be said now."""
+        """Validate a proposed block (P3), or keep the request open if something is still missing."""
         header, replica = question.header, self._replica
         self._checks[header.hash] = question
         if (question.epoch, question.view) != (replica.epoch, replica.view) or header.height <= replica.committed:
@@ -151,7 +155,7 @@ class Proposing:
         )
 
     def hold(self, header: Header) -> Iterator[EngineEffect]:
-        """A certified block needs its bodies only."""
+        """Fetch a certified block's bodies, and tell the replica once they are here. It needs no validation."""
         self._wanted[header.hash] = header
         if header.height <= self._replica.committed:
             del self._wanted[header.hash]
@@ -162,14 +166,14 @@ class Proposing:
             yield from self._tell(replica_event.BlockHeld(header))
 
     def try_again(self) -> Iterator[EngineEffect]:
-        """Something arrived or time passed: judge and hold again what was waiting for it."""
+        """Retry the open requests, because something has arrived or time has passed."""
         for question in list(self._checks.values()):
             yield from self.check(question)
         for header in list(self._wanted.values()):
             yield from self.hold(header)
 
     def _windows(self, parent: Header) -> OriginWindows | None:
-        """Batch sequences used up to and including `parent`; None if a body on the way is missing."""
+        """Return the batch sequence numbers used up to and including `parent`, or None if a body is missing."""
         open_blocks: list[Bodies] = []
         header: Header | None = parent
         while header is None or header.height > self._executor.executed:
@@ -191,7 +195,7 @@ class Proposing:
             return
         parent, executed = request.parent, self._executor.executed
         if request.view != self._replica.view or parent.height < executed:
-            self._build = None  # asked for before the chain moved on
+            self._build = None  # The request is stale.
             return
         if executed < max(parent.executed_height, parent.height + 1 - self._replica.parameters.window):
             return
@@ -207,10 +211,10 @@ class Proposing:
                 self._timers.at("build", ripe_ms)
                 return
         elif self._executor.next_charter is not None:
-            pass  # P15: blocks come until the epoch has ended
+            pass  # Propose empty blocks until the epoch ends (P15).
         elif self._executor.has_unsealed(parent.executed_height):
             quiet_ms = self._batches.ordered_ms + self._quiet_for_ms()
-            if now_ms < quiet_ms:  # transactions that come soon carry the roots, and spare everybody a checkpoint
+            if now_ms < quiet_ms:  # A block with new transactions would carry the roots and save a checkpoint.
                 self._timers.at("build", quiet_ms)
                 return
         elif not (self._is_heartbeat_due(parent) or self._awaited.draw(Height(parent.height + 1))):
@@ -222,13 +226,15 @@ class Proposing:
         yield from self._tell(replica_event.ProposalBuilt(request.epoch, request.view, header))
 
     def _quiet_for_ms(self) -> int:
-        """How long nothing must have come before roots are sealed: as long as the last transactions took, for whoever
-        waits for those sends the next ones only then; and much less than what others take for silence (P8).
+        """Return how long the chain must be idle before we propose an empty block to publish the roots.
+
+        We wait as long as the last transactions took, because their clients send the next ones only then. The wait
+        stays well below the view change timeout (P8).
         """
         return max(limits.QUIET_MS, min(self._batches.waited_ms, self._replica.parameters.timeout_ms // 4))
 
     def _select(self, parent: Header) -> Selection | None:
-        """What a block on `parent` would hold now; None if a body on the way is missing."""
+        """Choose the batches for a block on top of `parent`, or return None if an ancestor's body is missing."""
         made_from = (parent.hash, self._executor.executed, self._batches.pool.changes)
         if self._selected is None or self._selected[0] != made_from:
             windows = self._windows(parent)
@@ -240,13 +246,13 @@ class Proposing:
         return self._selected[1]
 
     def wants_empty_block(self) -> bool:
-        """P15: whether an epoch is to end, roots wait for a header, or a heartbeat is due."""
+        """Tell whether an empty block is needed to end an epoch, to publish roots or as a heartbeat (P15)."""
         last = self._executor.last
         is_ending = self._executor.next_charter is not None
         return is_ending or self._executor.has_unsealed(last.executed_height) or self._is_heartbeat_due(last)
 
     def _is_heartbeat_due(self, parent: Header) -> bool:
-        """P15: one empty block per heartbeat of quiet. It is due by the monotonic clock, for wall clocks differ."""
+        """Tell whether a heartbeat block is due (P15). This uses the monotonic clock, because wall clocks differ."""
         heartbeat_ms = self._replica.parameters.heartbeat_ms
         if heartbeat_ms == 0 or parent.height != self._executor.executed:
             return False
@@ -259,9 +265,10 @@ class Proposing:
         return True
 
     def _quiet_before_start_ms(self, parent: Header) -> int:
-        """How long the chain was quiet when this node started, as far as a clock can tell.
+        """Estimate from the wall clock how long the chain had been idle when this node started.
 
-        The primary goes by it, for others may be waiting. Nobody else does: a clock that is ahead proves no silence.
+        Only the primary uses the estimate, because the others may be waiting for its heartbeat. A backup with a fast
+        clock would wrongly conclude that the primary is silent.
         """
         if self._quiet is not None or not self._replica.is_primary:
             return 0

@@ -1,9 +1,10 @@
-"""Questions that draw costly answers, and how often each node may ask them (P23).
+"""Per-node rate limits for requests that are expensive to answer (P23).
 
-Who asks range by range asks again as soon as it has an answer, and no sooner than `ASK_MS` after its last question. On
-their way two questions may come closer together than they were asked, so a few at once are answered; a flood is not.
-What a node draws is paid for by its size as well: blocks and batches for one that does not read them must not cost the
-others their blocks. Who is behind may draw faster than the chain grows, however fast that is.
+A syncing node sends its next request as soon as it has a reply, but at most once per `ASK_MS`. Requests can bunch up in
+transit, so a small burst is answered, while a flood is not.
+
+Replies are also limited by size, so that a node that requests blocks and batches without reading them cannot starve the
+others. A node that is behind can always download faster than the chain grows.
 """
 
 from collections.abc import Iterator
@@ -14,34 +15,34 @@ from p2pledger.messages import HeaderRequest, RangeRequest, Status, Transfer
 from p2pledger.primitives.ids import NodeId
 
 ASK_MS = 20
-"""Between two costly answers to one node, in the long run."""
+"""The average interval between two expensive replies to one node."""
 BURST = 8
-"""Answered at once to who has not asked for a while."""
+"""The number of requests answered back to back for a node that has not asked for a while."""
 ANSWER_BYTES_PER_MS = 4 * 1024
-"""Of blocks and batches for one node, in the long run, beside what `PER_GROWTH` grants."""
+"""The average rate of blocks and batches for one node, in addition to what `PER_GROWTH` allows."""
 PER_GROWTH = 2
-"""Bytes that each node may draw in addition for every byte of new blocks."""
+"""The extra bytes that each node may download for every byte of new blocks."""
 ANSWERS_AHEAD_MS = 1_000
-"""Drawn beyond that, before further questions go unanswered."""
+"""How far a node may exceed its byte rate before its requests are ignored."""
 SAVING_MS = 2_000
-"""Who went unanswered asks again a second later, and keeps for so long what it could have drawn meanwhile."""
+"""How long a throttled node keeps accumulating its allowance. It normally asks again after one second."""
 
 
 class RateLimit:
-    """When each node last drew an answer of each kind, and how much."""
+    """Tracks how many replies of each kind, and how many bytes, each node has received recently."""
 
     def __init__(self, timers: Timers) -> None:
         self._timers = timers
         self._paid_ms: dict[tuple[NodeId, type], int] = {}
-        """Until when the answers of each kind count that a node has had: `ASK_MS` each."""
+        """The time until which a node's allowance for each kind of request is used up. Each reply adds `ASK_MS`."""
         self._drawn_ms: dict[NodeId, int] = {}
-        """Until when the bytes count that a node has had, by a clock that new blocks put forward."""
+        """The time until which a node's byte allowance is used up, on a clock that new blocks move forward."""
         self._saves_ms: dict[NodeId, int] = {}
         self.grown = 0
-        """Bytes of blocks since the start."""
+        """The bytes of transactions committed since the node started."""
 
     def may_ask(self, node: NodeId, message: Status | RangeRequest | HeaderRequest | Transfer) -> bool:
-        """Whether a node may draw another costly answer of this kind already; a flood of questions goes unanswered."""
+        """Count a request against a node's allowance for its kind, and return whether to answer it."""
         key = (node, type(message))
         now = self._timers.monotonic_ms
         paid_ms = max(now, self._paid_ms.get(key, now)) + ASK_MS
@@ -51,11 +52,11 @@ class RateLimit:
         return True
 
     def chain_grew(self, size: int) -> None:
-        """By a block with so many bytes of transactions."""
+        """Record a new block with `size` bytes of transactions."""
         self.grown += size
 
     def paid(self, node: NodeId, answer: Iterator[EngineEffect]) -> Iterator[EngineEffect]:
-        """An answer with blocks or batches, unless the node has drawn too many lately: then it is not even made."""
+        """Yield a reply and charge the node for its size. If the node is over its limit, the reply is never built."""
         now = self._timers.monotonic_ms + self.grown * PER_GROWTH // ANSWER_BYTES_PER_MS
         drawn_ms = self._drawn_ms.get(node, now)
         if self._timers.monotonic_ms >= self._saves_ms.get(node, 0):

@@ -1,4 +1,4 @@
-"""What a restarted node asks of the others before it speaks, and what it answers them (P20)."""
+"""The inquiry with which a restarted validator asks what it has signed, and our answers to other validators' (P20)."""
 
 from p2pledger.chain.epoch_config import Charters
 from p2pledger.consensus.events import InquiryAnswered
@@ -8,11 +8,11 @@ from p2pledger.messages import Inquiry, InquiryAnswer
 from p2pledger.primitives.ids import NodeId
 
 STATEMENTS_MAX = 8
-"""The newest statements of one author that an answer carries."""
+"""The most messages that one answer carries."""
 
 
 class Inquiries:
-    """One random serial for each start: an answer to an earlier life is not taken for one to this, even if replayed."""
+    """Sends and answers inquiries. A random serial number for each start stops old answers from being replayed."""
 
     def __init__(self, charters: Charters, replica: Replica, serial: int) -> None:
         self._charters = charters
@@ -21,24 +21,24 @@ class Inquiries:
 
     @property
     def own(self) -> Inquiry:
-        """This node's question to all others."""
+        """This node's inquiry to all the others."""
         return Inquiry(self._serial)
 
     def answer(self, node: NodeId, inquiry: Inquiry) -> InquiryAnswer | None:
-        """The newest statements held here of the validator that asks; None for who is no validator."""
+        """Return the newest messages that we hold from the asking validator, or None if it is not a validator."""
         author = self._replica.validators.of_node(node)
         if author is None:
             return None
         return InquiryAnswer(inquiry.serial, tuple(self._replica.latest_messages_of(author))[:STATEMENTS_MAX])
 
     def heard(self, node: NodeId, answer: InquiryAnswer) -> InquiryAnswered | None:
-        """A validator's first answer to our question, its statements verified; None for any other.
+        """Verify a validator's first answer to our inquiry and return it as an event. Return None for other answers.
 
-        Raises InvalidInput for statements that do not verify.
+        Raise InvalidInput if a message in the answer does not verify.
         """
         author = self._replica.validators.of_node(node)
         if author is None or answer.serial != self._serial or author in self._replica.recovery.answered:
             return None
-        epoch = self._replica.epoch  # in a later one we ask again
+        epoch = self._replica.epoch  # We ask again when we enter a later epoch.
         verified = (verify_message(signed, self._charters) for signed in answer.own if signed.message.epoch <= epoch)
         return InquiryAnswered(author, tuple(verified))

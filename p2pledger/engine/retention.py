@@ -1,8 +1,8 @@
-"""Which old blocks this node keeps whole, and when it lets the others go: a matter of its own, not of the agreement.
+"""The retention policy: which old blocks this node keeps in full. It is a local choice, not part of consensus.
 
-What goes of a block are its batches, receipts and events. Headers, certificates and the state stay, so everything that
-is proven from them still is. Each step goes into an archive first. Then the state store lets its part go, and at last
-the ledger store: a crash in between leaves more than is needed, and the next start does the rest.
+Dropping a block removes its batches, receipts and events. Headers, certificates and the state remain, so proofs based
+on them still work. Each step is archived first, then dropped from the state store, and finally from the ledger store. A
+crash in between only leaves extra data behind, which the next start removes.
 """
 
 from collections.abc import Callable, Iterator
@@ -16,27 +16,27 @@ from p2pledger.primitives.codec import Value
 from p2pledger.primitives.ids import Height
 
 STEP_HEIGHTS = 1_000
-"""Blocks in one step: the ledger store lets them go in one write, for which votes wait."""
+"""The number of blocks in one step. The ledger store drops them in one write, which delays votes."""
 LOOK_MS = 10_000
-"""Between two looks while there is nothing to do, and after a step that did not succeed."""
+"""The interval between checks while there is nothing to drop, and the delay after a failed step."""
 
 
 class Retention(Value, frozen=True):
-    """What to keep. Whatever is beyond one of these bounds goes; None: there is no such bound."""
+    """The retention limits. Blocks beyond either limit are dropped, and None means no limit."""
 
     age_ms: int | None = None
-    """Of blocks, by the chain's time: a wrong clock lets nothing go."""
+    """The maximum age of a block. It is measured in block time, so a wrong local clock cannot drop anything."""
     bytes_max: int | None = None
-    """Of the disk, for batches and receipts."""
+    """The maximum disk space for batches and receipts."""
 
 
 class LettingGo:
-    """Asks for one step after the other, while there is something to let go."""
+    """Archives and drops old blocks, one step at a time, until the retention limits are met."""
 
     def __init__(
         self, executor: Executor, ledger: LedgerStore, timers: Timers, shown: Callable[[], Height | None]
     ) -> None:
-        """`shown`: the checkpoint that others take from here now, with the blocks below it."""
+        """`shown` returns the checkpoint that we are serving for state sync, whose recent blocks must be kept."""
         self.retention = Retention()
         self._executor = executor
         self._ledger = ledger
@@ -47,11 +47,11 @@ class LettingGo:
         self._look_ms = 0
 
     def due(self) -> Iterator[EngineEffect]:
-        """The next step, if it is time for one."""
+        """Start the next step if one is due."""
         now = self._timers.monotonic_ms
         if self._is_asked or now < self._look_ms:
             return
-        if self._executor.gone > self._gone:  # the last life ended between the two stores
+        if self._executor.gone > self._gone:  # The node stopped between updating the two stores.
             yield self._let_go(self._executor.gone)
         first, last = Height(self._gone + 1), self._last()
         if last < first:
@@ -61,7 +61,7 @@ class LettingGo:
         yield Archive(first, last)
 
     def done(self, upto: Height | None) -> Iterator[EngineEffect]:
-        """What became of the step."""
+        """Finish a step by dropping the archived blocks from the ledger. If `upto` is None, try again later."""
         self._is_asked = False
         if upto is None:
             self._look_ms = self._timers.monotonic_ms + LOOK_MS
@@ -73,7 +73,7 @@ class LettingGo:
         return Write(LetGo(upto, sorted(self._executor.application.quoted(self._executor.state))))
 
     def _last(self) -> Height:
-        """The last block of the next step; below the first one where nothing has to go."""
+        """Return the last height of the next step. It is below the first height if nothing has to be dropped."""
         limit, retention = self._limit(), self.retention
         if retention.bytes_max is not None:
             held = self._ledger.batch_bytes() + self._executor.receipt_bytes
@@ -84,12 +84,12 @@ class LettingGo:
         return self._older_than(self._executor.last.time_ms - retention.age_ms, limit)
 
     def _limit(self) -> Height:
-        """Clients still ask for the newest blocks, and nodes catch up or take the state with them."""
+        """Return the highest height that may be dropped. Clients, block sync and state sync need the newest blocks."""
         newest = min(self._executor.durable, self._shown() or self._executor.durable)
         return Height(min(self._gone + STEP_HEIGHTS, newest - limits.PRUNE_DISTANCE_HEIGHTS))
 
     def _older_than(self, time_ms: int, limit: Height) -> Height:
-        """The highest block up to a limit that was made before then: no block is older than the one below it."""
+        """Find the highest block up to `limit` that is older than `time_ms`, by binary search on block times."""
         low, high = int(self._gone), int(limit)
         while low < high:
             middle = (low + high + 1) // 2

@@ -1,7 +1,8 @@
-"""Whether what came is signed: the engine's costly questions. Any thread may answer them, for nothing here changes.
+"""Verify the signatures of incoming messages, batches and transactions. This is expensive, but safe on any thread.
 
-Transactions are judged by the rules of the newest epoch that is known. What held by earlier rules holds by later ones,
-so nothing that waits is judged again when an epoch ends. What did not hold may come again then.
+Batches are verified under the protocol version of the newest known epoch. A signature that is valid under one version
+is valid under all later ones, so nothing is verified again when an epoch ends. A batch that was invalid can then be
+sent again.
 """
 
 from collections.abc import Iterable, Sequence
@@ -17,21 +18,21 @@ from p2pledger.primitives.signatures import judge_of
 
 
 class Checker:
-    """Of one node."""
+    """Performs one node's signature verification jobs."""
 
     def __init__(self, charters: Charters, rules: Rulebook) -> None:
         self._charters = charters
         self._rules = rules
 
     def message(self, job: VerifyMessage) -> MessageVerified | MessageBad:
-        """An agreement message, judged by itself (P11)."""
+        """Verify a consensus message on its own content alone (P11)."""
         try:
             return MessageVerified(job.node, verify_message(job.signed, self._charters))
         except InvalidInput as error:
             return MessageBad(job.node, str(error))
 
     def batch(self, job: VerifyBatch) -> BatchVerified | MessageBad:
-        """Every signature of a batch."""
+        """Verify every signature in a batch."""
         key, charter = job.id or batch_id(job.data), self._charters.newest
         try:
             batch = parse_batch(job.data)
@@ -50,7 +51,7 @@ class Checker:
         return check_batch(self._charters.chain, batch, refused)
 
     def _may_hold_later(self, batch: Batch, charter: Charter) -> bool:
-        """Whether members who are ahead may hold it, by rules that have not begun here: then its bearer is no liar."""
+        """Tell whether a newer protocol version accepts the batch. If so, its sender may be ahead, not faulty."""
         newest = max(self._rules)
         if judge_of(newest) is judge_of(charter.rules):
             return False
@@ -60,13 +61,16 @@ class Checker:
             return False
 
     def submitted(self, transactions: Sequence[Transaction]) -> list[Rejected | None]:
-        """What was found of each that clients handed in.
+        """Verify clients' transactions, and return None or the error for each.
 
-        Judged by the first rules of the chain, so that no correct node seals what a member that is behind calls junk.
+        This uses the chain's first protocol version, so that a correct node never creates a batch that a lagging member
+        would consider junk.
         """
         judge = judge_of(self._charters.founding.genesis.version)
         return list(refusals(transactions, judge, self._proofs_in(self._charters.newest.rules)))
 
     def _proofs_in(self, rules: int) -> ProofsIn:
-        """None by rules that this program does not know: the engine is about to stop for them."""
+        """Return the function that lists inner signatures. For an unsupported version there are none, as we
+        will stop.
+        """
         return self._rules[rules].proofs if rules in self._rules else no_proofs

@@ -1,4 +1,4 @@
-"""Who signed a transaction that the state only names; asked for where rules 1 end (A1)."""
+"""Look up who signed a transaction that the state refers to. The upgrade from protocol version 1 needs this (A1)."""
 
 from collections.abc import Sequence
 
@@ -14,7 +14,7 @@ from p2pledger.primitives.ids import AccountKey, Height, TransactionId
 
 
 class LedgerPast:
-    """A ledger, and the last executed block, which may not be in it yet."""
+    """The `Past` of a ledger, including the last executed block, which may not have been appended yet."""
 
     def __init__(self, charters: Charters, ledger: LedgerStore) -> None:
         self._charters = charters
@@ -24,16 +24,16 @@ class LedgerPast:
         self._executed = charters.founding.header.height
 
     def goes_on(self, height: Height, bodies: Sequence[tuple[Batch, Sequence[Transaction]]]) -> None:
-        """This block was executed."""
+        """Record the block that has just been executed."""
         self._executed, self._bodies = height, bodies
 
     @property
     def charter(self) -> Charter:
-        """That of the next block."""
+        """The epoch configuration of the next block."""
         return self._charters.at(Height(self._executed + 1))
 
     def signers(self, height: Height, transaction: TransactionId) -> Sequence[AccountKey]:
-        """Sender and cosigners. Pruned transactions still have theirs."""
+        """Return a transaction's sender and cosigners. This also works for pruned transactions."""
         known = self._known.get(transaction)
         if known is None:
             body = self._latest(transaction) or self._stored(height, transaction)

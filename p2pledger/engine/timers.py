@@ -1,10 +1,10 @@
-"""The moment of the event at hand, and the moments at which the engine wants to be called again."""
+"""The engine's clock and timers: the time of the current event, and when the engine wants to be woken."""
 
 from p2pledger.engine.events import Now
 
 
 class Timers:
-    """Named deadlines on the monotonic clock; setting one again replaces it."""
+    """Named deadlines on the monotonic clock. Setting a deadline again replaces it."""
 
     def __init__(self, now: Now) -> None:
         self.now = now
@@ -16,9 +16,11 @@ class Timers:
         return self.now.monotonic_ms
 
     def at(self, name: str, monotonic_ms: int) -> None:
+        """Set a deadline at a monotonic time."""
         self._deadlines[name] = monotonic_ms
 
     def after(self, name: str, delay_ms: int) -> None:
+        """Set a deadline `delay_ms` from now."""
         self._deadlines[name] = self.now.monotonic_ms + delay_ms
 
     def is_set(self, name: str) -> bool:
@@ -28,25 +30,26 @@ class Timers:
         self._deadlines.pop(name, None)
 
     def postpone(self, name: str, delay_ms: int) -> None:
-        """Let a deadline that stands come after so long; where there is none, nothing happens."""
+        """Move an existing deadline to `delay_ms` from now. Do nothing if it is not set."""
         if name in self._deadlines:
             self.after(name, delay_ms)
 
     def has_overslept(self, by_ms: int) -> bool:
-        """Whether the engine is called later than it asked for by more than this, though the last time it was not.
+        """Tell whether this wake-up is more than `by_ms` late although the previous one was on time.
 
-        Then the process or its machine stood still. Who is late again and again is slow, and gets no further grace.
+        That means that the process or its machine was paused. A node that is late repeatedly is merely slow, and gets
+        no extra time.
         """
         is_late = self.now.monotonic_ms - (self.next() or self.now.monotonic_ms) > by_ms
         was_late, self._is_late = self._is_late, is_late
         return is_late and not was_late
 
     def next(self) -> int | None:
-        """The earliest deadline, or None."""
+        """Return the earliest deadline, or None."""
         return min(self._deadlines.values(), default=None)
 
     def take_due(self) -> list[str]:
-        """The names whose moment has come, in a fixed order; they stand no more."""
+        """Remove the deadlines that have passed, and return their names in sorted order."""
         due = sorted(name for name, at in self._deadlines.items() if at <= self.now.monotonic_ms)
         for name in due:
             del self._deadlines[name]

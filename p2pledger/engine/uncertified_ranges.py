@@ -1,7 +1,7 @@
-"""Which stretches of the ledger have no certificates: each is read once, however often somebody asks for blocks in it.
+"""Cache which ranges of the ledger have no certificates, so that each is scanned once however often peers ask.
 
-Ranges that release 0.1.0 took in have one on their last block only, and a question costs a read for each height up to
-the next one.
+Release 0.1.0 stored a certificate only for the last block of a synced range, and finding the next certificate costs one
+read per height.
 """
 
 from bisect import bisect_left, bisect_right
@@ -12,17 +12,17 @@ from p2pledger.primitives.ids import Height
 
 
 class BareStretches:
-    """Those of one ledger that were come across."""
+    """The ranges without certificates that have been found so far in one ledger."""
 
     def __init__(self, ledger: LedgerStore) -> None:
         self._ledger = ledger
         self._starts: list[int] = []
         self._ends: list[int] = []
-        """Of each stretch, in order: its first height, and the one after its last."""
+        """The exclusive end of each range, in order. `_starts` has the first heights."""
         self._filled = 0
 
     def certified_from(self, height: Height) -> CommittedRecord | None:
-        """The first block at or above `height` that has its own commit certificate."""
+        """Return the first block at or above `height` that has its own commit certificate, or None."""
         at, found = self._beyond(height), None
         while found is None and at <= self._ledger.tip():
             record = self._ledger.block(Height(at))
@@ -35,7 +35,7 @@ class BareStretches:
         return found
 
     def fill(self, height: Height) -> None:
-        """A certificate for this block is about to be written: until it is there, nothing is noted about its height."""
+        """Take a height out of the cache, and keep it out, because its certificate is about to be written."""
         self._filled = height
         place = bisect_right(self._starts, height) - 1
         if place >= 0 and height < self._ends[place]:
@@ -48,7 +48,7 @@ class BareStretches:
         return max(height, self._ends[place]) if place >= 0 else height
 
     def _note(self, start: int, end: int) -> None:
-        """One stretch together with those that it touches."""
+        """Add a range, merging it with any that it touches."""
         first, beyond = bisect_left(self._ends, start), bisect_right(self._starts, end)
         self._starts[first:beyond] = [min([start, *self._starts[first:beyond]])]
         self._ends[first:beyond] = [max([end, *self._ends[first:beyond]])]

@@ -1,8 +1,9 @@
-"""Which validators wait in the next view, and when it is time to join them there (P10b).
+"""Detect validators that are waiting alone in the next view, and decide when to join them (P10b).
 
-A validator that left a view alone cannot come back to it, because a NEW-VIEW may quote the claim of its VIEW-CHANGE. So
-the others come: one view change, and it votes again. Who waits says so in its Status and its VIEW-CHANGE. Each seat has
-an allowance, so that a liar buys a dozen view changes in the first hour and six in each later one.
+A validator that has left a view cannot return to it, because a NEW-VIEW may quote the claim in its VIEW-CHANGE. So the
+others follow it: after one view change it can vote again. A waiting validator shows this in its Status and its
+VIEW-CHANGE. Each validator has an allowance, so a Byzantine one can cause a dozen view changes in the first hour and
+six in each later hour.
 """
 
 from collections.abc import Callable, Iterator
@@ -19,19 +20,19 @@ from p2pledger.messages import Status
 from p2pledger.primitives.ids import Epoch, Height, NodeId, ValidatorId, View
 
 PATIENCE_TIMEOUTS = 3
-"""For so many base timeouts a validator waits before it is joined the first time: a view change may be under way."""
+"""The base timeouts that a validator waits before it is first joined, since a view change may be in progress."""
 FORGIVEN_MS = 600_000
-"""Each time that a validator was joined doubles its next wait; after so long without another one, that halves again."""
+"""Each join doubles a validator's next wait. The wait halves again after this long without a join."""
 DOUBLINGS_MAX = 12
 WISH_MS = 3_000
-"""A wish is said again every second, and counts for so long; between two of them its author says where it stands."""
+"""How long a validator's offer to change views counts. It repeats the offer every second, between ordinary statuses."""
 NEAR_HEIGHTS = 64
-"""Who is further behind could not vote yet; it is joined once it has caught up."""
+"""A validator that is further behind could not vote yet, so it is joined only once it has caught up."""
 
 
 @dataclass(slots=True)
 class _Seat:
-    """What joining this validator has cost so far."""
+    """How often, and when last, we have joined one validator."""
 
     joined: int = 0
     at_ms: int = 0
@@ -39,7 +40,7 @@ class _Seat:
 
 @dataclass(slots=True)
 class Following:
-    """Since when each validator waits in the view after ours."""
+    """Tracks how long each validator has been waiting in the view after ours."""
 
     replica: Replica
     router: Router
@@ -47,28 +48,28 @@ class Following:
     tell: Callable[[Event], Iterator[EngineEffect]]
     _since_ms: dict[ValidatorId, int] = field(default_factory=dict)
     _wished_ms: dict[ValidatorId, int] = field(default_factory=dict)
-    """When each validator last said that it would be in the next view."""
+    """When each validator last offered to move to the next view."""
     _seats: dict[ValidatorId, _Seat] = field(default_factory=dict)
 
-    # What is heard
+    # Incoming messages
 
     def start_anew(self) -> None:
-        """The view changed, or this node stood still: whoever waited may be here now."""
+        """Forget who was waiting, because the view has changed or this node was paused."""
         self._since_ms.clear()
         self._wished_ms.clear()
 
     def loses(self, node: NodeId) -> None:
-        """The link to it is down."""
+        """Stop tracking a validator whose link is down."""
         author = self.replica.validators.of_node(node)
         if author is not None:
             self._since_ms.pop(author, None)
 
     def hears_status(self, author: ValidatorId, status: Status) -> None:
-        """A validator says where it stands."""
+        """Update a validator's waiting time from its status."""
         self._hears(author, status.epoch, None if status.is_active else status.view, status.committed)
 
     def hears(self, message: Message) -> None:
-        """A VIEW-CHANGE says it, too."""
+        """Update a validator's waiting time from its VIEW-CHANGE. Ignore other messages."""
         if isinstance(message, ViewChange):
             committed = Height(0) if message.committed is None else message.committed.height
             self._hears(message.author, message.epoch, message.view, committed)
@@ -82,10 +83,12 @@ class Following:
         else:
             self._since_ms.pop(author, None)
 
-    # What follows
+    # Deciding to join
 
     def act(self) -> Iterator[EngineEffect]:
-        """Join whoever has waited long enough, or tell all that this validator would; to be called every second."""
+        """Join a validator that has waited long enough, or tell the others that we are willing to. Call
+        every second.
+        """
         replica, now = self.replica, self.timers.monotonic_ms
         if not (self._since_ms and replica.is_active and replica.may_sign):
             return
@@ -100,12 +103,12 @@ class Following:
         elif now - ripe[author] < 2 * self._patience_ms(author):
             wish = Status(replica.epoch, View(replica.view + 1), False, replica.committed)
             yield from transmit(self.router.broadcast(wish))
-        else:  # the others do not know this rule, or do not see it
+        else:  # The others do not implement this rule, or do not see the validator waiting.
             self._charge(author)
             self._since_ms[author] = now
 
     def _has_company(self, author: ValidatorId) -> bool:
-        """Whether enough would leave for P10 to bring everybody: else those who leave only fall silent, too."""
+        """Tell whether enough validators would leave for all to follow (P10). Otherwise we would be stranded too."""
         signed = self.replica.view_changes.authors_above(self.replica.view)
         latest = self.timers.monotonic_ms - WISH_MS
         company = signed | {one for one, at in self._wished_ms.items() if at > latest} | {self.replica.me}

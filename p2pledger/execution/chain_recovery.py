@@ -1,7 +1,7 @@
-"""The state that a new chain takes over from one which has lost its quorum (docs/protocol.md, L4).
+"""Build a recovered chain's initial state from the last state of a chain that lost its quorum (docs/protocol.md, L4).
 
-Accounts with their nonces go along, and all that the application has. Who votes, and what validators owed or had sent
-on the old chain, begins anew.
+Accounts, nonces and all application data carry over. The validator set, open proposals, batch sequence numbers and
+validators' outstanding duties start afresh.
 """
 
 from collections.abc import Iterable
@@ -22,7 +22,10 @@ _ENDED = (keys.ORIGIN, keys.SPEAKER, keys.SEAT, keys.ADOPTED, keys.BOARD, keys.P
 def take_over(
     application: Application, founding: Founding, continued: Continuation, rows: Iterable[tuple[bytes, bytes]]
 ) -> dict[bytes, bytes]:
-    """The new chain's first state, made of all rows of the old one's last; raises InvalidInput for impossible cards."""
+    """Return the new chain's initial state, given every row of the old chain's last state.
+
+    Raise InvalidInput if a new member card conflicts with the old state.
+    """
     state = Overlay(NOTHING)
     state.apply(dict(rows))
     if continued.tip.version < founding.genesis.version:
@@ -41,7 +44,7 @@ def take_over(
 
 
 def _charter_writes(founding: Founding, state: StateView) -> Writes:
-    """The first charter; a consensus key that had a seat on the old chain, and has none now, gets no other one."""
+    """Write the first epoch configuration. A consensus key that is retired with the old chain stays unusable."""
     writes: dict[bytes, bytes | None] = {}
     for key, _ in state.scan(keys.SAT):
         known = epoch_configs.sat(ValidatorId(key[len(keys.SAT) :]), state)

@@ -1,6 +1,6 @@
-"""The seam between the ledger and its application: what a contract is told and what it answers.
+"""The interface between the ledger and its application: what a contract receives and what it returns.
 
-The application knows nothing of heights being agreed, stores or networks; the ledger knows nothing of health.
+The application knows nothing about consensus, storage or networking, and the ledger knows nothing about health care.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -20,11 +20,11 @@ from p2pledger.state.view import StateView, Writes
 
 
 class Duty(Record, frozen=True):
-    """The base of operations that validators' nodes send with their own keys, and nobody else may (`seats`)."""
+    """The base class of operations that only validators' nodes may send, with their node keys (see `validator_set`)."""
 
 
 class Call(Value, frozen=True):
-    """Who calls, and where in the chain."""
+    """The context of an operation: who sent it, and in which block and transaction."""
 
     chain: ChainId
     height: Height
@@ -34,50 +34,50 @@ class Call(Value, frozen=True):
     author: AccountKey
     cosigners: tuple[AccountKey, ...]
     judge: Judge = exact
-    """Of signatures, by the rules of the block."""
+    """The signature verification rule of the block's protocol version."""
     proofs: AbstractSet[Check] = frozenset()
-    """Signatures in the operations that it has found to hold already, off the engine's thread."""
+    """The signatures inside the operations that were already verified, off the engine's thread."""
 
     def is_proven(self, public: bytes, message: bytes, signature: bytes) -> bool:
-        """Whether a signature in an operation holds."""
+        """Tell whether a signature inside an operation is valid, using an earlier verification if there was one."""
         proof = (public, message, signature)
         return proof in self.proofs or all(self.judge([proof]))
 
 
 class Outcome(Value, frozen=True):
-    """What one operation changes and reports."""
+    """The state changes and events of one operation."""
 
     writes: Mapping[bytes, bytes | None] = {}
     events: Sequence[bytes] = ()
-    """Canonical bytes; nothing personal."""
+    """The events' canonical bytes. They must not contain personal data."""
 
 
 Contracts: TypeAlias = Mapping[type[Record], Callable[[Any, Call, StateView], Outcome]]
-"""What runs each kind of operation."""
+"""The function that executes each type of operation."""
 
 
 @dataclass(frozen=True, slots=True)
 class Pruning:
-    """What the members have approved to be taken out: operations of transactions, and the events of their receipts."""
+    """A pruning that the members have approved. It removes transactions' operations and their receipts' events."""
 
     number: int
-    """From 1, in the order of approval."""
+    """The pruning's number, counted from 1 in order of approval."""
     horizon: Height
-    """The last height that it is about."""
+    """The last height that is pruned."""
     kinds: frozenset[int]
-    """Numbers of operations; empty: all, also what is no operation at all."""
+    """The tags of the operations to prune. If empty, everything is pruned, including malformed operations."""
     subject: bytes | None
-    """An id that operations or events contain; None: whomever they are about."""
+    """An id that must occur in the operations or events, or None to prune regardless of subject."""
 
     def covers(self, operations: bytes, events: Sequence[bytes]) -> bool:
-        """Whether a transaction with these operations, and these events of its receipt, is meant as a whole."""
+        """Tell whether this pruning applies to a transaction with these operations and events. It is all or nothing."""
         if self.subject is not None and not any(self.subject in data for data in (operations, *events)):
             return False
         return not self.kinds or not self.kinds.isdisjoint(_kinds(operations))
 
 
 def _kinds(operations: bytes) -> set[int]:
-    """The numbers of the operations; none for bytes that are no operations."""
+    """Return the tags of encoded operations, or an empty set if the bytes are malformed."""
     try:
         found = decode(tuple[tuple[Any, ...], ...], operations, limits.TRANSACTION_BYTES_MAX)
     except InvalidInput:
@@ -86,82 +86,86 @@ def _kinds(operations: bytes) -> set[int]:
 
 
 class Past(Protocol):
-    """What the ledger knows of a chain, and its state does not."""
+    """Facts about the chain that the ledger knows but the state does not hold."""
 
     @property
     def charter(self) -> Charter:
-        """That of the present epoch."""
+        """The current epoch's configuration."""
 
     def signers(self, height: Height, transaction: TransactionId) -> Sequence[AccountKey]:
-        """Whose signatures an executed transaction has."""
+        """Return the keys that signed an executed transaction."""
 
 
 class Application(Protocol):
-    """The contracts of one ledger, deterministic and total."""
+    """The contracts of one ledger. They must be deterministic and handle every possible input."""
 
     def genesis_writes(self, founding: Founding) -> Writes:
-        """What the application has at height 0; `seats.genesis_writes` adds what the ledger itself has."""
+        """Return the application's state at height 0. `validator_set.genesis_writes` adds the ledger's own."""
 
     def opening_writes(self, state: StateView) -> Writes:
-        """What must change in the state of a chain that adopts these rules; written first in their first block."""
+        """Return the state migration for a chain that adopts this protocol version. Its first block applies it."""
         return {}
 
     def continuing_writes(self, founding: Founding, state: StateView) -> Writes:
-        """What changes in the state of an old chain when a new one goes on from it; raises InvalidInput."""
+        """Return the changes to an old chain's state when a new chain continues from it, or raise InvalidInput."""
         return {}
 
     def epoch_writes(self, charter: Charter, state: StateView) -> Writes:
-        """What follows from an epoch's charter; written in its first block, once `state` has the new seats."""
+        """Return the changes that an epoch's first block makes, once `state` has the new validator set."""
         return {}
 
     def decode(self, operations: bytes) -> Sequence[Record]:
-        """The operations of a transaction, the application's and the ledger's own (`evidence.ValidatorEvidence`).
+        """Decode a transaction's operations, both the application's and the ledger's (`evidence.ValidatorEvidence`).
 
-        Raises Rejected(E_FORMAT, E_UNKNOWN_KIND, E_ALONE, E_TOO_LARGE).
+        Raise Rejected with E_FORMAT, E_UNKNOWN_KIND, E_ALONE or E_TOO_LARGE.
         """
 
     def proofs(self, transaction: Transaction) -> Sequence[Check]:
-        """The signatures in its operations that are worth checking along with its own (`Call.is_proven`)."""
+        """Return the signatures inside a transaction's operations that are worth verifying early (`Call.is_proven`)."""
         return ()
 
     def opens_account(self, operations: Sequence[Record], call: Call, state: StateView) -> bool:
-        """Whether a sender without an account may run exactly these operations, which register it.
+        """Tell whether these operations register their sender, which may therefore run them without an account.
 
-        Raises Refused(code) where the reason against it is of use to an honest sender.
+        Raise Refused instead of returning False if the code would help an honest sender.
         """
 
     def may_send(self, author: AccountKey, state: StateView) -> bool:
-        """Whether this key belongs to an identity that is known and not suspended (admission asks).
+        """Tell admission whether a key belongs to a known identity that is not suspended.
 
-        Never asked for validators' nodes.
+        This is never called for validators' nodes.
         """
 
     def has_quota(self, operations: Sequence[Record], author: AccountKey, time_ms: Millis, state: StateView) -> bool:
-        """Whether these operations of a known sender may still cost anybody anything (admission asks)."""
+        """Tell admission whether a known sender is still within its quota for these operations."""
         return True
 
     def refused(self, call: Call, state: StateView) -> Writes:
-        """What the application remembers of a transaction of a known sender that failed."""
+        """Return the writes with which the application records a known sender's failed transaction."""
         return {}
 
     def pruning(self, number: int, state: StateView) -> Pruning | None:
-        """The approved pruning of this number, or None where there is none yet."""
+        """Return the approved pruning with this number, or None if there is none yet."""
 
     def quoted(self, state: StateView) -> AbstractSet[Height]:
-        """Blocks with transactions that the state names, and of which `next_charter` may ask who signed them."""
+        """Return the heights of the transactions whose signers `next_charter` may look up. Those blocks
+        must be kept.
+        """
         return frozenset()
 
     def next_charter(self, state: StateView, past: Past) -> NextCharter | None:
-        """What the members have adopted last; it says from which height on. None where nothing was ever adopted.
+        """Return the epoch configuration that the members adopted most recently, or None if they never adopted one.
 
-        Decided at height x, it holds from x + 2W + 1 on, so whoever votes there has executed x; until then nothing else
-        may be adopted.
+        A configuration adopted at height x takes effect at x + 2W + 1, so every validator that votes at that height has
+        executed x. Nothing else may be adopted in between.
         """
         return None
 
     def execute(self, operation: Any, call: Call, state: StateView) -> Outcome:
-        """Run one of its own operations; raises Refused(code). A `Duty` comes from a validator's node."""
+        """Execute one of the application's operations, or raise Refused. A `Duty` always comes from a
+        validator's node.
+        """
 
 
 Rulebook: TypeAlias = Mapping[int, Application]
-"""What the contracts are under the rules of each number that this program knows."""
+"""The application for each protocol version that this release supports."""

@@ -1,6 +1,6 @@
-"""Which charters the state knows: the present one, the one that the members have adopted last, and who has ever sat.
+"""Epoch configurations in the state: the current one, the one adopted last, and every past validator's tenure.
 
-What is adopted at height x holds from x + 2W + 1 on (P17). Until then nothing else is.
+A configuration adopted at height x takes effect at x + 2W + 1 (P17). Nothing else is adopted in between.
 """
 
 from collections.abc import Mapping
@@ -17,27 +17,29 @@ from p2pledger.state.view import StateView, Writes
 
 
 class Sat(Record, frozen=True, tag=1):
-    """A consensus key that has or had a seat; it gets no other one, because copies of old keys may be anywhere."""
+    """The epochs in which a consensus key was a validator. A key is never reused, because old copies may be
+    anywhere.
+    """
 
     organisation: Bytes16
     since: Epoch
     until: Epoch | None = None
-    """The first epoch without it."""
+    """The first epoch in which the key was no longer a validator, or None if it still is one."""
 
 
 def founding_writes(founding: Founding) -> Writes:
-    """The charter of epoch 0."""
+    """Return the writes that store the configuration of epoch 0."""
     return introduced(first_charter(founding), {})
 
 
 def is_news(charter: Charter, state: StateView) -> bool:
-    """Whether other rules than these contracts have led to it, so that the state does not know it."""
+    """Tell whether a configuration is missing from the state because it was not adopted through these contracts."""
     last = adopted(state)
     return last is None or last.epoch != charter.epoch
 
 
 def introduced(charter: Charter, since: Mapping[ValidatorId, Epoch]) -> Writes:
-    """A charter that the state does not know, with who sits since an earlier epoch."""
+    """Return the writes that store such a configuration. `since` gives the first epoch of continuing validators."""
     first = Height(charter.boundary.height + 1)
     present = NextCharter(charter.rules, charter.epoch, first, charter.validators.members, charter.parameters)
     sat = {
@@ -54,17 +56,17 @@ def _charter(key: bytes, state: StateView) -> NextCharter | None:
 
 
 def decode_charter(data: bytes) -> NextCharter:
-    """The state value under `keys.CHARTER` and `keys.ADOPTED`."""
+    """Decode the state value at `keys.CHARTER` or `keys.ADOPTED`."""
     return decode(NextCharter, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def adopted(state: StateView) -> NextCharter | None:
-    """What the members have adopted last."""
+    """Return the configuration that the members adopted most recently, if any."""
     return _charter(keys.ADOPTED, state)
 
 
 def present(height: Height, state: StateView) -> NextCharter:
-    """The charter by which the block of this height is made."""
+    """Return the configuration that applies to the block at this height."""
     last = adopted(state)
     if last is not None and last.first <= height:
         return last
@@ -74,7 +76,7 @@ def present(height: Height, state: StateView) -> NextCharter:
 
 
 def adoption_writes(charter: NextCharter, before: NextCharter, state: StateView) -> dict[bytes, bytes | None]:
-    """That `charter` follows the present one."""
+    """Return the writes that make `charter` the successor of the current configuration, `before`."""
     writes: dict[bytes, bytes | None] = {keys.CHARTER: encode(before), keys.ADOPTED: encode(charter)}
     stays, was = set(charter.validators), set(before.validators)
     for seat in before.validators:
@@ -89,17 +91,17 @@ def adoption_writes(charter: NextCharter, before: NextCharter, state: StateView)
 
 
 def sat(validator: ValidatorId, state: StateView) -> Sat | None:
-    """Since when, and until when, a consensus key has had a seat; None: never."""
+    """Return the epochs in which a consensus key was a validator, or None if it never was."""
     data = state.get(keys.sat(validator))
     return None if data is None else decode(Sat, data, 64)
 
 
 def came(organisation: Bytes16, epoch: Epoch, state: StateView) -> list[ValidatorId]:
-    """The consensus keys that an organisation has had seats for since this epoch, ascending."""
+    """Return an organisation's consensus keys that became validators in this epoch, in ascending order."""
     found = ((key, decode(Sat, data, 64)) for key, data in state.scan(keys.SAT))
     return [ValidatorId(key[1:]) for key, sat in found if (sat.organisation, sat.since) == (organisation, epoch)]
 
 
 def seat_in(validator: ValidatorId, charter: NextCharter) -> Validator | None:
-    """Its seat under this charter."""
+    """Return a validator's entry in a configuration, or None if it has none."""
     return next((seat for seat in charter.validators if seat.id == validator), None)

@@ -1,8 +1,8 @@
-"""A validator's contradiction on the chain: two signed statements of one author for one place, for ever (P14).
+"""On-chain evidence of equivocation: two conflicting statements signed by one validator, kept for ever (P14).
 
-This is the ledger's own operation; every application's `decode` knows it beside its own. It proves itself: whoever
-sends it can only repeat what the accused has signed. So an honest validator, who journals before it signs, cannot be
-framed, and it does not matter whose node was first.
+This operation belongs to the ledger, so every application's `decode` must accept it. The evidence is self-contained,
+and its sender can only repeat what the accused signed. An honest validator, which journals before it signs, therefore
+cannot be framed, and it does not matter which node reports the evidence first.
 """
 
 from collections.abc import Iterator
@@ -18,17 +18,17 @@ from p2pledger.primitives.ids import ChainId, Epoch, Height, NodeId, Signature, 
 from p2pledger.state.view import StateView
 
 EVIDENCE_TAG = 100
-"""The number of the operation. Those of applications stay below it."""
+"""The operation's tag. Applications use tags below this one."""
 
 
 class ValidatorEvidence(Duty, frozen=True, tag=EVIDENCE_TAG):
-    """A validator's node shows that a validator said two things at one place.
+    """A report by a validator's node that a validator signed two different statements for one slot.
 
-    Only what was signed travels, never what lay beside it: fewer than 320 bytes, whatever the messages carried.
+    It contains only the signed statements without their attachments, so it is always smaller than 320 bytes.
     """
 
     validator: ValidatorId
-    """Who contradicted itself."""
+    """The validator that equivocated."""
     first: Statement
     first_signature: Signature
     second: Statement
@@ -36,28 +36,28 @@ class ValidatorEvidence(Duty, frozen=True, tag=EVIDENCE_TAG):
 
 
 class EquivocationRecorded(Record, frozen=True, tag=EVIDENCE_TAG):
-    """The chain holds proof that a validator contradicted itself."""
+    """The event for evidence that has been recorded on the chain."""
 
     validator: ValidatorId
     kind: StatementKind
     epoch: Epoch
     view: View
     height: Height
-    """Of the block that it spoke about; 0 for statements about a view."""
+    """The height that the statements are about, or 0 for statements about a view."""
 
 
 class Caught(Record, frozen=True):
-    """The state value: the whole proof, so that a proof of the state is a proof of the misdeed."""
+    """The state value for an equivocator. It holds the full evidence, so a state proof also proves the equivocation."""
 
     height: Height
-    """Of the block that recorded it."""
+    """The height of the block that recorded the evidence."""
     node: NodeId
-    """Who offered it."""
+    """The node that reported the evidence."""
     evidence: ValidatorEvidence
 
 
 def fault_of(evidence: ValidatorEvidence, chain: ChainId, state: StateView) -> Code:
-    """OK if it proves a contradiction, else why it does not: E_NOT_FOUND, E_EVIDENCE, E_SIG."""
+    """Return OK if the evidence proves an equivocation, or else E_NOT_FOUND, E_EVIDENCE or E_SIG."""
     if not validator_set.sat_in(evidence.validator, evidence.first.epoch, state):
         return Code.E_NOT_FOUND
     if not contradict(evidence.first, evidence.second):
@@ -70,7 +70,11 @@ def fault_of(evidence: ValidatorEvidence, chain: ChainId, state: StateView) -> C
 
 
 def record(operation: ValidatorEvidence, call: Call, state: StateView) -> Outcome:
-    """Keep the first proof against a validator. Refused: E_ROLE but for a validator's node, E_DUP, and `fault_of`."""
+    """Store the first evidence against a validator.
+
+    Refuse with E_ROLE if the sender is not a validator's node, E_DUP if there is evidence already, or a code from
+    `fault_of`.
+    """
     if validator_set.validator_of(call.author, state) is None:
         raise Refused(Code.E_ROLE)
     key = keys.caught(operation.validator)
@@ -85,16 +89,16 @@ def record(operation: ValidatorEvidence, call: Call, state: StateView) -> Outcom
 
 
 def caught(validator: ValidatorId, state: StateView) -> Caught | None:
-    """What the chain holds against a validator."""
+    """Return the recorded evidence against a validator, if any."""
     data = state.get(keys.caught(validator))
     return None if data is None else decode_caught(data)
 
 
 def all_caught(state: StateView) -> Iterator[Caught]:
-    """What the chain holds against anybody, by validator."""
+    """Yield all recorded evidence, in order of validator."""
     return (decode_caught(data) for _, data in state.scan(keys.CAUGHT))
 
 
 def decode_caught(data: bytes) -> Caught:
-    """The state value whose canonical bytes are `data`; raises InvalidInput."""
+    """Decode a `Caught` state value. Raise InvalidInput if it is malformed."""
     return decode(Caught, data, limits.STATE_VALUE_BYTES_MAX)

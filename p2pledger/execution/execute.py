@@ -1,8 +1,8 @@
-"""Running a committed block: the same writes and receipts, byte for byte, on every node.
+"""Execute a committed block, producing byte-identical writes and receipts on every node.
 
-Transactions run one after the other, each on what the ones before it left. What a transaction may do is the
-application's business; whether it may run at all, and that it runs once, is decided here. Nothing here trusts
-that admission has checked anything but the signatures: whoever proposes can put any signed bytes into a batch.
+Transactions run in order, each on the state left by the previous ones. The application decides what a transaction does.
+This module decides whether it may run at all, and ensures that it runs only once. It assumes that signatures have been
+verified, but relies on no other admission check, because a faulty node can put any signed bytes into a batch.
 """
 
 from collections.abc import Sequence
@@ -28,25 +28,25 @@ from p2pledger.state.view import StateView, Writes
 
 _OK, _E_NONCE = int(Code.OK), int(Code.E_NONCE)
 NOT_INDEXED = (0, 0)
-"""The receipt key of a transaction that used no nonce of any account."""
+"""The receipt key of a transaction that did not use a nonce."""
 
 
 @dataclass(frozen=True, slots=True)
 class BlockEffects:
-    """All that a block changed and reported."""
+    """The results of executing a block: its writes, receipts and effects root."""
 
     receipts: list[Executed]
-    """In block order; a duplicate has none, so there may be fewer than transactions."""
+    """The receipts in block order. A duplicate transaction gets none, so there may be fewer than transactions."""
     receipt_keys: list[tuple[int, int]]
-    """(account number, nonce) of each receipt; (0, 0) where no nonce was used."""
+    """The (account number, nonce) of each receipt, or (0, 0) if no nonce was used."""
     writes: dict[bytes, bytes | None]
     leaves: list[bytes]
     """Leaf hashes of the effects tree."""
     root: bytes
     alarms: list[str]
-    """Contracts that broke their own promises; for a log and a metric, never for the chain."""
+    """Unexpected errors raised by contracts. They go to the log and a metric, never onto the chain."""
     memory: Memory | None = field(default=None, compare=False)
-    """What was read and written of the state; goes back to the overlay with the writes (`Overlay.apply`)."""
+    """The read cache, which returns to the overlay together with the writes (`Overlay.apply`)."""
 
 
 def execute_block(
@@ -57,10 +57,10 @@ def execute_block(
     state: StateView,
     opening: Opening | None = None,
 ) -> BlockEffects:
-    """What this block does to `state`, which is left as it is. `opening`: it is the first of an epoch.
+    """Execute a block and return its effects, leaving `state` unchanged. Pass `opening` for an epoch's first block.
 
-    MemoryError, RecursionError and OSError of a contract come through: they may differ between machines, so the
-    node stops rather than write down a result that others do not have.
+    MemoryError, RecursionError and OSError from a contract propagate. They can differ between machines, so the node
+    must stop rather than record a result that other nodes do not have.
     """
     run = _Run(application, chain, header, BlockDraft(state), judge_of(header.version))
     if opening is not None:
@@ -86,10 +86,10 @@ class _Run:
     receipt_keys: list[tuple[int, int]] = field(default_factory=list)
     alarms: list[str] = field(default_factory=list)
     windows: dict[int, UsedNumbers] = field(default_factory=dict)
-    """Nonces of the senders so far; contracts never see them, so they are written once, at the end."""
+    """The senders' nonce windows. Contracts never read them, so they are written once, at the end of the block."""
 
     def use_sequence(self, batch: Batch) -> None:
-        """Note that this batch stands in the chain; proposals with it twice were refused before PREPARE."""
+        """Mark a batch's sequence number as used. Validators refuse to prepare a block that would reuse one."""
         key = keys.origin(batch.origin)
         window = keys.window_at(key, self.state).use(batch.sequence)
         assert window is not None, f"batch {batch.sequence} of {batch.origin.hex()} stands in the chain twice"
@@ -101,7 +101,7 @@ class _Run:
         assert body.chain == self.chain, f"transaction {transaction.id.hex()} is for another chain"
         sender = validator_set.sender_of(body.sender, self.state)
         if sender is None:
-            self._execute_of_stranger(transaction)
+            self._execute_unregistered(transaction)
             return
         number, nonce = sender.number, body.nonce
         window = self.windows.get(number)
@@ -109,10 +109,10 @@ class _Run:
             window = keys.window_at(keys.nonces(number), self.state)
         used = window.use(nonce)
         if used is None:
-            if not window.is_used(nonce):  # else the first receipt stays the only one
+            if not window.is_used(nonce):  # A replay gets no second receipt.
                 self._receipt(transaction.id, _E_NONCE, (), NOT_INDEXED)
             return
-        self.windows[number] = used  # failing consumes the nonce too
+        self.windows[number] = used  # A failed transaction uses its nonce too.
         code, events = self._outcome(transaction, sender.is_validator)
         if code:
             writes = self.application.refused(self._call(transaction), self.state)
@@ -122,10 +122,11 @@ class _Run:
         self.outcomes.append((transaction.id, code, events))
         self.receipt_keys.append((number, nonce))
 
-    def _execute_of_stranger(self, transaction: Transaction) -> None:
-        """A sender without an account may only register itself, and leaves no trace unless it succeeds.
+    def _execute_unregistered(self, transaction: Transaction) -> None:
+        """Run a transaction from a sender without an account, which can only register itself.
 
-        So a failed registration uses no nonce; the same transaction may be ordered again until it expires.
+        A failed registration leaves no trace in the state and uses no nonce, so it can be ordered again until it
+        expires.
         """
         body = transaction.body
         window = EMPTY.use(body.nonce)
@@ -133,7 +134,7 @@ class _Run:
             self._receipt(transaction.id, _E_NONCE, (), NOT_INDEXED)
             return
         is_validator = validator_set.validator_of(body.sender, self.state) is not None
-        code, events = self._outcome(transaction, is_validator, is_stranger=True)
+        code, events = self._outcome(transaction, is_validator, is_unregistered=True)
         if code:
             self._receipt(transaction.id, code, (), NOT_INDEXED)
             return
@@ -150,13 +151,13 @@ class _Run:
         return number
 
     def _outcome(
-        self, transaction: Transaction, is_validator: bool, is_stranger: bool = False
+        self, transaction: Transaction, is_validator: bool, is_unregistered: bool = False
     ) -> tuple[int, tuple[bytes, ...]]:
-        """Code and events; events, and changes of the state, only where the code is OK."""
+        """Run a transaction and return its code and events. Unless the code is OK, there are no events or changes."""
         if not self._is_in_time(transaction):
             return int(Code.E_TX_EXPIRED), ()
         try:
-            return _OK, self._operate(transaction, is_validator, is_stranger)
+            return _OK, self._operate(transaction, is_validator, is_unregistered)
         except (Refused, Rejected) as refusal:
             return int(refusal.code), ()
         except (MemoryError, RecursionError, OSError):
@@ -168,15 +169,15 @@ class _Run:
             return int(Code.E_INTERNAL), ()
 
     def _is_in_time(self, transaction: Transaction) -> bool:
-        """Beyond a day ahead would ask replay protection to remember for longer than it does."""
+        """Tell whether a transaction is unexpired. Replay protection cannot cover an expiry more than a day ahead."""
         now = self.header.time_ms
         return now <= transaction.body.expires_ms <= now + limits.EXPIRY_AHEAD_MS_MAX
 
-    def _operate(self, transaction: Transaction, is_validator: bool, is_stranger: bool) -> tuple[bytes, ...]:
-        """Change the state, all of it or, where this raises, nothing; the events."""
+    def _operate(self, transaction: Transaction, is_validator: bool, is_unregistered: bool) -> tuple[bytes, ...]:
+        """Apply a transaction's operations and return their events. If this raises, the state is unchanged."""
         operations = transaction.operations_by(self.application.decode)
         call = self._call(transaction)
-        if is_stranger and not self.application.opens_account(operations, call, self.state):
+        if is_unregistered and not self.application.opens_account(operations, call, self.state):
             raise Refused(Code.E_UNKNOWN_SENDER)
         if len(operations) != 1:
             return self._attempt(operations, call, is_validator)
@@ -186,7 +187,7 @@ class _Run:
         return events
 
     def _attempt(self, operations: Sequence[Record], call: Call, is_validator: bool) -> tuple[bytes, ...]:
-        """Several operations, of which each sees what the ones before it left: all of them or none."""
+        """Apply several operations atomically. Each one sees the changes made by those before it."""
         events: list[bytes] = []
         self.state.attempt()
         try:
@@ -201,7 +202,7 @@ class _Run:
         return tuple(events)
 
     def _outcome_of(self, operation: Record, call: Call, is_validator: bool) -> Outcome:
-        """Duties are for validators' nodes, and everything else is for everybody else."""
+        """Execute one operation. Validators' nodes may send only duties, and nobody else may send duties."""
         if isinstance(operation, ValidatorEvidence):
             return evidence.record(operation, call, self.state)
         if isinstance(operation, Duty) != is_validator:
@@ -223,7 +224,7 @@ class _Run:
         self.receipt_keys.append(key)
 
     def effects(self) -> BlockEffects:
-        """Everything, with its root."""
+        """Finish the block and return its effects."""
         self.state.apply({keys.nonces(number): window.encode() for number, window in self.windows.items()})
         writes = self.state.writes()
         receipts = all_executed(self.header.height, self.outcomes)

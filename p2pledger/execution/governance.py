@@ -1,10 +1,10 @@
-"""How the members of a chain decide on its next charter: they propose and vote, and nodes say when they are ready.
+"""Governance: members propose and vote on the next epoch's configuration, and nodes report when they are ready.
 
-The ledger decides this itself, by the seats of the present charter; only who speaks for an organisation is for its
-application to say (`Electorate`). Why the rules are these is in docs/protocol.md (G1 to G5).
+The ledger counts the votes itself, weighted by the current validator set. The application only says which key acts for
+an organisation (`Electorate`). docs/protocol.md gives the reasons for these rules (G1 to G5).
 
-The last condition is always fulfilled by a node that is ready, never by time alone. So what a block adopts follows from
-its transactions, and nodes are asked when the change is due, not a day before.
+A change is always completed by a node's `Ready`, never by the passing of time alone. What a block adopts therefore
+follows from its transactions, and nodes confirm their readiness when the change is due rather than a day earlier.
 """
 
 from dataclasses import dataclass
@@ -27,36 +27,36 @@ from p2pledger.state.view import StateView, Writes
 
 
 class Propose(Record, frozen=True, tag=101):
-    """An organisation with a seat wants a change, and so votes for it."""
+    """A member with a validator proposes a change. This counts as its vote in favour."""
 
     change: Change
 
 
 class CastVote(Record, frozen=True, tag=102):
-    """An organisation with a seat agrees or does not. Whoever made the proposal takes it back by voting against it."""
+    """A member with a validator votes for or against a proposal. The proposer withdraws it by voting against it."""
 
     number: U64
     agrees: bool
 
 
 class Ready(Duty, frozen=True, tag=103):
-    """A node of the next set follows the chain, and its program can do what is proposed.
+    """A node of the next validator set reports that it is in sync and supports the proposed change.
 
-    Cosigned by the consensus key where that is new.
+    If its consensus key is new, that key must cosign the transaction.
     """
 
     number: U64
 
 
 class ProposalMade(Record, frozen=True, tag=101):
-    """Members may vote."""
+    """A proposal has been opened for voting."""
 
     number: U64
     organisation: Bytes16
 
 
 class Voted(Record, frozen=True, tag=102):
-    """An organisation has said what it thinks."""
+    """An organisation has voted on a proposal."""
 
     number: U64
     organisation: Bytes16
@@ -64,7 +64,7 @@ class Voted(Record, frozen=True, tag=102):
 
 
 class CharterAdopted(Record, frozen=True, tag=103):
-    """All that a change takes is there: the next epoch begins with block `first`."""
+    """A proposal has met every condition, and the next epoch begins with block `first`."""
 
     number: U64
     epoch: Epoch
@@ -72,7 +72,7 @@ class CharterAdopted(Record, frozen=True, tag=103):
 
 
 class ProposalWithdrawn(Record, frozen=True, tag=104):
-    """Whoever made it has taken it back."""
+    """The proposer has withdrawn a proposal."""
 
     number: U64
 
@@ -82,24 +82,27 @@ Event: TypeAlias = ProposalMade | Voted | CharterAdopted | ProposalWithdrawn
 
 
 class Electorate(Protocol):
-    """What the ledger asks its application about the organisations behind the seats."""
+    """The questions that governance asks the application about the organisations that own validators."""
 
     def organisation_of(self, account: AccountKey, state: StateView) -> Bytes16 | None:
-        """The organisation that this key speaks for; None also for one that is suspended."""
+        """Return the organisation for which a key acts, or None if there is none or it is suspended."""
 
     def may_vote(self, organisation: Bytes16, state: StateView) -> bool:
-        """Whether it is not suspended: its seats count, its votes do not."""
+        """Tell whether an organisation may vote. A suspended one may not, but its validators still count towards n."""
 
     def admitted(self, newcomer: Newcomer, call: Call, state: StateView) -> Writes:
-        """What makes it known, with its account; nothing where it is. Refused where it is somebody else, or taken."""
+        """Return the writes that register a new organisation and its account, or none if it is registered already.
+
+        Raise Refused if its details conflict with an existing organisation or key.
+        """
 
     def require_records(self, after: tuple[ValidatorId, ...], state: StateView) -> None:
-        """Demand that these can open together what is open now; raises Refused."""
+        """Raise Refused unless these validators together could decrypt every record that can be decrypted now."""
 
 
 @dataclass(frozen=True, slots=True)
 class Periods:
-    """How long things take, in block time; shorter ones are for trials."""
+    """The durations of a proposal's stages, in block time. Shorter ones are for testing."""
 
     vote_ms: int = limits.PROPOSAL_VOTE_MS
     notice_ms: int = limits.PROPOSAL_NOTICE_MS
@@ -107,21 +110,21 @@ class Periods:
     own_ms: int = limits.OWN_SEAT_CHANGE_MS
 
     def due_ms(self, proposal: Proposal, present: NextCharter) -> Millis | None:
-        """From when on nodes may be ready; None: too few agree."""
+        """Return the time from which nodes may report ready, or None if the proposal lacks votes."""
         if proposal.agreed_ms is None:
             return None
         notice_ms = self.notice_ms if proposals.is_noticed(proposal, present) else 0
         return Millis(proposal.agreed_ms + notice_ms)
 
     def until_ms(self, proposal: Proposal, present: NextCharter) -> Millis:
-        """The last block time at which it is open."""
+        """Return the last block time at which a proposal is open."""
         due_ms = self.due_ms(proposal, present)
         return Millis(proposal.time_ms + self.vote_ms if due_ms is None else due_ms + self.ready_ms)
 
 
 @dataclass(frozen=True, slots=True)
 class Governance:
-    """The contracts, for one electorate."""
+    """The governance contracts for one electorate."""
 
     electorate: Electorate
     periods: Periods = Periods()
@@ -133,8 +136,9 @@ class Governance:
     def propose(self, operation: Propose, call: Call, state: StateView) -> Outcome:
         """Open a proposal.
 
-        Refused: E_ROLE for whoever has no seat; E_QUOTA for a second open proposal, or a second change of one's own
-        seats in a day; E_NOT_FOUND, E_FORMAT, E_SIG, E_DUP for a change that cannot be.
+        Refuse with E_ROLE if the sender has no validator. Refuse with E_QUOTA if it already has an open proposal, or
+        has already changed its own validators that day. Refuse an impossible change with E_NOT_FOUND, E_FORMAT, E_SIG
+        or E_DUP.
         """
         present = epoch_configs.present(call.height, state)
         organisation = self._voter(call, present, state)
@@ -154,10 +158,13 @@ class Governance:
         return Outcome(changed.freeze(), [encode(ProposalMade(number, organisation))])
 
     def vote(self, operation: CastVote, call: Call, state: StateView) -> Outcome:
-        """Count a vote, which may be changed until the charter is adopted.
+        """Count a vote. A member can change its vote until the proposal is adopted.
 
-        Refused: E_ROLE for whoever has no seat or is to lose one; E_NOT_FOUND; E_EXPIRED; E_STATE where it is adopted,
-        taken back, or about an organisation's own seats; E_DUP for what it has said before.
+        Refuse with:
+        - E_ROLE if the sender has no validator, or the proposal removes one of its validators;
+        - E_NOT_FOUND or E_EXPIRED if the proposal does not exist or has lapsed;
+        - E_STATE if the proposal is adopted or withdrawn, or changes only the proposer's own validators;
+        - E_DUP if the sender has already voted this way.
         """
         present = epoch_configs.present(call.height, state)
         organisation = self._voter(call, present, state)
@@ -175,11 +182,16 @@ class Governance:
         return Outcome(self._kept(counted, state), [encode(Voted(proposal.number, organisation, operation.agrees))])
 
     def ready(self, operation: Ready, call: Call, state: StateView) -> Outcome:
-        """Note that a node is ready; the last one that it takes has the charter adopted.
+        """Record that a node is ready, and adopt the proposal if this was the last node needed.
 
-        Refused: E_NOT_FOUND, E_EXPIRED; E_STATE while too few agree, once it is adopted or taken back, or while what
-        was adopted last has not begun; E_NOT_YET before the notice is over; E_ROLE for whoever is not in the next set;
-        E_COSIGNERS without a new consensus key's signature; E_DUP; and what `Electorate.require_records` says.
+        Refuse with:
+        - E_NOT_FOUND or E_EXPIRED if the proposal does not exist or has lapsed;
+        - E_STATE if it lacks votes, is adopted or withdrawn, or the last adopted change has not taken effect yet;
+        - E_NOT_YET during the notice period;
+        - E_ROLE if the node is not in the next validator set;
+        - E_COSIGNERS if a new consensus key has not cosigned;
+        - E_DUP if the node has already reported ready;
+        - any code from `Electorate.require_records`.
         """
         present = epoch_configs.present(call.height, state)
         proposal = self._counted(self._open(operation.number, present, call, state), present, call, state)
@@ -210,7 +222,7 @@ class Governance:
         changed.apply(_off_the_board(proposal, state))
         return Outcome(changed.freeze(), [encode(CharterAdopted(proposal.number, charter.epoch, charter.first))])
 
-    # Who, and what
+    # Checks on senders and changes
 
     def _voter(self, call: Call, present: NextCharter, state: StateView) -> Bytes16:
         organisation = self.electorate.organisation_of(call.author, state)
@@ -230,7 +242,7 @@ class Governance:
     def _check(
         self, change: Change, present: NextCharter, others: list[Proposal], call: Call, state: StateView
     ) -> None:
-        """What can be said before anybody votes; a part is asked again when the change is due."""
+        """Refuse a change that is impossible before anybody votes. Some checks are repeated when it is due."""
         if isinstance(change, SeatsChange):
             known = {seat.id for seat in present.validators}
             if not known.issuperset(change.leaving):
@@ -252,11 +264,11 @@ class Governance:
         first = Height(call.height + 2 * present.parameters.window + 1)
         try:
             return proposals.following(change, present, first)
-        except InvalidInput as error:  # it was possible when it was proposed; another change came first
+        except InvalidInput as error:  # Another change has made this one impossible since it was proposed.
             raise Refused(Code.E_STATE) from error
 
     def _admissions(self, change: Change, call: Call, state: StateView) -> Writes:
-        """That the organisations behind new seats are known."""
+        """Return the writes that register the organisations of new validators."""
         changed = Overlay(state)
         if isinstance(change, SeatsChange):
             for newcomer in change.coming:
@@ -272,7 +284,10 @@ class Governance:
     # Counting
 
     def _counted(self, proposal: Proposal, present: NextCharter, call: Call, state: StateView) -> Proposal:
-        """By the seats of the present charter; who loses one, or is suspended, counts among all and not for it."""
+        """Recount the votes against the current validator set.
+
+        The validators of a suspended member, or of one that the proposal removes, count towards n but not as votes.
+        """
         change = proposal.change
         subjects = proposals.subjects(change, present)
         agree = [one for one in proposal.agree if one not in subjects and self.electorate.may_vote(one, state)]
@@ -285,7 +300,7 @@ class Governance:
         return replace(proposal, agreed_ms=agreed_ms, ready=ready, epoch=present.epoch)
 
     def _kept(self, proposal: Proposal, state: StateView) -> Writes:
-        """The proposal; and once enough agree, nodes with new seats may say that they are ready."""
+        """Return the writes that store a proposal and, once it has enough votes, let its new nodes report ready."""
         changed = Overlay(state)
         changed.apply({keys.proposal(proposal.number): encode(proposal)})
         if proposal.agreed_ms is not None and isinstance(proposal.change, SeatsChange):
@@ -296,7 +311,7 @@ class Governance:
         return changed.freeze()
 
     def _lapsed(self, present: NextCharter, call: Call, state: StateView) -> Writes:
-        """Take those off the board whose time is over."""
+        """Return the writes that remove expired proposals."""
         changed = Overlay(state)
         for proposal in proposals.open_proposals(state):
             if call.time_ms > self.periods.until_ms(proposal, present):
@@ -304,7 +319,9 @@ class Governance:
         return changed.freeze()
 
     def _ended(self, proposal: Proposal, state: StateView) -> Writes:
-        """Without a change: nodes that would have got a seat say nothing more."""
+        """Return the writes that close a proposal without adopting it. Its candidate nodes can no longer
+        send duties.
+        """
         writes = dict(_off_the_board(proposal, state))
         for newcomer in proposal.change.coming if isinstance(proposal.change, SeatsChange) else ():
             if validator_set.validator_of(AccountKey(newcomer.node), state) == newcomer.validator:
@@ -313,7 +330,7 @@ class Governance:
 
 
 def candidates_in_vain(height: Height, time_ms: int, state: StateView, periods: Periods) -> frozenset[NodeId]:
-    """Nodes that speak for a seat which they will not get: a lapsed proposal stays until the next one is made."""
+    """Return the candidate nodes of lapsed proposals, which stay in the state until the next proposal is made."""
     found = set[NodeId]()
     for proposal in proposals.open_proposals(state):
         lapsed = time_ms > periods.until_ms(proposal, epoch_configs.present(height, state))
@@ -328,7 +345,7 @@ def _is_candidate(newcomer: Newcomer, state: StateView) -> bool:
 
 
 def _with_vote(proposal: Proposal, organisation: Bytes16, agrees: bool, present: NextCharter) -> Proposal:
-    """Its last word counts; whoever has lost its seat since is forgotten."""
+    """Return the proposal with an organisation's latest vote, dropping the votes of former members."""
     others = {seat.organisation for seat in present.validators} - {organisation}
     own = {organisation}
     agree = others.intersection(proposal.agree) | (own if agrees else set())
@@ -348,7 +365,9 @@ def _new_keys(change: Change) -> set[bytes]:
 
 
 def _check_newcomer(newcomer: Newcomer, change: SeatsChange, wanted: set[bytes], state: StateView) -> None:
-    """Its keys are its own and new; only a node that loses its seat by this very change may go on with its key."""
+    """Refuse a candidate unless its keys are its own and unused. A node whose validator is replaced may
+    keep its key.
+    """
     try:
         newcomer.check()
     except InvalidInput as error:
@@ -370,7 +389,7 @@ def _speaks_for(node: NodeId, charter: NextCharter) -> ValidatorId:
 
 
 def _is_ready(proposal: Proposal, charter: NextCharter) -> bool:
-    """Whether enough nodes of the next set are, and among them all that are new."""
+    """Tell whether a quorum of the next validator set is ready, including every new validator."""
     change = proposal.change
     coming = {newcomer.validator for newcomer in change.coming} if isinstance(change, SeatsChange) else set()
     return len(proposal.ready) >= quorum(len(charter.validators)) and coming.issubset(proposal.ready)

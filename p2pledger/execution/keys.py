@@ -1,4 +1,4 @@
-"""Where the ledger itself keeps its state: one prefix byte a kind. The application's prefixes begin at 0x10.
+"""The keys of the ledger's own state, with one prefix byte for each kind. The application's prefixes begin at 0x10.
 
 | prefix | key                     | value                                    |
 |--------|-------------------------|------------------------------------------|
@@ -6,18 +6,18 @@
 | 0x02   | account number (4, BE)  | its nonce window                         |
 | 0x03   | node id (32)            | the window of that origin's batches      |
 | 0x04   | –                       | the next free account number             |
-| 0x05   | node id (32)            | the validator that this node speaks for  |
+| 0x05   | node id (32)            | the validator that this node runs        |
 | 0x06   | validator (32)          | Seat: since which epoch it votes         |
-| 0x07   | validator (32)          | Caught: it contradicted itself (P14)     |
-| 0x08   | –                       | NextCharter: the one before the next     |
+| 0x07   | validator (32)          | Caught: evidence of equivocation (P14)   |
+| 0x08   | –                       | NextCharter: the one before 0x09's       |
 | 0x09   | –                       | NextCharter: the one adopted last        |
-| 0x0A   | validator (32)          | Sat: in which epochs it has had its seat |
-| 0x0B   | –                       | ProposalBoard: which are open            |
+| 0x0A   | validator (32)          | Sat: the epochs in which it has voted    |
+| 0x0B   | –                       | ProposalBoard: the open proposals        |
 | 0x0C   | number (8, BE)          | Proposal                                 |
-| 0x0D   | organisation (16)       | when it last changed its own seats       |
-| 0x0E   | node id (32)            | Pass: by what a later node's links are known |
+| 0x0D   | organisation (16)       | when it last changed its own validators  |
+| 0x0E   | node id (32)            | Pass: a later node's certificate data    |
 
-Numbers stand for keys in indexes because they are short and arrive in order.
+Indexes use account numbers instead of public keys, because the numbers are short and are assigned in order.
 """
 
 from typing import Annotated
@@ -44,77 +44,79 @@ PROPOSAL = b"\x0c"
 OWN_CHANGE = b"\x0d"
 PASS = b"\x0e"
 BY_CONTRACTS = (ACCOUNT, NEXT_ACCOUNT, SPEAKER, CHARTER, ADOPTED, SAT, BOARD, PROPOSAL, OWN_CHANGE, PASS)
-"""What contracts may write of the ledger's own: those that open accounts, and those by which the members decide."""
+"""The ledger's own prefixes that contracts may write: those for opening accounts and for governance."""
 APPLICATION_FIRST = 0x10
-"""The ledger keeps the prefixes below this one to itself."""
+"""The application's first prefix. Lower prefixes are reserved for the ledger."""
 
 _ACCOUNT_NUMBER: Shape[int] = Shape(Annotated[int, Meta(ge=1, le=2**32 - 1)])
 
 
 def account(key: AccountKey) -> bytes:
-    """Where the number of an account stands."""
+    """Return the state key of an account's number."""
     return ACCOUNT + key
 
 
 def nonces(number: int) -> bytes:
-    """Where the nonce window of an account stands."""
+    """Return the state key of an account's nonce window."""
     return NONCES + number.to_bytes(4, "big")
 
 
 def origin(node: NodeId) -> bytes:
-    """Where the window of an origin's batch sequences stands."""
+    """Return the state key of the window of an origin's batch sequence numbers."""
     return ORIGIN + node
 
 
 def speaker(node: bytes) -> bytes:
-    """Where the validator of a node stands; the node's key is an account for that validator's duties."""
+    """Return the state key that maps a node to its validator. The node key is the account for that
+    validator's duties.
+    """
     return SPEAKER + node
 
 
 def seat(validator: ValidatorId) -> bytes:
-    """Where the seat of a validator stands."""
+    """Return the state key of a current validator's entry."""
     return SEAT + validator
 
 
 def caught(validator: ValidatorId) -> bytes:
-    """Where the proof that a validator contradicted itself stands."""
+    """Return the state key of the evidence that a validator equivocated."""
     return CAUGHT + validator
 
 
 def sat(validator: ValidatorId) -> bytes:
-    """Where it stands in which epochs a validator has had its seat."""
+    """Return the state key of the epochs in which a consensus key was a validator."""
     return SAT + validator
 
 
 def proposal(number: int) -> bytes:
-    """Where a proposal stands."""
+    """Return the state key of a proposal."""
     return PROPOSAL + number.to_bytes(8, "big")
 
 
 def own_change(organisation: bytes) -> bytes:
-    """Where it stands when an organisation last changed its own seats."""
+    """Return the state key of the time when an organisation last changed its own validators."""
     return OWN_CHANGE + organisation
 
 
 def node_pass(node: bytes) -> bytes:
-    """Where that stands by which the links of a node that is not in the genesis are known."""
+    """Return the state key of the certificate data of a node that joined after the genesis."""
     return PASS + node
 
 
 def account_number(key: AccountKey, state: Values) -> int | None:
-    """The number of an account, or None for a stranger."""
+    """Return an account's number, or None if the key has no account."""
     data = state.get(account(key))
     return None if data is None else _number(data)
 
 
 def window_at(key: bytes, state: StateView) -> UsedNumbers:
-    """The window that stands at `key`; an empty one where nothing was used yet."""
+    """Read the window of used numbers at `key`. It is empty if no number has been used yet."""
     data = state.get(key)
     return EMPTY if data is None else UsedNumbers.decode(data)
 
 
 def open_account(key: AccountKey, state: StateView) -> dict[bytes, bytes | None]:
-    """The writes that give `key` the next number; asserts that it has none."""
+    """Return the writes that give `key` the next account number. The key must not have an account yet."""
     assert state.get(account(key)) is None, f"account {key.hex()} exists"
     data = state.get(NEXT_ACCOUNT)
     number = 1 if data is None else _number(data)

@@ -1,4 +1,4 @@
-"""What members propose to change in their charter, and what the state knows of each open proposal.
+"""The changes that members can propose to the epoch configuration, and how open proposals are stored.
 
 Votes are counted in `governance.py`.
 """
@@ -22,23 +22,23 @@ from p2pledger.state.view import StateView
 
 
 class SeatsChange(Record, frozen=True, tag=1):
-    """Seats that end and seats that are new: admission, removal, or one of each where a machine or key is replaced."""
+    """A change of validators: an admission, a removal, or both together to replace a machine or key."""
 
     leaving: Annotated[tuple[ValidatorId, ...], Meta(max_length=limits.VALIDATORS_MAX)]
-    """Ascending."""
+    """The validators to remove, in ascending order."""
     coming: Annotated[tuple[Newcomer, ...], Meta(max_length=limits.SEATS_COMING_MAX)]
     gives_up_records: bool = False
-    """Whether it may take the last shares away that some records open with."""
+    """Whether the change may go ahead even if it leaves too few key shares to decrypt some records."""
 
 
 class ParametersChange(Record, frozen=True, tag=2):
-    """All parameters as they are to be."""
+    """A change of chain parameters, given as the complete new set."""
 
     parameters: Parameters
 
 
 class RulesChange(Record, frozen=True, tag=3):
-    """The next rules."""
+    """An upgrade to the next protocol version."""
 
     rules: Annotated[int, Meta(ge=1, le=2**31 - 1)]
 
@@ -49,57 +49,57 @@ Organisations: TypeAlias = Annotated[tuple[Bytes16, ...], Meta(max_length=limits
 
 
 class Proposal(Record, frozen=True, tag=1):
-    """An open one."""
+    """An open proposal."""
 
     number: U64
     organisation: Bytes16
-    """Who made it."""
+    """The proposer."""
     change: Change
     time_ms: Millis
-    """Block time of the proposal."""
+    """The block time at which the proposal was made."""
     agree: Organisations
-    """Ascending, as all lists here."""
+    """The organisations in favour. This list and the others here are in ascending order."""
     against: Organisations
     epoch: Epoch
-    """Whose seats have been counted, and of whose successors nodes are ready."""
+    """The epoch in which the votes and the ready nodes were counted."""
     agreed_ms: Millis | None = None
-    """Since when enough seats agree."""
+    """The time since which the proposal has had enough votes, or None if it has too few."""
     ready: Annotated[tuple[ValidatorId, ...], Meta(max_length=limits.VALIDATORS_MAX)] = ()
-    """Seats of the next set whose nodes are."""
+    """The validators of the next set whose nodes have reported ready."""
 
 
 class ProposalBoard(Record, frozen=True, tag=1):
-    """The open proposals."""
+    """The index of open proposals."""
 
     newest: U64 = 0
-    """The number of the last one ever made."""
+    """The number of the most recent proposal, whether or not it is still open."""
     open: tuple[U64, ...] = ()
-    """One of each organisation at most."""
+    """The numbers of the open proposals, at most one per organisation."""
 
 
 def board_of(state: StateView) -> ProposalBoard:
-    """Which proposals are open, among them some whose time is over."""
+    """Return the index of open proposals. It may include some that have expired."""
     return decode_board(state.get(keys.BOARD))
 
 
 def decode_board(data: bytes | None) -> ProposalBoard:
-    """The state value under `keys.BOARD`."""
+    """Decode the state value at `keys.BOARD`."""
     return ProposalBoard() if data is None else decode(ProposalBoard, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def proposal_of(number: int, state: StateView) -> Proposal | None:
-    """An open proposal."""
+    """Return an open proposal by number, or None."""
     data = state.get(keys.proposal(number))
     return None if data is None else decode_proposal(data)
 
 
 def decode_proposal(data: bytes) -> Proposal:
-    """The state value under `keys.proposal`."""
+    """Decode a state value at `keys.proposal`."""
     return decode(Proposal, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def open_proposals(state: StateView) -> Iterator[Proposal]:
-    """All on the board."""
+    """Yield every proposal in the index of open proposals."""
     for number in board_of(state).open:
         proposal = proposal_of(number, state)
         assert proposal is not None, f"proposal {number} is on the board"
@@ -107,7 +107,7 @@ def open_proposals(state: StateView) -> Iterator[Proposal]:
 
 
 def following(change: Change, present: NextCharter, first: Height) -> NextCharter:
-    """The charter that a change makes of the present one. Raises InvalidInput where there can be no such charter."""
+    """Apply a change to the current configuration and return the next one. Raise InvalidInput if it is impossible."""
     rules, validators, parameters = present.rules, present.validators, present.parameters
     match change:
         case SeatsChange():
@@ -130,7 +130,7 @@ def following(change: Change, present: NextCharter, first: Height) -> NextCharte
 
 
 def is_present(change: Change, present: NextCharter) -> bool:
-    """Whether it is so already."""
+    """Tell whether a change is already in effect."""
     match change:
         case SeatsChange():
             return not change.leaving and not change.coming
@@ -141,14 +141,14 @@ def is_present(change: Change, present: NextCharter) -> bool:
 
 
 def subjects(change: Change, present: NextCharter) -> frozenset[Bytes16]:
-    """The organisations that a change takes a seat from."""
+    """Return the organisations that lose a validator through a change."""
     if not isinstance(change, SeatsChange):
         return frozenset()
     return frozenset(seat.organisation for seat in present.validators if seat.id in change.leaving)
 
 
 def is_own(change: Change, organisation: Bytes16, present: NextCharter) -> bool:
-    """Whether an organisation only gives up seats of its own, or puts other keys into them."""
+    """Tell whether a change only removes or replaces the organisation's own validators."""
     if not isinstance(change, SeatsChange) or len(change.coming) > len(change.leaving):
         return False
     concerned = subjects(change, present) | {newcomer.organisation for newcomer in change.coming}
@@ -156,7 +156,7 @@ def is_own(change: Change, organisation: Bytes16, present: NextCharter) -> bool:
 
 
 def is_noticed(proposal: Proposal, present: NextCharter) -> bool:
-    """Whether time passes between the vote and the change: not where seats only end, or stay in the same house."""
+    """Tell whether a proposal needs a notice period. Removals and changes of one's own validators do not."""
     change = proposal.change
     if not isinstance(change, SeatsChange):
         return True
@@ -164,7 +164,7 @@ def is_noticed(proposal: Proposal, present: NextCharter) -> bool:
 
 
 def pursued(proposal: Proposal, state: StateView) -> Proposal:
-    """The same, about the keys that a seat has now: nobody escapes a vote by putting another key into its own."""
+    """Update a removal to the validators' current keys, so that a member cannot evade it by replacing its key."""
     change = proposal.change
     if not isinstance(change, SeatsChange):
         return proposal
@@ -175,7 +175,7 @@ def pursued(proposal: Proposal, state: StateView) -> Proposal:
 
 
 def _present_key(validator: ValidatorId, taken: set[ValidatorId], author: Bytes16, state: StateView) -> ValidatorId:
-    """The newest key that an organisation has put into the seat of this one; one's own proposal means what it says."""
+    """Return the newest key that has replaced this one. The proposer's own keys are taken literally."""
     known = epoch_configs.sat(validator, state)
     while known is not None and known.until is not None and known.organisation != author:
         successors = epoch_configs.came(known.organisation, known.until, state)
@@ -187,6 +187,6 @@ def _present_key(validator: ValidatorId, taken: set[ValidatorId], author: Bytes1
 
 
 def seats_held(organisations: Iterable[Bytes16], present: NextCharter) -> int:
-    """How many seats these have together."""
+    """Count the validators that these organisations own."""
     holders = set(organisations)
     return sum(seat.organisation in holders for seat in present.validators)

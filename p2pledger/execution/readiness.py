@@ -1,4 +1,4 @@
-"""What a node says about proposals by itself: that it is ready, once its word would be taken."""
+"""Decide when a node should automatically report that it is ready for a proposed change."""
 
 from collections.abc import Iterator
 
@@ -11,9 +11,9 @@ from p2pledger.state.view import StateView
 
 
 def owed(application: Application, call: Call, state: StateView, rules_known: int) -> Iterator[Ready]:
-    """The words of the node whose `call` it would be; the contract itself says whether it is their time.
+    """Yield each `Ready` that the contract would accept now from the node in `call`.
 
-    Not for rules that its program does not know.
+    Skip upgrades to a protocol version that this release does not support.
     """
     for proposal in proposals.open_proposals(state):
         if isinstance(proposal.change, RulesChange) and proposal.change.rules > rules_known:

@@ -1,7 +1,8 @@
-"""Who votes, as the state knows it: each validator's seat, and the account of the node that speaks for it.
+"""The validator set in the state: an entry for each validator, and an account for the node that runs it.
 
-A validator's duties need transactions, which nobody but its node can send unasked: the node key is an account that may
-send duties (the ledger's own and the application's) and nothing else. The application does not open these accounts.
+A validator's duties are transactions that its node must be able to send on its own. The node key is therefore an
+account that may send duties, both the ledger's and the application's, and nothing else. The ledger opens these
+accounts, not the application.
 """
 
 from p2pledger.chain.epoch_config import Charter
@@ -21,16 +22,16 @@ _SEAT_BYTES_MAX = 16
 
 
 class Seat(Record, frozen=True):
-    """A validator's place among those who vote."""
+    """A current validator's entry in the state."""
 
     since: Epoch
-    """The epoch from which on it votes."""
+    """The first epoch in which the validator votes."""
 
 
 def genesis_writes(application: Application, founding: Founding) -> Writes:
-    """The state at height 0: the application's, then the seats, and the accounts of the validators' nodes.
+    """Return the state at height 0: the application's data, the validators, and accounts for their nodes.
 
-    The application numbers its accounts from 1; those of the nodes follow in the order of the seats.
+    The application numbers its accounts from 1. The nodes' accounts follow, in the order of the validator set.
     """
     state = Overlay(NOTHING)
     state.apply(application.genesis_writes(founding))
@@ -41,14 +42,14 @@ def genesis_writes(application: Application, founding: Founding) -> Writes:
 
 
 def speaker_writes(seat: Validator, state: StateView) -> Writes:
-    """Let a node speak for a validator; its account stays, with its nonces, where it has one."""
+    """Return the writes that let a node send a validator's duties. An existing account keeps its nonces."""
     node = AccountKey(seat.node)
     opened = {} if keys.account_number(node, state) is not None else keys.open_account(node, state)
     return {**opened, keys.speaker(seat.node): seat.id}
 
 
 def opening_writes(charter: Charter, state: StateView) -> Writes:
-    """What changes with an epoch: who has a seat, and which nodes send duties for it."""
+    """Return the writes that update the validators, and the nodes that may send duties, when an epoch starts."""
     changed, before = Overlay(state), set(members(state))
     if epoch_configs.is_news(charter, state):
         changed.apply(epoch_configs.introduced(charter, {one: seat.since for one, seat in _seats(state)}))
@@ -62,7 +63,7 @@ def opening_writes(charter: Charter, state: StateView) -> Writes:
 
 
 class Sender(Value, frozen=True):
-    """What the ledger itself has about a key with an account."""
+    """What the ledger itself knows about a key that has an account."""
 
     number: int
     is_validator: bool
@@ -71,24 +72,24 @@ class Sender(Value, frozen=True):
 
 @remembered
 def sender_of(account: AccountKey, state: StateView) -> Sender | None:
-    """Whose account this is to the ledger; None for a stranger."""
+    """Look up a key's account, or return None if it has none."""
     number = keys.account_number(account, state)
     return None if number is None else Sender(number, validator_of(account, state) is not None)
 
 
 def validator_of(account: AccountKey, state: StateView) -> ValidatorId | None:
-    """The validator whose duties this account is for; None for everybody else's account."""
+    """Return the validator whose duties an account sends, or None for any other account."""
     data = state.get(keys.speaker(account))
     return None if data is None else ValidatorId(data)
 
 
 def speakers(state: StateView) -> frozenset[NodeId]:
-    """The nodes that may send duties: those of all who vote, and of candidates once enough members agree."""
+    """Return the nodes that may send duties: those of validators, and of candidates that have enough votes."""
     return frozenset(NodeId(key[len(keys.SPEAKER) :]) for key, _ in _rows(keys.SPEAKER, state))
 
 
 def passes(state: StateView) -> dict[NodeId, Pass]:
-    """By what the nodes are known that are not in the genesis, also of those whose seats have ended."""
+    """Return the certificate data of every node that joined after the genesis, including those that have left."""
     return {
         NodeId(key[len(keys.PASS) :]): decode(Pass, data, limits.STATE_VALUE_BYTES_MAX)
         for key, data in _rows(keys.PASS, state)
@@ -97,18 +98,18 @@ def passes(state: StateView) -> dict[NodeId, Pass]:
 
 @remembered
 def _rows(prefix: bytes, state: StateView) -> tuple[tuple[bytes, bytes], ...]:
-    """Asked for after every block, and a scan would sort all keys that the block has written."""
+    """Scan a prefix, with caching. This runs after every block, and a scan would sort all keys that the block wrote."""
     return tuple(state.scan(prefix))
 
 
 def seat_of(validator: ValidatorId, state: StateView) -> Seat | None:
-    """A validator's seat, or None for who has none."""
+    """Return a current validator's entry, or None if it is not a validator."""
     data = state.get(keys.seat(validator))
     return None if data is None else decode(Seat, data, _SEAT_BYTES_MAX)
 
 
 def members(state: StateView) -> tuple[ValidatorId, ...]:
-    """All who have a seat, ascending: in the order of the validator set."""
+    """Return the ids of the current validators, in ascending order as in the validator set."""
     return tuple(validator for validator, _ in _seats(state))
 
 
@@ -118,9 +119,9 @@ def _seats(state: StateView) -> list[tuple[ValidatorId, Seat]]:
 
 
 def sat_in(validator: ValidatorId, epoch: Epoch, state: StateView) -> bool:
-    """Whether it had a seat in this epoch."""
+    """Tell whether a consensus key was a validator in an epoch."""
     known = epoch_configs.sat(validator, state)
     if known is not None:
         return known.since <= epoch and (known.until is None or epoch < known.until)
     seat = seat_of(validator, state)
-    return seat is not None and seat.since == epoch  # nobody has come or gone yet
+    return seat is not None and seat.since == epoch  # The validator set has never changed.

@@ -1,9 +1,9 @@
-"""Sliding windows of numbers that may each be used once: nonces of a sender, batch sequences of an origin.
+"""Replay protection: sliding windows of numbers that can each be used once, for nonces and batch sequence numbers.
 
-A window knows the highest number used and which of the WINDOW numbers below and including it were not. The first
-number is 1, so an empty window (highest 0) accepts 1 to WINDOW. A number is refused when it was used, when it is
-below highest − (WINDOW − 1), whether it was ever used or not, and when it is above highest + WINDOW. So each
-number is used at most once for ever, and the memory for it is bounded.
+A window stores the highest number used, and which of the WINDOW numbers up to it are still unused. Numbers start at 1,
+so an empty window (highest 0) accepts 1 to WINDOW. A number is refused if it was used, if it is below highest − (WINDOW
+− 1) whether or not it was used, or if it is above highest + WINDOW. Each number is therefore used at most once, and
+memory is bounded.
 """
 
 from typing import Annotated
@@ -28,19 +28,19 @@ class _Stored(Record, frozen=True):
 
 
 class UsedNumbers(Value, frozen=True):
-    """Which numbers were used."""
+    """A sliding window of used numbers."""
 
     highest: int = 0
     unused: int = 0
-    """Bit i: highest − i was not used. Holes are rare, so this is 0 for a sender who counts without gaps."""
+    """A bit mask in which bit i means that highest − i is unused. It is 0 for a sender that leaves no gaps."""
 
     def is_used(self, number: int) -> bool:
-        """Whether `number` lies in the window and was used; False for those the window has forgotten."""
+        """Tell whether `number` is in the window and was used. Numbers that have left the window give False."""
         behind = self.highest - number
         return number >= 1 and 0 <= behind < WINDOW and not self.unused >> behind & 1
 
     def use(self, number: int) -> "UsedNumbers | None":
-        """The window after `number` is used; None where it was used, is too old or too far ahead."""
+        """Return the window with `number` marked as used, or None if it is used already, too old or too far ahead."""
         ahead = number - self.highest
         if number < 1 or ahead > WINDOW:
             return None
@@ -53,13 +53,13 @@ class UsedNumbers(Value, frozen=True):
         return UsedNumbers(self.highest, self.unused & ~(1 << behind))
 
     def encode(self) -> bytes:
-        """The canonical bytes; two or three where no number was left out."""
+        """Return the canonical bytes, which are only a few if there are no gaps."""
         length = (self.unused.bit_length() + 7) // 8
         return encode(_Stored(self.highest, self.unused.to_bytes(length, "big")))
 
     @staticmethod
     def decode(data: bytes) -> "UsedNumbers":
-        """The window whose canonical bytes are `data`; raises InvalidInput."""
+        """Decode a window from its canonical bytes. Raise InvalidInput if they are malformed."""
         stored = decode(_Stored, data, _ENCODED_BYTES_MAX)
         unused = int.from_bytes(stored.unused, "big")
         if stored.unused[:1] == b"\0":

@@ -1,1 +1,1 @@
-"""Ids, errors, limits, encoding, hashing and signatures: what every other part is made of."""
+"""The building blocks of every other package: ids, errors, limits, encoding, hashing and signatures."""

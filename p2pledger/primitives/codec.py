@@ -1,8 +1,8 @@
-"""One value, one spelling: canonical MessagePack of fixed-position arrays.
+"""Canonical encoding: every value has exactly one encoding, as MessagePack arrays with fields in fixed positions.
 
-Decoding is schema first (nothing is built that the type does not ask for) and ends by encoding the
-result again: bytes that differ in any way from what the encoder would have produced are refused, so that a
-hash or a signature over bytes is a hash or a signature over the value.
+Decoding is driven by the schema, so nothing is built that the type does not ask for. It ends by encoding the result
+again and rejecting the input if the bytes differ. A hash or signature over the bytes is therefore also a hash or
+signature over the value.
 """
 
 from collections.abc import Callable
@@ -18,32 +18,32 @@ T = TypeVar("T")
 
 
 class Value(msgspec.Struct, frozen=True, gc=False):
-    """The base of immutable values that are made for each transaction: a frozen dataclass costs twenty times as much.
+    """The base class of immutable values created for each transaction. A frozen dataclass costs twenty times as much.
 
-    The garbage collector need not look at them: what refers only to what was there before it is part of no cycle.
+    The garbage collector does not track these values: they refer only to older objects, so they cannot form a cycle.
     """
 
 
 class Record(Value, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """The base of everything that is encoded: immutable, written as an array of its fields in order."""
+    """The base class of everything that is encoded. A record is immutable and is written as an array of its fields."""
 
 
 _encoder = msgspec.msgpack.Encoder()
 
 
 encode: Callable[[Any], bytes] = _encoder.encode
-"""The canonical bytes of a value: a Record, or ints, bytes, str, bool, None and sequences of them."""
+"""Return the canonical bytes of a Record, or of ints, bytes, strings, booleans, None and sequences of these."""
 
 
 _decoders: dict[Any, msgspec.msgpack.Decoder[Any]] = {}
 _preparing = RLock()
-"""msgspec shows a type to other threads before it has worked out its fields; decoding by it then kills the process."""
+"""msgspec exposes a type to other threads before it has resolved its fields. Decoding with it then crashes."""
 
 
 class Shape(Generic[T]):
-    """A type that is no class, such as a union, under a name of its own: hashing the type each time would be slow.
+    """A named wrapper for a type that is not a class, such as a union, which would be slow to hash on every decode.
 
-    A union in which two kinds have the same number is refused as soon as its module is imported.
+    If two members of a union have the same tag, creating the Shape fails, so the mistake shows at import time.
     """
 
     __slots__ = ("kind",)
@@ -63,17 +63,17 @@ def _decoder(kind: Any) -> msgspec.msgpack.Decoder[Any]:
 
 
 def prepared(kind: T) -> T:
-    """The same type, for calls of msgspec itself that several threads may make."""
+    """Return `kind` after making it safe for several threads to pass to msgspec directly."""
     if kind not in _decoders:
         _decoder(kind)
     return kind
 
 
 def decode(kind: type[T] | Shape[T], data: bytes, bytes_max: int) -> T:
-    """The value of type `kind` whose canonical bytes are `data`.
+    """Decode the canonical bytes of a value of type `kind`.
 
-    Raises InvalidInput for anything else: too long, malformed, of another type, with trailing bytes, or spelled
-    in another way than `encode` spells it.
+    Raise InvalidInput if `data` is too long, malformed, of another type, followed by extra bytes, or encoded
+    differently from how `encode` would encode it.
     """
     if len(data) > bytes_max:
         raise InvalidInput(f"{_name(kind)} of {len(data)} bytes is longer than the limit of {bytes_max}")
@@ -87,12 +87,12 @@ def decode(kind: type[T] | Shape[T], data: bytes, bytes_max: int) -> T:
 
 
 REMEMBERED = 4_096
-"""Values of `decode_again`, a few megabytes: the organisations and the people who act just now."""
+"""The cache size of `decode_again`: a few megabytes, enough for the organisations and people active at one time."""
 
 
 @lru_cache(REMEMBERED)
 def decode_again(kind: type[T] | Shape[T], data: bytes, bytes_max: int) -> T:
-    """As `decode`, for what is read over and over: equal bytes give the very value that they gave before."""
+    """Decode like `decode`, with a cache for values that are read repeatedly. Equal bytes give the same object."""
     return decode(kind, data, bytes_max)
 
 

@@ -1,6 +1,7 @@
-"""Ed25519 (RFC 8032) and SHA-256, always with the purpose in the signed bytes.
+"""Ed25519 (RFC 8032) and X25519 keys, and hashing with domain separation: a purpose tag precedes the signed bytes.
 
-Which signatures hold is in `signatures`. Keys are made elsewhere: this part has no randomness.
+The rules for verifying signatures are in `signatures`. Key seeds are generated elsewhere, because the ledger core has
+no source of randomness.
 """
 
 from collections.abc import Callable
@@ -24,7 +25,7 @@ from p2pledger.primitives.ids import ChainId, Signature
 
 
 class Domain(Enum):
-    """What a signature or a hash is for; no bytes signed for one purpose are valid for another."""
+    """The purpose tag of a signature or hash. Bytes signed for one purpose are never valid for another."""
 
     GENESIS = b"p2pl/genesis/1"
     CARD = b"p2pl/card/1"
@@ -75,54 +76,54 @@ class Domain(Enum):
     HOUSE_QUESTION = b"p2pl/house-question/1"
     OBSERVER_PASS = b"p2pl/observer-pass/1"
 
-    __hash__ = object.__hash__  # members are one of a kind; the default hashes their names, and slowly
+    __hash__ = object.__hash__  # Members are singletons, and the default hash of their names is slow.
 
 
 _PREFIXES: dict[Domain, bytes] = {domain: bytes([len(domain.value)]) + domain.value for domain in Domain}
-"""The purpose as it stands before what is hashed or signed, its length first."""
+"""The bytes that precede the hashed or signed data: the tag's length, then the tag."""
 
 
 def sha256(data: bytes) -> bytes:
-    """SHA-256 of `data`, 32 bytes."""
+    """Return the 32-byte SHA-256 digest of `data`."""
     return _sha256(data).digest()
 
 
 def hash_prefix(domain: Domain) -> bytes:
-    """What `tagged_hash` puts before the data: for loops over so many keys that a call for each would cost too much."""
+    """Return the prefix that `tagged_hash` adds, for hot loops that cannot afford a function call per key."""
     return _PREFIXES[domain]
 
 
 def tagged_hash(domain: Domain, data: bytes) -> bytes:
-    """SHA-256 over the purpose, its length and `data`."""
+    """Return the SHA-256 digest of the length-prefixed purpose tag followed by `data`."""
     return _sha256(_PREFIXES[domain] + data).digest()
 
 
 def wide_hash(domain: Domain, data: bytes, key: bytes = b"") -> bytes:
-    """64 bytes of BLAKE2b over the purpose, its length and `data`: enough to be reduced to a uniform scalar.
+    """Return a 64-byte BLAKE2b digest of the purpose tag and `data`, wide enough to reduce to a uniform scalar.
 
-    `key`: up to 64 secret bytes; with it, who does not know them cannot compute the hash.
+    With a secret `key` of up to 64 bytes, only those who know the key can compute the hash.
     """
     return blake2b(_PREFIXES[domain] + data, digest_size=64, key=key).digest()
 
 
 def signed_bytes(domain: Domain, chain: ChainId, message: bytes) -> bytes:
-    """The exact bytes that an agreement signature covers: purpose ‖ chain ‖ message."""
+    """Return the exact bytes that a protocol signature covers: purpose ‖ chain ‖ message."""
     return _PREFIXES[domain] + chain + message
 
 
 class Ed25519Signer(Protocol):
-    """Whatever signs with one Ed25519 key: the key itself, or what holds it."""
+    """Anything that signs with one Ed25519 key: the key itself, or an object that holds it."""
 
     @property
     def public(self) -> bytes:
-        """The key's public half."""
+        """The public key."""
 
     def sign(self, message: bytes) -> Signature:
-        """The 64-byte detached signature over `message`; equal for equal input."""
+        """Return the deterministic 64-byte detached signature of `message`."""
 
 
 class SigningKey:
-    """An Ed25519 key pair made from a 32-byte seed; its text form never shows the secret."""
+    """An Ed25519 key pair derived from a 32-byte seed. Its repr never shows the secret."""
 
     __slots__ = ("_secret", "public")
 
@@ -134,28 +135,28 @@ class SigningKey:
         return f"SigningKey(public={self.public.hex()})"
 
     def sign(self, message: bytes) -> Signature:
-        """The 64-byte detached signature over `message`; equal for equal input."""
+        """Return the deterministic 64-byte detached signature of `message`."""
         return Signature(crypto_sign(message, self._secret)[:64])
 
     @property
     def seed(self) -> bytes:
-        """The 32 secret bytes, for the one who stores them."""
+        """The 32-byte secret seed, for storing the key."""
         return self._secret[:32]
 
 
 Verifier: TypeAlias = Callable[[bytes, bytes, bytes], bool]
-"""`verify`, or what stands in for it in a simulation: (public key, message, signature) -> whether it is good."""
+"""A function like `verify`, taking (public key, message, signature). The simulator supplies its own."""
 
 verify: Verifier = signatures.verify
 
 
 def is_public_key(public: bytes) -> bool:
-    """Whether `public` is a canonical point of the prime-order group, as keys of members must be."""
+    """Tell whether `public` is a canonical point in the prime-order group, as members' keys must be."""
     return len(public) == 32 and bool(crypto_core_ed25519_is_valid_point(public))
 
 
 class BoxKey:
-    """An X25519 key pair; its text form never shows the secret."""
+    """An X25519 key pair for receiving encrypted data. Its repr never shows the secret."""
 
     __slots__ = ("public", "seed")
 
@@ -168,7 +169,7 @@ class BoxKey:
         return f"BoxKey(public={self.public.hex()})"
 
     def open(self, sealed: bytes) -> bytes:
-        """What was sealed to this key; raises InvalidInput where it was sealed to another or changed since."""
+        """Decrypt a sealed box. Raise InvalidInput if it was encrypted to another key or has been modified."""
         try:
             opened: bytes = crypto_box_seal_open(sealed, self.public, self.seed)
         except (CryptoError, ValueError, TypeError) as error:

@@ -1,25 +1,25 @@
-"""Who is to blame decides the type of an error; what the ledger refuses has a code.
+"""The exception types, chosen by who is at fault, and the codes with which the ledger refuses a request.
 
-Codes are part of the chain (receipts carry their numbers), so a number is never reused or renamed.
+Receipts on the chain contain the code numbers, so a code is never reused or renamed.
 """
 
 from enum import IntEnum
 
 
 class P2PLedgerError(Exception):
-    """The root of every error this package raises on purpose."""
+    """The base class of every error that this package raises on purpose."""
 
 
 class InvalidInput(P2PLedgerError):
-    """A caller's input breaks a rule; the text names the value and the rule."""
+    """The caller's input breaks a rule. The message names the value and the rule."""
 
 
 class ConfigError(P2PLedgerError):
-    """A home, key file or configuration that a node must not start with."""
+    """A node's home directory, key file or configuration is not fit to start with."""
 
 
 class UnknownRules(ConfigError):
-    """The chain goes on by rules that this program does not know: only a newer one can follow it."""
+    """The chain has moved to a protocol version that this release does not support."""
 
     def __init__(self, number: int, known: int, first: int | None = None) -> None:
         since = "" if first is None else f" from height {first}"
@@ -30,43 +30,45 @@ class UnknownRules(ConfigError):
 
 
 class Unavailable(P2PLedgerError):
-    """Not now: full, catching up, or without a quorum. The same request may succeed later."""
+    """A temporary failure: the node is full, catching up or without a quorum. The request may succeed later."""
 
 
 class Unreachable(Unavailable):
-    """No node answers at the address; nothing is known about the ledger. (The command line has a status for it.)"""
+    """No node answers at the address, so the ledger's state is unknown. The command line has an exit status
+    for this.
+    """
 
 
 class ProofError(P2PLedgerError):
-    """A proof does not show what it claims."""
+    """A proof does not prove what it claims."""
 
 
 class StoreError(P2PLedgerError):
-    """A store could not make something durable, or holds what it must not hold. The node stops."""
+    """A store could not write durably, or contains invalid data. The node stops."""
 
 
 class UnusableStore(StoreError):
-    """A store that is damaged: starting again does not help, a person has to."""
+    """A store is damaged. Restarting does not help; an operator has to repair or replace it."""
 
 
 class Divergence(P2PLedgerError):
-    """The committed chain says something else than this node's own execution (P22)."""
+    """This node's own execution disagrees with the committed chain (P22)."""
 
 
 class StateTaken(P2PLedgerError):
-    """The node has taken others' state: its stores have to be opened anew, which puts it into them."""
+    """State sync has finished. The node must reopen its stores, which installs the downloaded state."""
 
 
 class CompactionDue(P2PLedgerError):
-    """Somebody has asked for it: the node leaves, its stores are compacted, and it comes back."""
+    """An operator has requested compaction. The node stops, compacts its stores and starts again."""
 
 
 class Superseded(P2PLedgerError):
-    """Another copy of this node speaks for its key (P25): this one begins anew, and stands by."""
+    """Another copy of this node now signs with its key (P25). This copy restarts as the standby."""
 
 
 class PeerFault(P2PLedgerError):
-    """A peer broke the protocol; its session ends."""
+    """A peer broke the protocol, so its connection is closed."""
 
     def __init__(self, peer: bytes, reason: str) -> None:
         super().__init__(f"peer {peer[:4].hex()}: {reason}")
@@ -75,9 +77,10 @@ class PeerFault(P2PLedgerError):
 
 
 class Code(IntEnum):
-    """Why a transaction failed, an access was denied or a submission was turned away.
+    """The reason why a transaction failed, an access was denied or a submission was rejected.
 
-    Beside each number: what it means and what to do. `p2pledger explain` prints it.
+    Each code has a number and an `advice` text that says what it means and what to do. `p2pledger explain` prints the
+    advice.
     """
 
     _value_: int
@@ -137,7 +140,7 @@ class Code(IntEnum):
     E_FROZEN = 63, "Guardians have frozen the patient's key. Wait for the end, or recover with a new wallet."
     E_SUPERSEDED = 64, "The record has a newer version. Ask the custodian for a new index."
     E_UNAVAILABLE = 67, "Too few validators or copies answered. Try again; the message names who is missing."
-    # Keys that open through shares
+    # Threshold keys and key shares
     E_DEAL = 85, "Too few validators hold good shares of this key. The custodian runs `record deposit`."
     E_STALE = 86, "This node is behind. Try again in a few seconds."
     E_KEY_EPOCH = 87, "No joint key, or another one than the request needs. See `chain threshold-key status`."
@@ -168,7 +171,7 @@ class Code(IntEnum):
 
 
 class Refused(P2PLedgerError):
-    """A rule of the application says no: an ordinary answer, written into the receipt as its code."""
+    """A contract refuses an operation. This is an ordinary outcome, and the receipt records its code."""
 
     def __init__(self, code: Code) -> None:
         super().__init__(code.name)
@@ -176,7 +179,7 @@ class Refused(P2PLedgerError):
 
 
 class Rejected(InvalidInput):
-    """A transaction that is not even worth ordering: the code for the client, the words for its log."""
+    """A transaction is rejected before it is ordered. The code is for programs, and the detail is for people."""
 
     def __init__(self, code: Code, detail: str) -> None:
         super().__init__(f"{code.name}: {detail}")

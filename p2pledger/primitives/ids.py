@@ -1,11 +1,11 @@
-"""The names of things, each a type of its own, so that a View cannot be passed for a Height."""
+"""Identifier and counter types. Each is a distinct type, so that a View cannot be passed where a Height is expected."""
 
 from typing import Annotated, NewType
 
 from msgspec import Meta
 
 U64 = Annotated[int, Meta(ge=0, le=2**63 - 1)]
-"""An unsigned counter. 63 bits, so that every language and LMDB key packing can hold it."""
+"""An unsigned counter. It has only 63 bits, so that it fits the integers of every language and LMDB keys."""
 
 Bytes16 = Annotated[bytes, Meta(min_length=16, max_length=16)]
 Bytes32 = Annotated[bytes, Meta(min_length=32, max_length=32)]
@@ -27,12 +27,12 @@ TransactionId = NewType("TransactionId", Bytes32)
 ValidatorId = NewType("ValidatorId", Bytes32)
 """A validator's Ed25519 consensus public key."""
 NodeId = NewType("NodeId", Bytes32)
-"""A node's Ed25519 transport public key: what its TLS certificate carries."""
+"""A node's Ed25519 transport public key, which is the key in its TLS certificate."""
 AccountKey = NewType("AccountKey", Bytes32)
 """An Ed25519 public key that signs transactions."""
 Signature = NewType("Signature", Bytes64)
 
 
 def short(identifier: bytes) -> str:
-    """The first eight hexadecimal digits: enough to tell ids apart in a log line."""
+    """Return the first eight hexadecimal digits of an id, which is enough to tell ids apart in a log."""
     return identifier[:4].hex()

@@ -1,7 +1,7 @@
-"""JSON that people hand in, read whole or refused: nothing in it is passed over, and nothing counts twice.
+"""Strict parsing of JSON supplied by users: a document is either read in full and without ambiguity, or rejected.
 
-Python's parser lets the last of two equal keys win, so that a document can say one thing to its author and another to
-the reader. It also takes numbers that are none, and half characters that nothing can write again.
+Python's parser keeps the last of two duplicate keys, so a document could mean one thing to its author and another to
+its reader. It also accepts NaN and infinities, and unpaired surrogates that cannot be encoded again.
 """
 
 import json
@@ -14,13 +14,13 @@ from p2pledger.primitives.codec import prepared
 from p2pledger.primitives.errors import InvalidInput
 
 HALF_CHARACTER = re.compile(r"\\u[dD][89a-fA-F]")
-"""An escape that may stand for half a character; `is_unicode` says whether it does."""
+"""Matches a surrogate escape, which may be unpaired. `is_unicode` decides whether it is."""
 _ELEMENT = re.compile(r"[a-z][A-Za-z]{0,39}")
 T = TypeVar("T")
 
 
 def read_json(text: str, what: str) -> Any:
-    """The value of a JSON text. `what`, like "a names file", is what InvalidInput says that it is not."""
+    """Parse JSON text strictly. `what`, such as "a names file", names the expected document in an InvalidInput."""
     try:
         value = json.loads(
             text, object_pairs_hook=members_once, parse_constant=no_constant, parse_int=_whole, parse_float=_finite
@@ -33,9 +33,9 @@ def read_json(text: str, what: str) -> Any:
 
 
 def read_members(kind: type[T], data: bytes | msgspec.Raw, what: str) -> T:
-    """The value of JSON that is to be of this type, as msgspec has it; raises InvalidInput.
+    """Decode JSON into the type `kind` with msgspec, or raise InvalidInput.
 
-    What the type leaves raw stays as it was written, and is not even looked at.
+    Fields that the type declares as raw are kept as written, and are not checked.
     """
     try:
         return msgspec.json.decode(data, type=prepared(kind))
@@ -44,7 +44,7 @@ def read_members(kind: type[T], data: bytes | msgspec.Raw, what: str) -> T:
 
 
 def _whole(digits: str) -> int:
-    """For a JSON decoder: raises ValueError for a number that none of our formats can write."""
+    """Parse a JSON integer. Raise ValueError if it is too large for any of our formats."""
     number = int(digits)
     if not -(2**63) <= number < 2**64:
         raise ValueError(f"a number of {len(digits)} digits")
@@ -52,7 +52,7 @@ def _whole(digits: str) -> int:
 
 
 def _finite(digits: str) -> float:
-    """For a JSON decoder: raises ValueError where Python would make an infinity of a large number."""
+    """Parse a JSON float. Raise ValueError if it is so large that Python would turn it into infinity."""
     number = float(digits)
     if abs(number) == float("inf"):
         raise ValueError(f"{digits[:20]} is too large a number")
@@ -60,13 +60,13 @@ def _finite(digits: str) -> float:
 
 
 def members_once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    """The members of an object, for a JSON decoder; raises ValueError for a key that stands twice."""
+    """Build a JSON object from its pairs, and raise ValueError for a duplicate key. Use as `object_pairs_hook`."""
     members = dict(pairs)
     if len(members) != len(pairs):
         seen: set[str] = set()
         for key, _ in pairs:
             if key in seen:
-                # F-29: what may be a person's is described and not repeated.
+                # A key that could be personal data is described, never quoted.
                 shown = repr(key) if _ELEMENT.fullmatch(key) else f"of {len(key)} characters"
                 raise ValueError(f"key {shown} stands twice in one object")
             seen.add(key)
@@ -74,12 +74,12 @@ def members_once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def no_constant(name: str) -> NoReturn:
-    """For a JSON decoder: refuses NaN and the infinities, which Python would take."""
+    """Reject NaN and the infinities, which Python accepts by default. Use as `parse_constant`."""
     raise ValueError(f"{name} is not a JSON number")
 
 
 def is_unicode(value: Any) -> bool:
-    """Whether all text in a value can be written."""
+    """Tell whether every string in a value is valid Unicode, without unpaired surrogates."""
     try:
         json.dumps(value, ensure_ascii=False).encode()
     except UnicodeEncodeError:

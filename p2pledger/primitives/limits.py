@@ -1,21 +1,21 @@
-"""Every bound of the system with its reason; what has no limit is set by whoever attacks us.
+"""The system's size and time limits, each with its reason. Anything without a limit would be sized by an attacker.
 
-Limits that decide whether a block is valid are the same on every node and never configured locally.
+Limits that decide whether a block is valid are the same on every node, and cannot be configured locally.
 """
 
 VALIDATORS_MAX = 50
 """Certificates carry up to a quorum of 65-byte votes; 50 keeps one below 2.5 KB."""
 WINDOW_DEFAULT = 4
-"""Heights open above the last committed one (P2): enough to hide one round trip."""
+"""The number of heights open above the last committed one (P2). Four are enough to hide one round trip."""
 WINDOW_MAX = 8
 
 TRANSACTION_BYTES_MAX = 64 * 1024
 """A consent with 16 exceptions and 64 operations fits many times over."""
 OPERATIONS_MAX = 64
 COSIGNERS_MAX = 16
-"""Guardians and founding organisations together; each one costs a verification."""
+"""Cosigners of one transaction, such as guardians or founding organisations. Each costs a signature check."""
 NONCE_WINDOW = 1024
-"""Transactions one sender may have in flight, out of order."""
+"""The number of transactions that one sender may have in flight, in any order."""
 EXPIRY_AHEAD_MS_MAX = 24 * 3600 * 1000
 """A signed transaction can wait at most a day; replay protection need not remember for longer."""
 
@@ -23,27 +23,27 @@ BATCH_TRANSACTIONS_MAX = 500
 BATCH_BYTES_MAX = 1024 * 1024
 BATCH_SEAL_TRANSACTIONS = 200
 BATCH_SEAL_MS = 100
-"""The longest that transactions wait for a batch, where an earlier one of their node is not ordered yet."""
+"""The longest that transactions wait to be batched while their node's previous batch is still unordered."""
 BLOCK_TRANSACTIONS_MAX = 5_000
 BLOCK_TRANSACTIONS_TARGET = 1_000
 BLOCK_TRANSACTIONS_LEAST = 200
-"""What a primary proposes at most of when blocks take too long, however slow its machine is."""
+"""The smallest block size to which a slow primary reduces its target when blocks take too long."""
 BLOCK_BYTES_MAX = 2 * 1024 * 1024
 BLOCK_BATCHES_MAX = 1_000
-"""32 KB of batch ids in a header at most."""
+"""This limits the batch ids in a header to 32 KB."""
 BLOCK_DELAY_MS = 100
-"""The longest that batches wait for the block before theirs to be executed, and for others to be verified."""
+"""The longest that batches wait for the previous block to execute, or for other batches to be verified."""
 QUIET_MS = 50
-"""Without transactions after a block that had some, before an empty one seals its roots; longer under load."""
+"""The idle time after a block with transactions before an empty block publishes its roots. Longer under load."""
 ORIGIN_WINDOW = 1024
-"""Batches one origin may have unordered; also the memory of which ones stood in the chain."""
+"""The unordered batches that one origin may have, and the size of the window that tracks its sequence numbers."""
 
 VIEWS_AHEAD_MAX = 8
 """Votes are kept for at most this many views above our own (P23)."""
 
 STATE_KEY_BYTES_MAX = 256
 STATE_VALUE_BYTES_MAX = 64 * 1024
-"""LMDB keys must stay below 511 bytes; values that large would be records, which never enter the chain."""
+"""LMDB keys must stay below 511 bytes. A larger value would be a health record, and those never enter the chain."""
 
 FRAME_BYTES_MAX = 4 * 1024 * 1024
 """The largest frame: a range of blocks with bodies, twice BLOCK_BYTES_MAX."""
@@ -53,20 +53,21 @@ CLIENT_FRAME_BYTES_MAX = 1024 * 1024
 CLIENT_REPLY_BYTES_MAX = 8 * 1024 * 1024
 """The longest reply: a page of an access log with its proof."""
 LOG_PAGE_BYTES_MAX = 4 * 1024 * 1024
-"""Lines in one reply, some 15,000; the 64 headers of a proof take 2 MiB at most."""
+"""The access log lines in one reply, about 15,000 of them. The proof's 64 headers add at most 2 MiB."""
 
 SYNC_RANGE_BLOCKS_MAX = 64
 SYNC_RANGE_BYTES_MAX = 2 * 1024 * 1024
 SYNC_TAIL_HEADERS_MAX = 16_384
-"""More than fit a frame. We send WINDOW_MAX at most, which is all that nodes of 0.1.0 read; they themselves send more
-where their ledger has few certificates."""
+"""More headers than fit in a frame. We send at most WINDOW_MAX, which is all that 0.1.0 nodes can read, but they send
+more than that when their ledger has few certificates.
+"""
 PAST_BLOCKS_MAX = 512
-"""Of which there are only headers: as many as whole ones take bytes."""
+"""Header-only blocks in one state sync reply. They take about as many bytes as a reply with full blocks."""
 
 CHECKPOINT_INTERVAL = 100
-"""Heights between state roots; a busy chain hashes its changed keys this often."""
+"""The number of heights between state roots. A busy chain hashes its changed keys this often."""
 CHECKPOINT_TRANSACTIONS = 3_000
-"""After so many a state root is due as well: all pages that they change are in memory at once when they are flushed."""
+"""This many transactions also force a checkpoint, because a flush holds every changed page in memory at once."""
 DRIFT_MS_DEFAULT = 10_000
 HEARTBEAT_MS_DEFAULT = 60_000
 TIMEOUT_MS_DEFAULT = 1_000
@@ -75,88 +76,89 @@ TERM_HEIGHTS_DEFAULT = 10_000
 """Committed heights after which a primary steps down (P24)."""
 
 SEATS_COMING_MAX = 16
-"""New seats in one change: their cards take 8 KB, and each costs two verifications."""
+"""New validators in one change. Their member cards take 8 KB, and each costs two signature checks."""
 PROPOSAL_VOTE_MS = 14 * 24 * 3600 * 1000
-"""A proposal waits so long for votes: members' boards have holidays."""
+"""How long a proposal is open for votes. Two weeks allow for the holidays of members' boards."""
 PROPOSAL_NOTICE_MS = 24 * 3600 * 1000
-"""Between the vote and the change, so that nobody is surprised and votes can still be taken back."""
+"""The notice period between the vote and the change, so that nobody is surprised and votes can be withdrawn."""
 PROPOSAL_READY_MS = 7 * 24 * 3600 * 1000
-"""And then for nodes to be ready: somebody has to install a program or to repair a machine."""
+"""How long nodes have to become ready after the notice. Somebody may have to upgrade or repair a machine."""
 PUBLICITY_MS = 7 * 24 * 3600 * 1000
-"""Between the last signature under a genesis that goes on from a lost chain and its first block: so long anybody can
-show that the old chain has gone further."""
+"""The time between the last signature on a recovered chain's genesis and its first block. During this time, anybody can
+prove that the old chain went further.
+"""
 OWN_SEAT_CHANGE_MS = 24 * 3600 * 1000
-"""An organisation changes its own seats once in so long without asking anybody: each change ends an epoch."""
+"""How often an organisation may change its own validators without a vote. Each change ends an epoch."""
 
 PRUNE_DISTANCE_HEIGHTS = 100
-"""Heights between a pruning's horizon and its approval: clients fetch receipts there, and nodes catch up."""
+"""The most recent heights, which cannot be pruned because clients fetch receipts and nodes catch up from them."""
 
 MEMPOOL_TRANSACTIONS_MAX = 20_000
 MEMPOOL_BYTES_MAX = 32 * 1024 * 1024
 POOL_BATCH_BYTES_MAX = 64 * 1024 * 1024
-"""Unordered batches of all origins held in memory; beyond it new ones are refused, and pulled when ordered."""
+"""Memory for the unordered batches of all origins. Further batches are dropped, and fetched once a block names them."""
 
 CONSENTS_PER_PATIENT_MAX = 256
 CONSENT_BYTES_PER_PATIENT_MAX = 256 * 1024
-"""A request that names no consent is judged by all of them: a few milliseconds of every node's time at most."""
+"""A request that names no consent is checked against all of them, which takes each node a few milliseconds at most."""
 PROXIES_PER_PATIENT_MAX = 32
-"""Parents, attorneys and guardians in a lifetime, ended ones too; each is looked up by its own key."""
+"""A lifetime's parents, attorneys and legal guardians, including former ones. Each is looked up by its own key."""
 BREAK_GLASS_RECORDS_MAX = 256
 """An emergency needs a chart, not an archive."""
 BREAK_GLASS_REVIEW_MS_DEFAULT = 72 * 3600 * 1000
 BREAK_GLASS_WINDOW_MS_DEFAULT = 30 * 24 * 3600 * 1000
 BREAK_GLASS_ALARM_USES_DEFAULT = 20
 BREAK_GLASS_ALARM_PERMILLE_DEFAULT = 20
-"""Two in a hundred accesses are too many to be exceptions, once there are twenty of them."""
+"""Once there are twenty emergency accesses, 2% of all accesses is too many for them to be exceptions."""
 REFUSALS_WINDOW_MS_DEFAULT = 3600 * 1000
 REFUSALS_MAX_DEFAULT = 200
-"""A person mistypes, a program in a loop does not: two hundred refusals an hour are the program."""
+"""Two hundred refusals in an hour are more than a person's mistakes; they point to a program in a loop."""
 ERASE_DECISION_MS_DEFAULT = 30 * 24 * 3600 * 1000
 """A month to answer (GDPR Art. 12(3))."""
 GUARDIANS_MAX = 16
-"""Each approval costs every node a verification; nobody has more people to trust with this."""
+"""Each approval costs every node a signature check, and nobody has more people to trust with wallet recovery."""
 RECOVERY_DELAY_MIN_MS_DEFAULT = 24 * 3600 * 1000
 RECOVERY_DELAY_MS_MAX = 90 * 24 * 3600 * 1000
-"""Who waits longer for its own key has lost it."""
+"""A patient who had to wait any longer to recover a wallet might as well have lost it."""
 RECOVERY_LONG_MS_DEFAULT = 14 * 24 * 3600 * 1000
-"""Beyond veto: long enough to be heard of by whoever is away."""
+"""The delay of a recovery that cannot be vetoed: long enough for somebody who is away to hear of it."""
 FREEZE_MAX_MS_DEFAULT = 30 * 24 * 3600 * 1000
-"""Two vetoed recoveries and one beyond veto fit into it."""
+"""Long enough for two vetoed recoveries and one that cannot be vetoed."""
 SPAN_MS_MAX = 366 * 24 * 3600 * 1000
-"""Longer spans in the parameters are mistakes of unit."""
+"""A longer duration in the parameters almost certainly uses the wrong unit."""
 
 CEREMONY_PHASE_MS = 120_000
-"""Block time that a phase of a key ceremony waits for the silent: a node that was killed is back by then."""
+"""The block time that each phase of distributed key generation waits for a silent node, enough for it to restart."""
 CEREMONY_BYTES_MAX = 32 * 1024
-"""How far a ceremony has come, with 50 seats, and each of them accused by all others."""
+"""Enough for the state of a key generation with 50 validators, each accused by all the others."""
 
 RELEASES_REPORTED_MAX = 256
-"""Accesses in one report of a validator: some 5 KB."""
+"""Accesses in one key release report from a validator, which makes about 5 KB."""
 RELEASE_RECORDS_MAX = 256
-"""Records in one question for shares: a quarter of a second of a validator's time."""
+"""Records in one request for key shares, which takes a validator about a quarter of a second."""
 DEPOSIT_KEYS_MAX = 16
-"""Deposit keys of one validator in its life: each makes a table that stays, so all together make 800 at most."""
+"""Deposit keys over one validator's lifetime. Each creates a permanent table, so there are at most 800 tables."""
 DEPOSITS_OWED_MAX = 64
-"""Batches whose acknowledgements a node has still to see on the chain, at 10 KB each with what is kept beside them."""
+"""Record batches whose acknowledgement a node has not yet seen on the chain. Each takes about 10 KB to track."""
 
 ERASURES_WAITING_MAX = 16
-"""Undecided requests about one patient: whoever asks for more has not waited for an answer."""
+"""Undecided erasure requests for one patient. Anybody who needs more should wait for the answers first."""
 ERASED_BATCHES_MAX = 256
-"""Batches in one decision: a long life at one hospital."""
+"""Record batches in one erasure decision, enough for a lifetime of care at one hospital."""
 ERASE_DECISION_BYTES_MAX = 32 * 1024
-"""It stands in one state value, with its request and its certificates."""
+"""A decision must fit in one state value, together with its request and its certificates."""
 REVISIONS_MAX = 1_000
-"""New versions of records in one operation: 24 KB, and three state values each."""
+"""New record versions in one operation. They take 24 KB, and each writes three state values."""
 VERSIONS_ERASED_MAX = 20_000
-"""Records with several versions in one decision on an erasure: a fifth of a second."""
+"""Records with several versions in one erasure decision. This many take a fifth of a second to execute."""
 HOLDERS_MAX = 15
-"""Organisations that keep replicas for one custodian; with it they are sixteen to certify."""
+"""Organisations that keep replicas for one custodian. With the custodian, sixteen must then certify an erasure."""
 
 FHIR_FILE_BYTES_MAX = 64 * 1024 * 1024
-"""What one batch is made from is held in memory; a hundred times the sample bundles. Files may be larger."""
+"""The input for one record batch, which is held in memory: 100 times the sample bundles. Files may be larger."""
 FHIR_ENTRIES_MAX = 10_000
-"""Records in one batch: their Merkle leaves and their manifest are made at once."""
+"""Records in one record batch, whose Merkle leaves and manifest are built in one go."""
 FHIR_RESOURCE_BYTES_MAX = 16 * 1024 * 1024
-"""One resource; a scanned document inside a Binary fits, an imaging study belongs beside the record."""
+"""One resource. A scanned document in a Binary fits; an imaging study should be stored outside the record."""
 FHIR_DEPTH_MAX = 64
 """Nested objects and arrays; FHIR resources stay below 20, and Python's parser must never reach its own limit."""

@@ -1,6 +1,6 @@
 """Merkle trees as in RFC 9162, section 2.1: roots, inclusion proofs and their verification.
 
-Leaves and inner nodes are hashed with different first bytes, so neither can stand for the other.
+Leaves and inner nodes are hashed with different prefixes, so that one cannot be passed off as the other.
 """
 
 from collections.abc import Sequence
@@ -9,32 +9,32 @@ from hashlib import sha256
 from p2pledger.primitives.errors import ProofError
 
 LEAF = b"\x00"
-"""What stands before an entry when it is hashed."""
+"""The prefix with which a leaf is hashed."""
 EMPTY_ROOT = sha256(b"").digest()
 
 
 def leaf_hash(entry: bytes) -> bytes:
-    """SHA-256(0x00 ‖ entry)."""
+    """Return SHA-256(0x00 ‖ entry)."""
     return sha256(LEAF + entry).digest()
 
 
 def node_hash(left: bytes, right: bytes) -> bytes:
-    """SHA-256(0x01 ‖ left ‖ right)."""
+    """Return SHA-256(0x01 ‖ left ‖ right)."""
     return sha256(b"\x01" + left + right).digest()
 
 
 def root(entries: Sequence[bytes]) -> bytes:
-    """The Merkle tree hash of the entries in order; of none, the hash of nothing."""
+    """Return the Merkle root of the entries, in order. The root of no entries is the hash of the empty string."""
     return root_of_hashes(leaf_hashes(entries))
 
 
 def leaf_hashes(entries: Sequence[bytes]) -> list[bytes]:
-    """`leaf_hash` of each: there are several a transaction, so without a call for each."""
+    """Return the `leaf_hash` of each entry. The hash is inlined because there are several per transaction."""
     return [sha256(b"\x00" + entry).digest() for entry in entries]
 
 
 def root_of_hashes(leaves: Sequence[bytes]) -> bytes:
-    """The root over leaf hashes. Level by level: an odd node at the end moves up unchanged (RFC 9162 2.1.1)."""
+    """Return the root over leaf hashes. On each level, an odd last node moves up unchanged (RFC 9162 2.1.1)."""
     level = leaves
     while len(level) > 1:
         level = _level_above(level)
@@ -49,14 +49,14 @@ def _level_above(level: Sequence[bytes]) -> list[bytes]:
 
 
 def inclusion_path(leaves: Sequence[bytes], index: int) -> tuple[bytes, ...]:
-    """The sibling hashes from leaf `index` up to the root (RFC 9162 2.1.3.1)."""
+    """Return the sibling hashes from leaf `index` up to the root (RFC 9162 2.1.3.1)."""
     return Tree(leaves).path(index)
 
 
 def root_from_path(leaf: bytes, index: int, size: int, path: Sequence[bytes]) -> bytes:
-    """The root that a leaf hash at `index` of `size` leaves has with this path (RFC 9162 2.1.3.2).
+    """Compute the root from a leaf hash, its index, the tree size and an inclusion path (RFC 9162 2.1.3.2).
 
-    Raises ProofError where the path's length does not fit.
+    Raise ProofError if the index is out of range or the path has the wrong length.
     """
     if not 0 <= index < size:
         raise ProofError(f"leaf index {index} lies outside a tree of {size} leaves")
@@ -75,7 +75,7 @@ def root_from_path(leaf: bytes, index: int, size: int, path: Sequence[bytes]) ->
 
 
 class Tree:
-    """All levels of a tree, for many inclusion paths out of one."""
+    """A Merkle tree with all its levels in memory, for producing many inclusion paths."""
 
     def __init__(self, leaves: Sequence[bytes]) -> None:
         self.size = len(leaves)
@@ -89,7 +89,7 @@ class Tree:
         return self._levels[-1][0] if self.size else EMPTY_ROOT
 
     def path(self, index: int) -> tuple[bytes, ...]:
-        """The inclusion path of a leaf (RFC 9162 2.1.3.1)."""
+        """Return the inclusion path of a leaf (RFC 9162 2.1.3.1)."""
         assert 0 <= index < self.size, f"leaf {index} of a tree of {self.size}"
         path = []
         for level in self._levels[:-1]:

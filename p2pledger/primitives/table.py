@@ -1,4 +1,4 @@
-"""Tables that people hand in as CSV, as spreadsheets save them."""
+"""Read CSV tables supplied by users, in the dialects that spreadsheets save."""
 
 import csv
 from collections.abc import Iterator, Sequence
@@ -9,17 +9,17 @@ from p2pledger.primitives.errors import InvalidInput
 
 _SEPARATORS = ",;\t"
 _HEAD_LINES = 50
-"""So far down a heading tells the separator."""
+"""How many lines are searched for a header row, which reveals the separator."""
 _COMMENT_LINES = 1_000
-"""So many more may stand above it."""
+"""How many comment lines may precede those."""
 
 
 def read_rows(text: str, source: str, columns: Sequence[str]) -> list[tuple[int, list[str]]]:
-    """(line, a value for each of `columns`) of every row.
+    """Return each row's line number and its values for `columns`.
 
-    Below a heading with these names they stand in any order, and others between them; without one they come first.
-    A column may have other names, too: `card|pid`.
-    Empty rows and those that begin with # are no rows. Raises InvalidInput naming `source`, the line and the rule.
+    If a header row names the columns, they may be in any order and mixed with other columns. Without a header row they
+    must come first. A column can have alternative names, as in `card|pid`. Empty rows and rows that start with # are
+    skipped. Raise InvalidInput, naming `source`, the line and the problem.
     """
     rows = [
         (line, cells)
@@ -30,7 +30,7 @@ def read_rows(text: str, source: str, columns: Sequence[str]) -> list[tuple[int,
     heading, places = next(headings, (None, list(range(len(columns)))))
     if heading is not None:
         for line, cells in rows[:heading]:
-            if sum(map(bool, cells)) >= len(columns):  # fewer are a title
+            if sum(map(bool, cells)) >= len(columns):  # A row with fewer values is a title.
                 raise InvalidInput(f"{source}, line {line}: it stands above the heading in line {rows[heading][0]}")
         del rows[: heading + 1]
     found = []
@@ -46,9 +46,10 @@ def read_rows(text: str, source: str, columns: Sequence[str]) -> list[tuple[int,
 
 
 def read_headed(text: str, source: str, columns: Sequence[str], optional: str) -> Iterator[tuple[int, dict[str, str]]]:
-    """(line, values by column) of every row below a heading, which must be there; values may be empty.
+    """Yield each row's line number and its values by column. A header row is required; values may be empty.
 
-    Other columns are refused: one of them may be the `optional` one, misspelt. Raises InvalidInput as `read_rows` does.
+    Unknown columns are rejected, because one could be the `optional` column misspelt. Raise InvalidInput as `read_rows`
+    does.
     """
     rows = _cells(StringIO(text, newline=""), source, columns)
     names = next(([*map(_name, cells)] for _, cells in rows if sum(map(bool, cells)) >= len(columns)), [])
@@ -59,9 +60,9 @@ def read_headed(text: str, source: str, columns: Sequence[str], optional: str) -
 
 
 def stream_rows(lines: Iterator[str], source: str, columns: Sequence[str]) -> Iterator[tuple[int, dict[str, str]]]:
-    """(line, values that are not empty by column) of a table of any length, whose heading has `columns` and others.
+    """Yield each row's line number and its non-empty values by column, from a table of any length.
 
-    Raises InvalidInput as `read_rows` does.
+    The header row must name `columns`, and may name others. Raise InvalidInput as `read_rows` does.
     """
     rows = _cells(lines, source, columns)
     heading = next((cells for _, cells in rows if sum(map(bool, cells)) >= len(columns)), [])
@@ -81,24 +82,24 @@ def _name(cell: str) -> str:
 
 
 def _places(cells: Sequence[str], columns: Sequence[str]) -> list[int]:
-    """Where the columns stand, if these cells are their heading; else nothing."""
+    """Return the position of each column if these cells are the header row, or else an empty list."""
     names = [*map(_name, cells)]
     found = [[names.index(name) for name in column.split("|") if name in names] for column in columns]
     return [places[0] for places in found] if all(found) else []
 
 
 def _separator(lines: Sequence[str], columns: Sequence[str]) -> str:
-    """That of the heading, whatever a title above it has; without one, that of the first row."""
+    """Detect the separator from the header row, ignoring any title above it, or else from the first row."""
     first = next((line for line in lines if any(mark in line for mark in _SEPARATORS)), "")
     of_heading = (mark for line in lines for mark in _SEPARATORS if _places(line.split(mark), columns))
     return next(of_heading, max(_SEPARATORS, key=first.count))
 
 
 def _cells(text: Iterator[str], source: str, columns: Sequence[str]) -> Iterator[tuple[int, list[str]]]:
-    """The rows that are not empty."""
+    """Yield the line number and cells of each non-empty row."""
     lines = [*islice(text, _COMMENT_LINES + _HEAD_LINES)]
     separator = _separator([*islice((line for line in lines if line[0] != "#"), _HEAD_LINES)], columns)
-    if lines and lines[0].lower().startswith("sep="):  # what Excel writes for itself
+    if lines and lines[0].lower().startswith("sep="):  # Excel's way of declaring the separator
         separator, lines[0] = lines[0][4:5].strip('\r\n"') or separator, "\n"
     reader = csv.reader(chain(lines, text), delimiter=separator, strict=True)
     try:

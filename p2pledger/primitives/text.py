@@ -1,4 +1,4 @@
-"""Files that people hand in, as text, however people, Windows and spreadsheets have saved or packed them."""
+"""Decode text files supplied by users, in the encodings and compression that common tools produce."""
 
 import codecs
 import gzip
@@ -14,7 +14,7 @@ PIECE_BYTES = 1024 * 1024
 _GZIP = b"\x1f\x8b"
 _MARKS = {
     codecs.BOM_UTF8: "utf-8",
-    codecs.BOM_UTF32_LE: "utf-32-le",  # before UTF-16, whose mark it begins with
+    codecs.BOM_UTF32_LE: "utf-32-le",  # Must precede UTF-16, whose mark is a prefix of this one.
     codecs.BOM_UTF32_BE: "utf-32-be",
     codecs.BOM_UTF16_LE: "utf-16-le",
     codecs.BOM_UTF16_BE: "utf-16-be",
@@ -29,9 +29,9 @@ _NO_TEXT = {
 
 
 def text_of(data: bytes, source: str, bytes_max: int) -> str:
-    """The text of a file in UTF-8, UTF-16 or UTF-32, with or without a byte order mark, packed with gzip or not.
+    """Decode a file in UTF-8, UTF-16 or UTF-32, with or without a byte order mark, and optionally gzipped.
 
-    Raises InvalidInput that names `source` and says what it is instead, or which of its lines is not text.
+    Raise InvalidInput, naming `source` and either the kind of file that it is or the line that cannot be decoded.
     """
     pieces, characters = [], 0
     for piece in pieces_of(BytesIO(data), source):
@@ -43,7 +43,7 @@ def text_of(data: bytes, source: str, bytes_max: int) -> str:
 
 
 def pieces_of(file: IO[bytes], source: str) -> Iterator[str]:
-    """As `text_of`, piece by piece, of a file of any size."""
+    """Decode a file of any size like `text_of`, and yield its text in pieces."""
     is_packed = file.read(len(_GZIP)) == _GZIP
     file.seek(0)
     if not is_packed:
@@ -57,7 +57,7 @@ def pieces_of(file: IO[bytes], source: str) -> Iterator[str]:
 
 
 def lines_of(file: IO[bytes], source: str, characters_max: int) -> Iterator[str]:
-    """With \\n at their ends, however they were saved; raises InvalidInput for one that is too long to be a row."""
+    """Yield a file's lines with their endings normalised to \\n. Raise InvalidInput if a line is too long."""
     rest = ""
     for piece in pieces_of(file, source):
         text = rest + piece
@@ -81,7 +81,7 @@ def _decoded(file: _Readable, source: str) -> Iterator[str]:
         if data.startswith(magic):
             raise InvalidInput(f"{source} is {kind}")
     mark = next((mark for mark in _MARKS if data.startswith(mark)), b"")
-    encoding = _MARKS[mark] if mark else json.detect_encoding(data)  # by the zeros around the first character
+    encoding = _MARKS[mark] if mark else json.detect_encoding(data)  # from the zero bytes at the start
     decoder = codecs.getincrementaldecoder(encoding)()
     data, line = data[len(mark) :], 1
     while True:

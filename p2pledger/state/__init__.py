@@ -1,1 +1,1 @@
-"""The replicated state: ordered keys and values, an overlay above the store, and the authenticated tree."""
+"""The replicated key-value state: read-only views, in-memory overlays, a read cache and the Merkle tree."""

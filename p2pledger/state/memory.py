@@ -1,9 +1,9 @@
-"""What was read of a state, and what was made of it: kept from block to block, and right whatever is written.
+"""A cache of state reads and of values derived from them. It lasts across blocks, and writes keep it correct.
 
-Most keys that a transaction reads are those of transactions before it: who acts, for whom, by which rules. A `Memory`
-answers these with one look into a dict. It also keeps what a function made of the state (`remembered`), with every key
-and prefix that it read on the way: when one of them is written, the result is forgotten. So a result from memory is
-the one that the function would give now, as long as it depends on nothing but its argument and the state.
+Most keys that a transaction reads were also read by earlier ones: who is acting, for whom, and under which rules. A
+`Memory` answers these with one dict lookup. It also caches the results of `remembered` functions, together with every
+key and prefix that they read, and drops a result when one of those is written. A cached result therefore equals a fresh
+one, as long as the function depends only on its argument and the state.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Iterator
@@ -15,23 +15,23 @@ from p2pledger.state.view import StateView, Writes
 A = TypeVar("A", bound=Hashable)
 R = TypeVar("R")
 Place = tuple[Callable[..., Any], Any]
-"""A remembered function with its argument."""
+"""The cache key of a derived value: a `remembered` function and its argument."""
 
 _UNKNOWN: Any = object()
 REMEMBERED_MAX = 65_536
-"""Keys: beyond so many all are forgotten. What is read again and again is far less."""
+"""The cache is cleared when it holds this many keys. The set of frequently read keys is far smaller."""
 DERIVED_MAX = 32_768
-"""The same of results. Those that were forgotten count, too: they are still noted under the other keys they read."""
+"""The same limit for derived values. Dropped values count too, because their other dependencies still list them."""
 
 
 class Get(Protocol):
-    """Looks up a key."""
+    """A function that looks up a key."""
 
     def __call__(self, key: bytes) -> bytes | None: ...
 
 
 class _Values(dict[bytes, bytes | None]):
-    """Keys to values; what is not there is read, and stays."""
+    """A dict that reads a missing key from the state and then keeps it."""
 
     __slots__ = ("read",)
 
@@ -47,27 +47,27 @@ class _Values(dict[bytes, bytes | None]):
 
 
 class Memory:
-    """Belongs to one view at a time, which says what was written."""
+    """The cache. It belongs to one view at a time, and that view must report every write to it."""
 
     __slots__ = ("_depending", "_derivations", "_scanned", "derived", "get", "values")
 
     def __init__(self, read: Get) -> None:
         self.values = _Values(read)
         self.get = cast(Get, self.values.__getitem__)
-        """One look, without a call of Python's where the key is known."""
+        """Looks up a key. For a cached key, no Python function is called."""
         self.derived: dict[Place, Any] = {}
         self._derivations = 0
         self._depending: dict[bytes, set[Place]] = {}
-        """By a key or a prefix that was read, what was made of it."""
+        """The derived values that depend on each key or prefix."""
         self._scanned: dict[int, set[int]] = {}
-        """By the first byte of prefixes that were scanned, their lengths."""
+        """The lengths of the scanned prefixes, by their first byte."""
 
     def read_by(self, read: Get) -> None:
-        """From now on what is not known is read so; it must be the same state."""
+        """Use `read` for cache misses from now on. It must read the same state."""
         self.values.read = read
 
     def note(self, writes: Writes) -> None:
-        """These were written."""
+        """Cache these writes, and drop the derived values that depend on them."""
         self.values.update(writes)
         if not self._depending.keys().isdisjoint(writes):
             for key in writes:
@@ -79,7 +79,7 @@ class Memory:
                     self._forget_lists(key)
 
     def drop(self, keys: Iterable[bytes]) -> None:
-        """What is known of these is no longer so."""
+        """Evict these keys, and the derived values that depend on them."""
         for key in keys:
             self.values.pop(key, None)
             self._forget(key)
@@ -94,7 +94,7 @@ class Memory:
             self.derived.pop(place, None)
 
     def derive(self, place: Place, state: StateView) -> Any:
-        """What a function makes of `state`, to be remembered."""
+        """Call a function on `state`, and cache its result with the keys and prefixes that it read."""
         if self._derivations >= DERIVED_MAX:
             self._derivations = 0
             self.derived.clear()
@@ -113,7 +113,7 @@ class Memory:
 
 
 class _Noting:
-    """A view that notes what is read."""
+    """A view that records which keys and prefixes are read."""
 
     __slots__ = ("_state", "keys", "prefixes")
 
@@ -123,19 +123,19 @@ class _Noting:
         self.prefixes: set[bytes] = set()
 
     def get(self, key: bytes) -> bytes | None:
-        """The value, or None."""
+        """Record the key and return its value."""
         self.keys.add(key)
         return self._state.get(key)
 
     def scan(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """As the state has it."""
+        """Record the prefix and scan it."""
         assert prefix, "what a function makes of the whole state is not remembered"
         self.prefixes.add(prefix)
         return self._state.scan(prefix, start)
 
 
 class Remembering:
-    """The base of views with a memory."""
+    """The base class of state views that have a cache."""
 
     __slots__ = ("derived", "get", "memory")
 
@@ -143,16 +143,16 @@ class Remembering:
         self.recall(memory)
 
     def recall(self, memory: Memory) -> None:
-        """Take a memory over."""
+        """Use `memory` as this view's cache."""
         self.memory = memory
         self.get: Get = memory.get
         self.derived = memory.derived
 
 
 def remembered(function: Callable[[A, StateView], R]) -> Callable[[A, StateView], R]:
-    """`function(argument, state)`, asked again only when something that it read was written.
+    """Decorate `function(argument, state)` so that it runs again only after something that it read was written.
 
-    The result must be immutable, and depend on nothing but the two. Functions that it calls remember nothing.
+    The result must be immutable and depend only on the two arguments. Nested calls to such functions are not cached.
     """
 
     @wraps(function)

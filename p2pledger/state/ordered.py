@@ -1,8 +1,8 @@
-"""A dict whose keys can be listed in order by prefix: what an overlay layer and the memory store are made of.
+"""A dict that supports ordered prefix scans, used for overlay layers and the in-memory store.
 
-Most layers are written far more often than they are scanned, so order is made when a scan asks for it. A dict keeps its
-keys in the order in which they came, so those that came since the last scan are its last ones. They are merged then:
-Python's sort finds the two sorted runs and merges them in linear time.
+Most layers are written far more often than they are scanned, so keys are sorted only when a scan needs them. A dict
+keeps insertion order, so the keys added since the last scan are its last ones. Python's sort merges the sorted old keys
+with the new ones in about linear time.
 """
 
 from bisect import bisect_left, insort
@@ -17,7 +17,7 @@ _INSERT_MAX = 16
 
 
 def prefix_end(prefix: bytes) -> bytes | None:
-    """The smallest key above every key with this prefix; None where there is none (b"", b"\\xff...")."""
+    """Return the smallest key above every key with this prefix, or None if there is none (b"", b"\\xff...")."""
     kept = prefix.rstrip(b"\xff")
     if not kept:
         return None
@@ -25,15 +25,15 @@ def prefix_end(prefix: bytes) -> bytes | None:
 
 
 class OrderedMap(Generic[V]):
-    """Keys to values, with ranges by prefix in ascending order."""
+    """A mapping from byte keys to values, with ascending range queries by prefix."""
 
     __slots__ = ("_keys", "values")
 
     def __init__(self, values: Mapping[bytes, V] | None = None) -> None:
         self.values: dict[bytes, V] = dict(values or {})
-        """To look into and to write into, which layers do all the time; what deletes goes through `discard`."""
+        """The underlying dict. Layers read and write it directly for speed, but must delete with `discard`."""
         self._keys: list[bytes] = []
-        """The first of them that came, in order."""
+        """The keys as of the last scan, sorted."""
 
     def __len__(self) -> int:
         return len(self.values)
@@ -42,7 +42,7 @@ class OrderedMap(Generic[V]):
         return key in self.values
 
     def get(self, key: bytes) -> V | None:
-        """The value, or None."""
+        """Return a key's value, or None."""
         return self.values.get(key)
 
     def put(self, key: bytes, value: V) -> None:
@@ -60,17 +60,17 @@ class OrderedMap(Generic[V]):
             self._keys = []
 
     def copy(self) -> "OrderedMap[V]":
-        """An independent map with the same content."""
+        """Return an independent copy."""
         other: OrderedMap[V] = OrderedMap(self.values)
         other._keys = self._keys.copy()
         return other
 
     def as_dict(self) -> dict[bytes, V]:
-        """An independent dict with the same content, in the order of first writing."""
+        """Return the contents as a new dict, in insertion order."""
         return dict(self.values)
 
     def range(self, prefix: bytes, start: bytes = b"") -> list[tuple[bytes, V]]:
-        """(key, value) of the keys that begin with `prefix`, from `prefix + start` on, ascending, as they are now."""
+        """List the entries whose keys begin with `prefix`, from `prefix + start` on, in ascending order."""
         keys = self._ordered()
         end = prefix_end(prefix)
         first = bisect_left(keys, prefix + start)
@@ -78,7 +78,7 @@ class OrderedMap(Generic[V]):
         return [(key, self.values[key]) for key in keys[first:last]]
 
     def scan(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, V]]:
-        """As `range`, one by one; the map must not change meanwhile."""
+        """Yield the same entries as `range` lazily. The map must not change during the iteration."""
         keys = self._ordered()
         for position in range(bisect_left(keys, prefix + start), len(keys)):
             key = keys[position]

@@ -1,8 +1,8 @@
-"""Layers of changes above a snapshot: how blocks run without a write to disk for each of them.
+"""In-memory layers of changes above a state snapshot, so that blocks can execute without a disk write each.
 
-The *active* layer takes the writes of each executed block. When it is to be flushed it is *frozen*: still seen by
-readers, no longer changed, while a writer thread stores it. After that write is durable the overlay is *thawed*
-onto a renewed snapshot, which contains the frozen layer. The overlay never closes a snapshot: who opened it, closes it.
+The *active* layer receives the writes of each executed block. To flush it, the layer is *frozen*: readers still see it,
+but it no longer changes while a writer thread stores it. Once that write is durable, the overlay is *thawed* onto a new
+snapshot that includes the frozen layer. The overlay never closes a snapshot; whoever opened it must.
 """
 
 from collections.abc import Iterator
@@ -13,11 +13,11 @@ from p2pledger.state.ordered import OrderedMap
 from p2pledger.state.view import StateView, Writes
 
 _ABSENT: Any = object()
-"""Not in a layer; None in a layer hides what lies below."""
+"""Marks a key that is not in a layer. None in a layer means that the key was deleted."""
 
 
 class Overlay(Remembering):
-    """A StateView of `base` with changes on top, of which those of the active layer can grow."""
+    """A StateView of `base` with changes on top. New changes go into the active layer."""
 
     __slots__ = ("_active", "_frozen", "base")
 
@@ -28,7 +28,7 @@ class Overlay(Remembering):
         super().__init__(Memory(self.read))
 
     def __len__(self) -> int:
-        """Keys changed in the active layer: when to flush."""
+        """Return the number of keys changed in the active layer."""
         return len(self._active)
 
     @property
@@ -37,9 +37,9 @@ class Overlay(Remembering):
         return self._frozen is not None
 
     def apply(self, writes: Writes, memory: Memory | None = None) -> None:
-        """Take these changes into the active layer.
+        """Add writes to the active layer.
 
-        `memory`: that of the draft which made them, for it knows them already.
+        If they came from a `BlockDraft`, pass its cache as `memory`, because that cache already includes them.
         """
         self._active.update(writes)
         if memory is None:
@@ -49,7 +49,7 @@ class Overlay(Remembering):
             self.recall(memory)
 
     def lend(self) -> Memory:
-        """The memory, for a draft; it comes back with the changes, or is lost."""
+        """Hand the cache to a `BlockDraft`. It comes back through `apply`, or is lost if the draft is discarded."""
         memory = self.memory
         self.recall(Memory(self.read))
         return memory
@@ -61,20 +61,20 @@ class Overlay(Remembering):
         return self._frozen.as_dict()
 
     def thaw(self, new_base: StateView) -> None:
-        """Drop the frozen layer; `new_base` must contain it, durably."""
+        """Drop the frozen layer and switch to `new_base`, which must contain that layer durably."""
         assert self._frozen is not None, "nothing is frozen"
         self.base = new_base
         self._frozen = None
 
     def read(self, key: bytes) -> bytes | None:
-        """The value as the layers have it."""
+        """Read a key from the layers, bypassing the cache."""
         value: bytes | None = self._active.values.get(key, _ABSENT)
         if value is _ABSENT and self._frozen is not None:
             value = self._frozen.values.get(key, _ABSENT)
         return self.base.get(key) if value is _ABSENT else value
 
     def scan(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """As StateView has it.
+        """Scan a prefix, as `StateView.scan` describes.
 
         The layers are read when this is called, so changes applied during the iteration are not seen.
         """
@@ -88,9 +88,9 @@ class Overlay(Remembering):
 
 
 class BlockDraft(Remembering):
-    """What one block makes of a view that does not change meanwhile: writes are seen at once, and can be taken back.
+    """One block's changes to a view that stays fixed meanwhile. Writes are visible at once, and can be rolled back.
 
-    An overlay's memory goes along, and back to it with the writes (`Overlay.apply`).
+    The draft borrows an overlay's cache, which returns to the overlay with the writes (`Overlay.apply`).
     """
 
     __slots__ = ("_base", "_below", "_undo", "_written")
@@ -99,7 +99,7 @@ class BlockDraft(Remembering):
         self._written: OrderedMap[bytes | None] = OrderedMap()
         self._base = base
         self._undo: list[tuple[bytes, bytes | None]] | None = None
-        """While an attempt lasts: keys, and what had been written there."""
+        """The undo log of the current attempt: each changed key with the draft's previous entry for it."""
         self._below: Get = base.get
         if isinstance(base, Overlay):
             memory, self._below = base.lend(), base.read
@@ -113,13 +113,13 @@ class BlockDraft(Remembering):
         return self._below(key) if value is _ABSENT else value
 
     def scan(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """As `Overlay.scan`."""
+        """Scan a prefix, like `Overlay.scan`."""
         changes = self._written.range(prefix, start)
         below = self._base.scan(prefix, start)
         return merged(changes, below) if changes else below
 
     def apply(self, writes: Writes) -> None:
-        """Take these changes."""
+        """Add writes to the draft."""
         if self._undo is not None:
             written = self._written.values
             self._undo += [(key, written.get(key, _ABSENT)) for key in writes]
@@ -127,16 +127,16 @@ class BlockDraft(Remembering):
         self.memory.note(writes)
 
     def attempt(self) -> None:
-        """From here on changes may still be taken back; until `keep` or `revert`."""
+        """Set a savepoint. End it with `keep` or `revert`."""
         assert self._undo is None, "one attempt at a time"
         self._undo = []
 
     def keep(self) -> None:
-        """The attempt was good."""
+        """Keep the changes made since `attempt`."""
         self._undo = None
 
     def revert(self) -> None:
-        """Take back what was changed since the attempt began."""
+        """Roll back the changes made since `attempt`."""
         undo, self._undo = self._undo, None
         assert undo is not None, "there is no attempt"
         for key, written in reversed(undo):
@@ -147,14 +147,14 @@ class BlockDraft(Remembering):
         self.memory.drop(key for key, _ in undo)
 
     def writes(self) -> dict[bytes, bytes | None]:
-        """All changes."""
+        """Return all the draft's changes."""
         return self._written.as_dict()
 
 
 def merged(
     changes: list[tuple[bytes, bytes | None]], below: Iterator[tuple[bytes, bytes]]
 ) -> Iterator[tuple[bytes, bytes]]:
-    """Two ascending sequences as one; at equal keys the change wins, and None hides."""
+    """Merge changes into an ascending sequence of entries. A change replaces an equal key, and None deletes it."""
     entry = next(below, None)
     for key, value in changes:
         while entry is not None and entry[0] < key:

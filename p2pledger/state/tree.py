@@ -1,13 +1,13 @@
-"""The authenticated state tree: one root for the whole state, proofs that a key is there, or is not.
+"""The state's Merkle tree: one root for the whole state, with proofs that a key is present or absent.
 
-2^18 buckets by the first 18 bits of the hashed key, and a full tree of six levels above them, eight children a node.
-Hashing keys spreads them evenly, so a proof is one bucket and 42 siblings whatever the keys look like, and absence is
-shown by a complete bucket without the key. The tree holds no state: its records are kept by whoever keeps the state.
+Keys go into 2^18 buckets by the first 18 bits of their hash. Above the buckets is a full tree of six levels, with eight
+children per node. Hashing spreads the keys evenly, so a proof is always one bucket and 42 sibling hashes, and a
+complete bucket without the key proves its absence. The tree's records are stored by whoever stores the state.
 
-Records: `b"b" ‖ bucket` is the bucket's sorted (key hash ‖ value hash) pairs; `b"n" ‖ level ‖ row` is a row of 64
-neighbouring nodes of level 1, 3 or 5, level 0 being the buckets' hashes and level 6 the root. The other levels are
-made from these. What is empty has no record, so the same state has the same records whatever its history.
-docs/reference/formats.md has the hashes.
+There are two kinds of record. `b"b" ‖ bucket` holds a bucket's sorted (key hash ‖ value hash) pairs.
+`b"n" ‖ level ‖ row` holds 64 neighbouring nodes of level 1, 3 or 5. Level 0 is the bucket hashes and level 6 is the
+root. The other levels are computed from these. Empty buckets and rows have no record, so equal states have equal
+records whatever their history. docs/reference/formats.md defines the hashes.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -26,37 +26,44 @@ from p2pledger.primitives.errors import ProofError
 from p2pledger.primitives.ids import Bytes32
 
 LEVELS = 6
-"""Above the buckets, with eight children a node: a checkpoint makes a quarter of the hashes of a binary tree."""
+"""The levels above the buckets. With eight children per node, a checkpoint needs a quarter of a binary
+tree's hashes.
+"""
 _WIDTH = 8
 SIBLINGS = LEVELS * (_WIDTH - 1)
 BUCKETS = _WIDTH**LEVELS
-"""2^18 hold 38 keys each at ten million keys, 2.4 KB. At two million transactions a bucket has a quarter of a page, so
-what changes of the tree is a page for a key and not more."""
+"""With ten million keys, each bucket holds 38 keys in 2.4 KB. After two million transactions a bucket fills a quarter
+of a database page, so changing a key changes only one page of the tree.
+"""
 PAIR_BYTES = 64
 _UNUSED_BITS = 6
-"""Of the three bytes of a key hash that have the number of its bucket."""
+"""The bits in the first three bytes of a key hash that are not part of the bucket number."""
 STORED = (1, 3, 5)
-"""Levels with records. The buckets' hashes are most of all nodes, change with every bucket, and are made from eight
-buckets when a proof needs them; the other levels cost a proof 16 hashes."""
+"""The levels that are stored. Bucket hashes are not: they are most of the nodes and change with every bucket, so a
+proof computes them from eight buckets. The other unstored levels cost a proof 16 hashes.
+"""
 ROW = 64
-"""Nodes in one record, which is what one of the next stored level stands for. A checkpoint changes most nodes, so a
-record for each would be a write for every transaction."""
+"""The nodes in one record, which are the descendants of one node of the next stored level. A checkpoint changes most
+nodes, so a record per node would mean a write per transaction.
+"""
 
 PART_LEVEL = 3
 PARTS = BUCKETS >> 3 * PART_LEVEL
-"""Subtrees in which a state travels: each is proven by itself, and has 20,000 keys at ten million."""
+"""The subtrees in which state sync transfers a state. Each is proven separately, and holds 20,000 of ten
+million keys.
+"""
 
 Read: TypeAlias = Callable[[bytes], bytes | None]
-"""Reads a record of the tree."""
+"""A function that reads a record of the tree."""
 
 
 class StateProof(Record, frozen=True):
     """The complete bucket of a key, and the path from the bucket to the root."""
 
     leaves: tuple[tuple[Bytes32, Bytes32], ...]
-    """(hash of key, hash of value) of every key in the bucket, ascending: it shows presence as well as absence."""
+    """The (key hash, value hash) of every key in the bucket, ascending. This proves absence as well as presence."""
     path: Annotated[tuple[Bytes32, ...], Meta(min_length=SIBLINGS, max_length=SIBLINGS)]
-    """42 sibling hashes: on each level from the bucket up the seven others of the same parent, from left to right."""
+    """The 42 sibling hashes: seven for each level from the bucket up, from left to right."""
 
 
 _NODE = b"\x01"
@@ -74,62 +81,63 @@ def _node_hash(children: bytes) -> bytes:
 
 
 EMPTY = _empty_hashes()
-"""Per level, the hash of a node with nothing below it; EMPTY[6] is the root of the empty state."""
+"""The hash of an empty subtree on each level. EMPTY[6] is the root of the empty state."""
 
 
 _KEY_PREFIX = hash_prefix(Domain.STATE_KEY)
 
 
 def key_hash(key: bytes) -> bytes:
-    """Where a key stands in the tree; its first 18 bits are its bucket."""
+    """Return the hash that places a key in the tree. Its first 18 bits are the bucket number."""
     return sha256(_KEY_PREFIX + key).digest()
 
 
 def value_hash(value: bytes) -> bytes:
-    """What the tree knows of a value."""
+    """Return the hash that the tree stores for a value."""
     return sha256(value).digest()
 
 
 def bucket_hash(record: bytes) -> bytes:
-    """Of a bucket's record as a whole, since every proof shows all of it."""
+    """Return a bucket's hash. The record is hashed as a whole, because every proof includes all of it."""
     return merkle.leaf_hash(record) if record else merkle.EMPTY_ROOT
 
 
 def update(read: Read, changes: Mapping[bytes, bytes | None]) -> tuple[bytes, dict[bytes, bytes | None]]:
-    """The root after `changes` (state key to new value, None deletes), and the records that change with it."""
+    """Apply state changes, where None deletes a key, and return the new root and the tree records that changed."""
     nodes = inner_nodes(read)
     nodes.note(changes)
     return nodes.settle(read)
 
 
 class InnerNodes(Protocol):
-    """All inner nodes of one tree, at most 11 MB, through all its changes: what changes together is hashed together."""
+    """All inner nodes of one tree, kept in memory (at most 11 MB) so that many changes can be hashed together."""
 
     def note(self, changes: Mapping[bytes, bytes | None]) -> None:
-        """State keys and their new values, None for one that is gone.
+        """Record changed state keys and their new values, with None for a deleted key.
 
-        Hashed when the tree is settled: a nonce window changes in every block, and only the last value counts.
+        Hashing waits until `settle`, because a key such as a nonce window changes in every block and only its last
+        value matters.
         """
 
     def settle(self, read: Read) -> tuple[bytes, dict[bytes, bytes | None]]:
-        """The root after all that was noted, and the records that change with it.
+        """Hash all recorded changes, and return the new root and the tree records that changed.
 
-        `read` sees the tree's records as they were; the caller stores the new ones together with the state.
+        `read` must see the records from before the changes. The caller stores the new ones together with the state.
         """
 
     def learn(self, read: Read) -> None:
-        """Read every bucket now rather than when it changes."""
+        """Load every bucket's hash now, instead of when the bucket first changes."""
 
 
 def inner_nodes(read: Read) -> InnerNodes:
-    """Of the stored tree; hashed by native code where that is installed."""
+    """Load the inner nodes of a stored tree, using the native implementation if it is installed."""
     native = _native_code()
     return PythonNodes(read) if native is None else native(read, _KEY_PREFIX)
 
 
 @cache
 def _native_code() -> Any:
-    """`p2pledger_native.InnerNodes`, unless it comes to other records than ours, as another version of it might."""
+    """Return `p2pledger_native.InnerNodes` if it is installed and agrees with the Python version, or else None."""
     if not USES_NATIVE:
         return None
     try:
@@ -144,19 +152,19 @@ def _native_code() -> Any:
 
 
 def _nothing(key: bytes) -> bytes | None:
-    """An empty tree."""
+    """Read from an empty tree."""
     return None
 
 
 class PythonNodes(InnerNodes):
-    """In Python alone."""
+    """The pure Python implementation of `InnerNodes`."""
 
     def __init__(self, read: Read) -> None:
-        """`read` sees the stored tree."""
+        """Load the stored tree through `read`."""
         self._nodes = [[_NODE + EMPTY[level] * _WIDTH] * (BUCKETS >> 3 * level + 3) for level in range(LEVELS)]
-        """By the level of the children: what a node's hash is taken of. No bytes where buckets were not read."""
+        """The hash input of each node, indexed by its children's level. Empty if its buckets are not loaded yet."""
         self._noted: dict[bytes, bytes | None] = {}
-        """What has changed since the tree was settled."""
+        """The changes since the last `settle`."""
         if read(_row_key(STORED[-1], 0)) is not None:
             self._take(read)
 
@@ -190,7 +198,7 @@ class PythonNodes(InnerNodes):
         return self._written(records, self._put(0, _hashed(records)))
 
     def replace(self, records: Mapping[int, bytes]) -> tuple[bytes, dict[bytes, bytes | None]]:
-        """The same after these buckets were replaced, by their numbers; eight neighbours at a time."""
+        """Replace buckets, given by number in whole groups of eight siblings, and return the same as `settle`."""
         for parent in {bucket >> 3 for bucket in records}:
             self._nodes[0][parent] = _NODE + EMPTY[0] * _WIDTH
         self._put(0, _hashed(records))
@@ -205,7 +213,7 @@ class PythonNodes(InnerNodes):
         return sha256(self._nodes[-1][0]).digest(), writes
 
     def _put(self, level: int, hashes: Iterable[tuple[int, bytes]]) -> list[int]:
-        """Take hashes of buckets or nodes into their parents; those that are other than before."""
+        """Store the hashes of buckets or nodes in their parents, and return the indexes of those that changed."""
         parents = self._nodes[level]
         changed = []
         for index, digest in hashes:
@@ -217,7 +225,9 @@ class PythonNodes(InnerNodes):
         return changed
 
     def _rise(self, level: int, changed: list[int]) -> Iterator[list[int]]:
-        """Hash what lies above changed buckets or nodes; by level from `level` on, the nodes that change."""
+        """Rehash the ancestors of changed buckets or nodes, and yield the changed nodes of each level from
+        `level` up.
+        """
         for nodes in range(level, LEVELS):
             own = self._nodes[nodes - 1]
             above = dict.fromkeys([index >> 3 for index in changed])
@@ -235,7 +245,7 @@ class PythonNodes(InnerNodes):
                 self._learn(read, parent)
 
     def _learn(self, read: Read, parent: int) -> None:
-        """The hashes of a node's buckets, which are not stored."""
+        """Compute the hashes of a node's buckets, which are not stored."""
         buckets = range(_WIDTH * parent, _WIDTH * (parent + 1))
         self._nodes[0][parent] = b"".join(
             [_NODE, *(bucket_hash(read(_bucket_key(bucket)) or b"") for bucket in buckets)]
@@ -247,9 +257,9 @@ def _hashed(records: Mapping[int, bytes]) -> list[tuple[int, bytes]]:
 
 
 def _changed(record: bytes, hashed: bytes, value: bytes | None) -> bytes:
-    """The bucket record after this pair of hashes was set or removed."""
+    """Return a bucket record with one key's pair of hashes set, or removed if `value` is None."""
     place, end = 0, len(record)
-    while place < end:  # bisect would need a call for each look
+    while place < end:  # bisect would need a function call for each comparison
         middle = (place + end) // (2 * PAIR_BYTES) * PAIR_BYTES
         if record[middle : middle + 32] < hashed:
             place = middle + PAIR_BYTES
@@ -260,38 +270,40 @@ def _changed(record: bytes, hashed: bytes, value: bytes | None) -> bytes:
 
 
 def root(read: Read) -> bytes:
-    """The root of the stored tree."""
+    """Return the root of the stored tree."""
     return _node_hash(_row(read, STORED[-1], 0))
 
 
 def bucket_pairs(read: Read, bucket: int) -> dict[bytes, bytes]:
-    """(key hash to value hash) of a bucket."""
+    """Return a bucket's contents, as a mapping from key hash to value hash."""
     return _as_dict(read(_bucket_key(bucket)) or b"")
 
 
 def rebuilt_root(read: Read) -> bytes:
-    """The root computed from the buckets alone, in which no stored node has a say: for audits."""
+    """Recompute the root from the buckets alone, ignoring the stored inner nodes. This is for audits."""
     return _above(b"".join([bucket_hash(read(_bucket_key(bucket)) or b"") for bucket in range(BUCKETS)]), LEVELS)
 
 
 def part_of(hashed: bytes) -> int:
-    """The part in which a key hash stands."""
+    """Return the state sync part to which a key hash belongs."""
     return bucket_of(hashed) >> 3 * PART_LEVEL
 
 
 def part_hashes(read: Read) -> bytes:
-    """The hashes of all parts of the stored tree, one after the other."""
+    """Return the concatenated hashes of all parts of the stored tree."""
     return b"".join([_row(read, PART_LEVEL, row) for row in range(PARTS // ROW)])
 
 
 def part_pairs(read: Read, part: int) -> bytes:
-    """The (key hash ‖ value hash) pairs of a part, ascending."""
+    """Return a part's concatenated (key hash ‖ value hash) pairs, in ascending order."""
     buckets = BUCKETS // PARTS
     return b"".join([read(_bucket_key(bucket)) or b"" for bucket in range(part * buckets, (part + 1) * buckets)])
 
 
 def part_records(pairs: Iterable[bytes], part: int) -> dict[int, bytes]:
-    """All buckets of a part with these pairs, ascending; raises ProofError for one that belongs elsewhere."""
+    """Sort a part's ascending pairs into its buckets. Raise ProofError if a pair is out of order or from
+    another part.
+    """
     buckets = BUCKETS // PARTS
     records: list[list[bytes]] = [[] for _ in range(buckets)]
     before = b""
@@ -305,17 +317,17 @@ def part_records(pairs: Iterable[bytes], part: int) -> dict[int, bytes]:
 
 
 def part_hash(records: Mapping[int, bytes]) -> bytes:
-    """The hash of a part with these buckets."""
+    """Return the hash of the part that consists of these buckets."""
     return _above(b"".join([bucket_hash(records[bucket]) for bucket in sorted(records)]), PART_LEVEL)
 
 
 def buckets_of(part: int) -> range:
-    """The buckets that make a part."""
+    """Return the numbers of the buckets in a part."""
     return range(part * (BUCKETS // PARTS), (part + 1) * (BUCKETS // PARTS))
 
 
 def root_of_parts(hashes: bytes) -> bytes:
-    """The root of the tree whose parts have these hashes."""
+    """Compute the root from the concatenated hashes of all parts."""
     return _above(hashes, LEVELS - PART_LEVEL)
 
 
@@ -326,7 +338,7 @@ def _above(nodes: bytes, levels: int) -> bytes:
 
 
 def prove(read: Read, key: bytes) -> StateProof:
-    """The proof of what the stored tree says about a key, present or absent."""
+    """Build the proof of a key's value, or of its absence, from the stored tree."""
     index = bucket_of(key_hash(key))
     leaves = tuple(
         (Bytes32(pair[:32]), Bytes32(pair[32:])) for pair in _split(read(_bucket_key(index)) or b"", PAIR_BYTES)
@@ -344,15 +356,15 @@ def prove(read: Read, key: bytes) -> StateProof:
 
 
 def check_state_proof(proof: StateProof, key: bytes, value: bytes | None, root: bytes) -> None:
-    """Whether the state under `root` has `value` at `key`; None claims that it has no such key. Raises ProofError.
+    """Raise ProofError unless the state with this root has `value` at `key`. Pass None to check for absence.
 
-    The way up is taken from the key's own hash, so the bucket of another key proves nothing about this one.
+    The path is derived from the key's own hash, so another key's bucket proves nothing about this key.
     """
     hashed = key_hash(key)
     index = bucket_of(hashed)
     if len(proof.path) != SIBLINGS:
         raise ProofError(f"state proof with a path of {len(proof.path)} hashes instead of {SIBLINGS}")
-    # One value has one proof: the order also excludes a key that stands in its bucket twice.
+    # Strict order makes the proof unique, and rules out a key that occurs twice in its bucket.
     if any(left[0] >= right[0] for left, right in pairwise(proof.leaves)):
         raise ProofError("the leaves of the state proof are not in strictly ascending order")
     for leaf in proof.leaves:
@@ -369,7 +381,7 @@ def check_state_proof(proof: StateProof, key: bytes, value: bytes | None, root: 
 
 
 def proof_root(proof: StateProof, index: int) -> bytes:
-    """The root that the proof's bucket has when it stands at `index`."""
+    """Compute the root from a proof, taking its bucket to be at `index`."""
     value = bucket_hash(b"".join(hashed + digest for hashed, digest in proof.leaves))
     for start in range(0, len(proof.path), _WIDTH - 1):
         siblings, place = proof.path[start : start + _WIDTH - 1], index % _WIDTH
@@ -379,7 +391,7 @@ def proof_root(proof: StateProof, index: int) -> bytes:
 
 
 def bucket_of(hashed: bytes) -> int:
-    """The bucket of a key hash: its first 18 bits."""
+    """Return the bucket of a key hash, which is its first 18 bits."""
     return int.from_bytes(hashed[:3], "big") >> _UNUSED_BITS
 
 
@@ -392,7 +404,7 @@ def _row_key(level: int, row: int) -> bytes:
 
 
 def _row(read: Read, level: int, row: int) -> bytes:
-    """The hashes of stored nodes."""
+    """Return the concatenated hashes of a stored row of nodes."""
     return read(_row_key(level, row)) or _empty_row(level)
 
 
@@ -406,7 +418,7 @@ def _level_above(nodes: bytes) -> bytes:
 
 
 def _siblings(nodes: bytes, index: int) -> list[Bytes32]:
-    """The other children of the parent of a node."""
+    """Return the other seven children of a node's parent."""
     first = index - index % _WIDTH
     children = _split(nodes, 32)[first : first + _WIDTH]
     return [Bytes32(node) for place, node in enumerate(children, first) if place != index]

@@ -1,27 +1,27 @@
-"""What contracts and queries see of the state: ordered keys and values, read only."""
+"""The read-only interface through which contracts and queries see the ordered key-value state."""
 
 from collections.abc import Iterator, Mapping
 from typing import Protocol, TypeAlias
 
 Writes: TypeAlias = Mapping[bytes, bytes | None]
-"""Key to new value; None deletes."""
+"""A mapping from keys to their new values, where None deletes the key."""
 
 
 class Values(Protocol):
-    """Values of a state, by their keys."""
+    """A state that supports lookups by key, but not scans."""
 
     def get(self, key: bytes) -> bytes | None:
-        """The value, or None."""
+        """Return a key's value, or None."""
 
 
 class StateView(Protocol):
     """A consistent snapshot of the state."""
 
     def get(self, key: bytes) -> bytes | None:
-        """The value, or None."""
+        """Return a key's value, or None."""
 
     def scan(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """(key, value) of all keys that begin with `prefix`, from `prefix + start` on, ascending."""
+        """Yield (key, value) for every key that begins with `prefix`, from `prefix + start` on, in ascending order."""
 
 
 class _Nothing:
@@ -33,4 +33,4 @@ class _Nothing:
 
 
 NOTHING: StateView = _Nothing()
-"""The state before the genesis: no keys at all."""
+"""The empty state that precedes the genesis."""

@@ -1,10 +1,11 @@
-"""Takes the state at a checkpoint from several peers, where nobody can give the blocks to execute any more (P21).
+"""Download the state at a checkpoint from several peers, when the blocks needed to compute it have been pruned (P21).
 
-First the past: committed blocks and what they came to, up to a header that lists the state's root. Then the state,
-each peer asked for other parts. Everything is proven as it comes and put on the shelf, where the next life of this node
-finds it; whoever sends something false is named, and not asked again. Block sync goes on meanwhile.
+First the node fetches the committed blocks and their receipts, up to a header that lists the state's root. Then it
+fetches the state, asking each peer for different parts. Everything is verified on arrival and written to the staging
+store, so the download resumes after a restart. A peer that sends invalid data is logged and not asked again. Block sync
+continues meanwhile.
 
-A node that is only far behind does not do this: its ledger needs every block in any case.
+A node that is merely far behind does not use state sync, because its ledger needs every block anyway.
 """
 
 from collections.abc import Iterator
@@ -49,42 +50,42 @@ from p2pledger.state.tree import PARTS, part_hashes, root_of_parts
 
 DEADLINE = "transfer"
 ASK_MS = 25
-"""Between two questions to one peer, and longer after a long answer: it gives no more (`engine/rate_limit.py`)."""
+"""The pause between two requests to one peer. It is longer after a large reply, to match `engine/rate_limit.py`."""
 ANSWER_MS = 3_000
 PAUSE_MS = 1_000
 PAUSE_MS_MAX = 60_000
-"""A peer that does not answer is left alone for so long, and each time for twice as long."""
+"""The longest backoff for a peer that does not answer. The backoff starts at `PAUSE_MS` and doubles."""
 TELL_MS = 10_000
 EMPTY_ANSWERS_MAX = 200
-"""Answers in a row without a row that was missing, before others are asked for these parts."""
+"""The number of consecutive replies without a missing row after which other peers are asked for these parts."""
 _SHOW = HeaderRequest(Height(2**63 - 1), STATE_WANTED)
-"""Nodes of 0.1.0 look for a block of that height, and say nothing."""
+"""The request for a peer's checkpoint. A 0.1.0 node looks for a block at this height and does not reply."""
 
 _Request = HeaderRequest | PastRequest | PairsRequest | RowsRequest
 
 
 @dataclass(slots=True)
 class _Peer:
-    """What is under way with one peer."""
+    """The progress of the download from one peer."""
 
     shown: StateShown | None = None
     gone: int = 0
-    """Of the blocks up to here it may have nothing but headers."""
+    """The height up to which the peer may have only headers."""
     request: _Request | None = None
     more: RowsRequest | None = None
-    """What to ask next, to go on with what it gives."""
+    """The follow-up request that continues the peer's last reply."""
     until_ms: int = 0
-    """When it must have answered, or may be asked again."""
+    """The deadline for the open request or, if there is none, the earliest time for the next one."""
     pause_ms: int = PAUSE_MS
     was_silent: bool = False
-    """When it was asked what it shows."""
+    """Whether the peer failed to say which checkpoint it serves."""
     empty_answers: int = 0
     patience: int = EMPTY_ANSWERS_MAX
-    is_false: bool = False
+    is_faulty: bool = False
 
 
 class StateTaker:
-    """One node's way to a state that it cannot compute."""
+    """Downloads a state that this node cannot compute."""
 
     def __init__(
         self, founding: Founding, executor: Executor, ledger: LedgerStore, router: Router, timers: Timers, shelf: Shelf
@@ -97,23 +98,23 @@ class StateTaker:
         self._shelf = shelf
         self._peers: dict[NodeId, _Peer] = {}
         self._charters: Charters | None = None
-        """Also those that were learned with the past; None before the first need."""
+        """The known epochs, including those learned from downloaded blocks. None until state sync starts."""
         self._tip: Header = founding.header
-        """The last block whose past is on the shelf."""
+        """The last block in the staging store."""
         self._bare = Height(0)
-        """Up to here there may be nothing but headers."""
+        """The height up to which the downloaded blocks may be headers only."""
         self._roots: dict[int, bytes] = {}
         self._held = HeldState(shelf)
         self._recalling: Iterator[None] | None = None
-        """Goes through what an earlier life has taken."""
+        """The scan of what was downloaded before a restart, while it is in progress."""
         self._wanted: WantedState | None = None
         self._is_done = False
-        self._tells_ms = 0
+        self._report_at_ms = 0
 
     # Asking
 
     def ask(self) -> Iterator[EngineEffect]:
-        """Nobody has the blocks that this node needs: ask whoever can be asked now."""
+        """Send a request to every peer that can take one now. Call this while no peer has the blocks that we need."""
         if self._is_done:
             return
         if self._charters is None:
@@ -124,12 +125,12 @@ class StateTaker:
                 self._timers.at(DEADLINE, now + 1)
                 return
             self._recalling = None
-        links = [node for node in sorted(self._router.links) if not self._peer(node).is_false]
+        links = [node for node in sorted(self._router.links) if not self._peer(node).is_faulty]
         for node, peer in self._peers.items():
             if peer.request is not None and (node not in links or now >= peer.until_ms):
                 self._give_up(peer, now)
         yield from self._aim(links)
-        yield from self._tell(now)
+        yield from self._report_progress(now)
         for node in links:
             peer = self._peer(node)
             if peer.request is not None or now < peer.until_ms:
@@ -142,10 +143,10 @@ class StateTaker:
         wakes = [peer.until_ms for peer in map(self._peer, links) if peer.until_ms > now]
         self._timers.at(DEADLINE, min(wakes, default=now + PAUSE_MS))
 
-    def _tell(self, now: int) -> Iterator[EngineEffect]:
-        """Of a large state an operator sees that it is coming."""
-        if now >= self._tells_ms:
-            self._tells_ms = now + TELL_MS
+    def _report_progress(self, now: int) -> Iterator[EngineEffect]:
+        """Log the progress periodically, so that an operator can follow a large download."""
+        if now >= self._report_at_ms:
+            self._report_at_ms = now + TELL_MS
             parts = PARTS if self._wanted is None else len(self._wanted.unknown) + len(self._wanted.missing)
             yield Note("state_awaited", (("height", self._tip.height), ("parts_missing", parts)))
 
@@ -153,7 +154,7 @@ class StateTaker:
         return self._peers.setdefault(node, _Peer())
 
     def _resume(self) -> Charters:
-        """Go on from what is on the shelf, unless this node has come further by itself."""
+        """Resume from the staging store, unless this node has got further by itself."""
         charters = charters_of(self._founding, self._ledger)
         done = self._executor.durable
         if done > self._founding.header.height:
@@ -166,7 +167,7 @@ class StateTaker:
         return charters
 
     def _last_shelved(self) -> Header | None:
-        """Of the blocks that go on from this node's own: they came one after the other."""
+        """Find the last staged block above our tip. Staged blocks are consecutive, so this can search by doubling."""
         last, step = int(self._tip.height), 1
         while self._shelf.get(at(BLOCK, last + step)) is not None:
             last, step = last + step, 2 * step
@@ -198,26 +199,26 @@ class StateTaker:
             is_asked = any(isinstance(other.request, PastRequest) for other in self._peers.values())
             return None if is_asked or not self._has_most(peer) else PastRequest(Height(self._tip.height + 1))
         if self._wanted is None or peer.shown != self._wanted.target:
-            peer.shown = None  # by and by it shows another one
+            peer.shown = None  # Ask again later, when it may serve a different checkpoint.
             peer.until_ms = self._timers.monotonic_ms + PAUSE_MS
             return None
         return self._wanted.question(sum(other.shown == peer.shown for other in self._peers.values()))
 
     def _has_most(self, peer: _Peer) -> bool:
-        """Whether it has the next block whole, or nobody who can be asked has."""
+        """Tell whether a peer has the next block in full, or no reachable peer does."""
         start = self._tip.height + 1
         others = [one for node, one in self._peers.items() if node in self._router.links and one.shown is not None]
         return peer.gone < start or all(one.gone >= start for one in others)
 
-    # Which state
+    # Choosing the checkpoint
 
     def _aim(self, links: list[NodeId]) -> Iterator[EngineEffect]:
-        """Keep to one checkpoint for as long as somebody shows it."""
+        """Choose the checkpoint to download, and keep it for as long as some peer serves it."""
         peers = [self._peer(node) for node in links]
         if self._wanted is not None and any(peer.shown == self._wanted.target for peer in peers):
             return
         if self._wanted is not None:
-            for peer in self._peers.values():  # also of those whose link is down just now
+            for peer in self._peers.values():  # including peers whose link is down
                 self._release(peer)
             self._wanted = None
         self._forget_useless(peers)
@@ -237,9 +238,9 @@ class StateTaker:
                 self._wanted = WantedState.beyond(peer.shown, own, self._held)
 
     def _forget_useless(self, peers: list[_Peer]) -> None:
-        """An executor goes on from what the last blocks came to, so a checkpoint must lie well above bare headers.
+        """Ignore checkpoints too close to header-only blocks, because the executor needs the last blocks' results.
 
-        A peer shows a newer one only after it was left alone for a while.
+        A peer moves to a newer checkpoint only after it has been left alone for a while.
         """
         for peer in peers:
             if self._bare and peer.shown is not None and peer.shown.checkpoint <= self._bare + 2 * limits.WINDOW_MAX:
@@ -248,7 +249,7 @@ class StateTaker:
                 peer.until_ms = self._timers.monotonic_ms + IDLE_MS + PAUSE_MS
 
     def _goal(self, peers: list[_Peer]) -> Height:
-        """The checkpoint in the middle of those that are shown, which f liars cannot move beyond honest ones."""
+        """Return the median of the offered checkpoints, which f Byzantine peers cannot push past the honest ones."""
         heights = sorted(peer.shown.checkpoint for peer in peers if peer.shown is not None)
         later = [height for height in heights if height > self._executor.executed]
         return later[(len(later) - 1) // 2] if later else Height(0)
@@ -256,18 +257,18 @@ class StateTaker:
     def _refuse(self, node: NodeId, reason: str) -> Iterator[EngineEffect]:
         peer = self._peer(node)
         self._release(peer)
-        peer.is_false, peer.shown = True, None
+        peer.is_faulty, peer.shown = True, None
         yield Note("state_refused", (("node", node.hex()), ("reason", reason)))
 
     # Answers
 
     def hear(self, node: NodeId, part: StateShown | PastReply | PairsReply | RowsReply) -> Iterator[EngineEffect]:
-        """What a peer answers; what nobody asked for is dropped."""
+        """Verify and stage a peer's reply. Ignore a reply that we did not ask for."""
         peer = self._peers.get(node)
-        if peer is None or peer.request is None or peer.is_false:
+        if peer is None or peer.request is None or peer.is_faulty:
             return
         if not isinstance(part, StateShown) and part.request != peer.request:
-            return  # late, after the next question
+            return  # A late reply to an earlier request.
         waits_ms = ASK_MS + len(encode(part)) // ANSWER_BYTES_PER_MS
         peer.until_ms, peer.pause_ms = self._timers.monotonic_ms + waits_ms, PAUSE_MS
         try:
@@ -296,7 +297,7 @@ class StateTaker:
         assert self._charters is not None, "somebody was asked"
         is_whole, last = reply.blocks[0].is_whole, reply.blocks[-1].header.height
         if not is_whole and peer.gone < last:
-            peer.gone = last  # it has let go more since it was asked: others may have it
+            peer.gone = last  # It has dropped more blocks since we asked; other peers may have them.
             return
         headers = check_past(reply, self._tip, self._charters)
         self._tip = reply.blocks[-1].header
@@ -315,5 +316,5 @@ class StateTaker:
             yield Shelve(rows)
         peer.empty_answers = 0 if rows else peer.empty_answers + 1
         if peer.empty_answers > peer.patience:
-            peer.patience *= 2  # a few rows among millions may take an honest peer as long
+            peer.patience *= 2  # An honest peer may need this long to find a few rows among millions.
             self._give_up(peer, self._timers.monotonic_ms)

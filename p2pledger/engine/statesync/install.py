@@ -1,16 +1,16 @@
-"""What was taken of others' state: how it lies on the shelf, and how it gets into the stores of a node that starts.
+"""Install a downloaded state in the node's stores at startup. The staging store holds the download under these keys:
 
 | key                   | value                                                        |
 |-----------------------|--------------------------------------------------------------|
 | `b` height (8)        | PastBlock                                                    |
 | `c` height (8)        | the commit certificate of that block                         |
-| `e` height (8)        | the charter that the last block of an epoch names            |
+| `e` height (8)        | the configuration that the last block of an epoch names      |
 | `r` height (8)        | the state root that a header lists for that checkpoint       |
-| `g`                   | height up to which there may be nothing but headers          |
-| `s`, `k`, `p`         | the state (`received.py`)                                  |
-| `t`                   | StateShown: everything of this checkpoint is here            |
+| `g`                   | the height up to which blocks may be headers only            |
+| `s`, `k`, `p`         | the state (`received.py`)                                    |
+| `t`                   | StateShown: the download of this checkpoint is complete      |
 
-However large a state is, a small part of it is in memory at a time.
+However large the state is, only a small part of it is in memory at a time.
 """
 
 from collections.abc import Iterable, Iterator
@@ -44,19 +44,19 @@ from p2pledger.state import tree
 
 BLOCK, CERTIFICATE, CHARTER, ROOT, BARE, TARGET = b"b", b"c", b"e", b"r", b"g", b"t"
 ROWS_EACH = 50_000
-"""Of the state in one write."""
+"""The number of state rows in one write."""
 BLOCKS_EACH = 1_000
 BYTES_EACH = 8 * 1024 * 1024
-"""Of rows or blocks in one write, but for the last."""
+"""The size of the rows or blocks in one write. The last item may exceed it."""
 
 
 def at(kind: bytes, height: int) -> bytes:
-    """The key of what there is one of for a height."""
+    """Return the staging store key for an item of this kind at a height."""
     return kind + height.to_bytes(8, "big")
 
 
 def shelved(reply: PastReply) -> dict[bytes, bytes | None]:
-    """The rows for a reply that was checked."""
+    """Return the staging store rows for a verified reply."""
     rows: dict[bytes, bytes | None] = {at(BLOCK, block.header.height): encode(block) for block in reply.blocks}
     for header in (*(block.header for block in reply.blocks), *reply.tail):
         rows |= {at(ROOT, listed.height): listed.root for listed in header.state_roots}
@@ -69,14 +69,15 @@ def shelved(reply: PastReply) -> dict[bytes, bytes | None]:
 
 
 def take_in(shelf: Shelf, ledger: LedgerStore, state: StateStore) -> Height | None:
-    """Put a state that lies on the shelf whole into the stores; the checkpoint, or None where there is none.
+    """Install a complete downloaded state in the stores. Return its checkpoint, or None if nothing was installed.
 
-    Votes, lock and sign floor stay. A crash on the way leaves the shelf, and the next start does the rest.
+    Votes, the lock and the sign floor are kept. After a crash the staging store is still there, and the next start
+    finishes the installation.
     """
     data = shelf.get(TARGET)
     if data is None:
         if shelf.get(at(BLOCK, ledger.tip() + 1)) is None:
-            shelf.clear()  # the node has come as far by itself
+            shelf.clear()  # The node has caught up without the download.
         return None
     target = decode(StateShown, data, limits.FRAME_BYTES_MAX)
     is_taken = False
@@ -104,7 +105,7 @@ def _blocks(shelf: Shelf, first: int, last: int) -> Iterator[PastBlock]:
 
 
 def batch_writes(ledger: LedgerStore, key: BatchId, batch: AnyBatch) -> Iterator[LedgerWrite]:
-    """Keep a batch of a block that is appended next. One that was kept whole for a vote is pruned later."""
+    """Yield the write that stores a batch of the next block. A full body kept for a vote is pruned later instead."""
     if isinstance(batch, bytes):
         yield PutBody(key, batch)
     elif ledger.body(key) is None:
@@ -112,10 +113,10 @@ def batch_writes(ledger: LedgerStore, key: BatchId, batch: AnyBatch) -> Iterator
 
 
 def _append(shelf: Shelf, ledger: LedgerStore, last: Height, bare: Height) -> None:
-    """Many blocks in one write: each costs a sync to disk."""
+    """Append the staged blocks to the ledger, many per write, because each write costs an fsync."""
     tip = ledger.tip()
     if bare > ledger.gone():
-        ledger.apply([LetGo(bare, range(tip + 1))])  # what is here already stays
+        ledger.apply([LetGo(bare, range(tip + 1))])  # Keep the batches that we already have.
     writes: list[LedgerWrite] = []
     size = 0
     for block in _blocks(shelf, tip + 1, last):
@@ -134,7 +135,7 @@ def _append(shelf: Shelf, ledger: LedgerStore, last: Height, bare: Height) -> No
 
 
 def _together(rows: Iterable[tuple[bytes, bytes | None]]) -> Iterator[dict[bytes, bytes | None]]:
-    """As many as go into one write."""
+    """Group rows into chunks that each fit in one write."""
     writes: dict[bytes, bytes | None] = {}
     size = 0
     for key, value in rows:
@@ -147,7 +148,7 @@ def _together(rows: Iterable[tuple[bytes, bytes | None]]) -> Iterator[dict[bytes
 
 
 class _Taken:
-    """The state of a checkpoint: parts of it are on the shelf, the others are as this node has them."""
+    """The state at a checkpoint, made of the downloaded parts and this node's own copy of the unchanged parts."""
 
     def __init__(self, shelf: Shelf, own: StateSnapshot, target: StateShown) -> None:
         self._shelf = shelf
@@ -155,14 +156,14 @@ class _Taken:
         self._target = target
         mine = tree.part_hashes(own.tree)
         self._parts = [part for part in range(tree.PARTS) if mine[32 * part : 32 * part + 32] != self._hash_of(part)]
-        """On the shelf."""
+        """The parts that are in the staging store."""
         self._is_shelved = [part in set(self._parts) for part in range(tree.PARTS)]
 
     def _hash_of(self, part: int) -> bytes:
         return self._target.parts[32 * part : 32 * part + 32]
 
     def is_whole(self) -> bool:
-        """Whether everything is still here: a disk may have damaged some of it."""
+        """Tell whether the staged parts are still complete and correct. The disk could have damaged them."""
         rows = 0
         for part in self._parts:
             buckets = buckets_on(self._shelf, part)
@@ -172,7 +173,7 @@ class _Taken:
         return rows == sum(1 for _ in self._rows())
 
     def _rows(self) -> Iterator[tuple[bytes, bytes]]:
-        """(key, value) of those on the shelf that are in the state of this checkpoint, ascending."""
+        """Yield the staged rows that belong to this checkpoint's state, in ascending order."""
         return ((key, value) for key, value in self._shelf.scan(ROW) if self._has(key, value))
 
     def _has(self, key: bytes, value: bytes) -> bool:
@@ -183,16 +184,18 @@ class _Taken:
         return place_in(bucket, hashed + tree.value_hash(value)) is not None
 
     def get(self, key: bytes) -> bytes | None:
-        """A value of this state."""
+        """Return a key's value in this state, or None."""
         if not self._is_shelved[tree.part_of(tree.key_hash(key))]:
             return self._own.get(key)
         value = self._shelf.get(ROW + key)
         return value if value is not None and self._has(key, value) else None
 
-    # Into the store
+    # Installing
 
     def pieces(self) -> Iterator[StateFlush]:
-        """The rows first, the tree last: a part that the tree has as it must be is not written again after a crash."""
+        """Yield the flushes that install the state. The tree comes last, as a part with the right hash
+        counts as done.
+        """
         yield from (self._piece(writes=writes) for writes in _together(self._changes()))
         yield from self._outcomes()
         yield from (self._piece(records=records) for records in _together(self._tree()))
@@ -200,7 +203,7 @@ class _Taken:
         yield self._piece(records={key: root for key, root in listed if key <= at(ROOT, self._target.checkpoint)})
 
     def _tree(self) -> Iterator[tuple[bytes, bytes | None]]:
-        """Records of the tree that change, part by part."""
+        """Yield the tree records that change, part by part."""
         nodes, root = tree.PythonNodes(self._own.tree), b""
         for part in self._parts:
             root, records = nodes.replace(buckets_on(self._shelf, part))
@@ -227,7 +230,7 @@ class _Taken:
         )
 
     def _changes(self) -> Iterator[tuple[bytes, bytes | None]]:
-        """What differs from this node's own rows, ascending."""
+        """Yield the differences from this node's own rows, in ascending order."""
         own = self._own.scan(b"")
         mine = next(own, None)
         for key, value in chain(self._rows(), ((None, b""),)):

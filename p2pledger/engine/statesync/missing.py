@@ -1,7 +1,8 @@
-"""Which parts of a state are still missing, whom they were asked of, and whether an answer is true.
+"""Track which parts of a state are still missing or requested, and verify the replies.
 
-The hashes of the parts are known to lead to a root that a header lists. A part's pairs are held to its hash, and each
-row to its pair: what comes is proven or refused at once, and who leaves rows out is found when it says it is done.
+The part hashes have already been checked against a root in a header. A part's (key hash, value hash) pairs are checked
+against the part's hash, and each row against its pair. Every reply is therefore verified or rejected at once, and a
+peer that omits rows is caught when it claims to be done.
 """
 
 from collections.abc import Iterator
@@ -14,28 +15,28 @@ from p2pledger.primitives.errors import InvalidInput, ProofError
 from p2pledger.state.tree import PAIR_BYTES, PARTS, key_hash, part_hash, part_of, part_records, value_hash
 
 PAIRS_EACH = 16
-"""Parts whose pairs one question is about."""
+"""The number of parts whose pairs one request asks for."""
 
 Question = PairsRequest | RowsRequest
 
 
 @dataclass(slots=True)
 class WantedState:
-    """The state at one checkpoint, as far as it is not here."""
+    """The parts of one checkpoint's state that we still have to download."""
 
     target: StateShown
     held: HeldState
     unknown: set[int] = field(default_factory=set)
-    """Parts whose pairs are not here."""
+    """The parts whose pairs we do not have yet."""
     missing: set[int] = field(default_factory=set)
-    """Parts that lack rows."""
+    """The parts that still lack rows."""
     _asked: set[int] = field(default_factory=set)
     _began: dict[bytes, bytes] = field(default_factory=dict)
-    """By the parts of a question, the key after which its rows began: they go on from the first row, up to there."""
+    """The key at which each request's scan began, by its parts. The scan wraps around and ends at that key."""
 
     @classmethod
     def beyond(cls, target: StateShown, own: bytes, held: HeldState) -> "WantedState":
-        """What differs from this node's own state, whose parts have the hashes `own`, and from what it has taken."""
+        """Find the parts that differ from both our own state, with part hashes `own`, and the staged ones."""
         unlike = [part for part in range(PARTS) if _hash_of(own, part) != _hash_of(target.parts, part)]
         unknown = {part for part in unlike if held.parts.get(part) != _hash_of(target.parts, part)}
         return cls(target, held, unknown, {part for part in unlike if part not in unknown and held.missing[part]})
@@ -45,7 +46,10 @@ class WantedState:
         return not self.unknown and not self.missing
 
     def question(self, peers: int) -> Question | None:
-        """What nobody is asked for yet. A peer looks at its whole state for rows, so each of `peers` does it once."""
+        """Return a request for parts that nobody has been asked for, or None.
+
+        A peer scans its whole state to find rows, so the parts are divided among the `peers`, and each scans once.
+        """
         checkpoint = self.target.checkpoint
         free = sorted(self.unknown - self._asked)
         if free:
@@ -61,11 +65,11 @@ class WantedState:
         return RowsRequest(checkpoint, bits, self.held.reached)
 
     def release(self, question: Question) -> None:
-        """It will not be answered by whoever was asked."""
+        """Make a request's parts available to other peers again."""
         self._asked.difference_update(_parts(question))
 
     def take_pairs(self, reply: PairsReply) -> dict[bytes, bytes | None]:
-        """What changes on the shelf; raises InvalidInput for pairs that are not under the root."""
+        """Verify a reply's pairs and return the rows to stage. Raise InvalidInput if they do not match the root."""
         self.release(reply.request)
         rows: dict[bytes, bytes | None] = {}
         for part, data in enumerate(reply.pairs[:PAIRS_EACH], reply.request.part):
@@ -79,7 +83,7 @@ class WantedState:
         return rows
 
     def take_rows(self, reply: RowsReply) -> tuple[dict[bytes, bytes | None], RowsRequest | None]:
-        """What comes onto the shelf, and the question for more; raises InvalidInput naming what is false."""
+        """Verify a reply's rows. Return the rows to stage and any follow-up request, or raise InvalidInput."""
         question = reply.request
         self._check_order(reply)
         fresh: dict[bytes, bytes | None] = {}
@@ -91,7 +95,7 @@ class WantedState:
             if was_missing is None:
                 self.release(question)
                 raise InvalidInput(f"the value at state key {key.hex()} is not the one under the root")
-            if was_missing:  # else it was here already, and cannot do harm
+            if was_missing:  # Otherwise we already have the row, so it is harmless.
                 fresh[ROW + key] = value
             if not self.held.missing[part]:
                 self.missing.discard(part)
@@ -105,7 +109,9 @@ class WantedState:
         return fresh, None
 
     def _is_round(self, reply: RowsReply) -> bool:
-        """Whether its sender has seen all rows: from where it began to the last, and from the first up to there."""
+        """Tell whether the peer has scanned every row: from its starting key to the end, and round to that
+        key again.
+        """
         began = self._began[reply.request.parts]
         if reply.request.after >= began:
             return reply.upto is None and not began
@@ -121,7 +127,7 @@ class WantedState:
 
 
 def _checked_part(data: bytes, part: int, digest: bytes) -> dict[int, bytes]:
-    """The buckets of a part."""
+    """Verify a part's pairs against its hash, and return its buckets."""
     pairs = [data[start : start + PAIR_BYTES] for start in range(0, len(data), PAIR_BYTES)]
     try:
         records = part_records(pairs, part)

@@ -1,7 +1,7 @@
-"""Committed blocks with what they came to, for a node that cannot execute them because operations were pruned (P21).
+"""Send and verify committed blocks with their receipts, for a node that cannot execute them because of pruning (P21).
 
-Each reply proves itself to whoever holds the block before it: headers link up to a certified one, whole batches have
-their ids, what is left of others is signed and under the transaction root, and receipts are the leaves of the effects
+Each reply can be verified by anybody who has the block before it. The headers link up to a certified one, unpruned
+batches match their ids, pruned batches are signed and match the transaction root, and the receipts hash to the effects
 roots that the headers list.
 """
 
@@ -27,41 +27,41 @@ from p2pledger.primitives.ids import Height, TransactionId
 from p2pledger.state.view import StateView, Values
 
 PAST_BYTES_MAX = 256 * 1024
-"""Of one reply, if it has several blocks: some ten milliseconds of work for either side."""
+"""The size of a reply with several blocks, which takes each side about ten milliseconds."""
 _WRAPPING = 64
 _REACH = limits.SYNC_RANGE_BLOCKS_MAX + limits.WINDOW_MAX
 _TAIL_MAX = 2 * limits.SYNC_RANGE_BLOCKS_MAX
 
-# Telling
+# Building replies
 
 
 class BlockOutcomes(Protocol):
-    """What blocks came to: an executor, or the state store alone."""
+    """A source of execution results: an executor, or the state store alone."""
 
     @property
     def genesis(self) -> Height:
-        """Where this chain begins."""
+        """The height of the genesis block."""
 
     @property
     def gone(self) -> Height:
-        """Up to this height there may be no receipts any more."""
+        """The height up to which receipts may have been dropped."""
 
     @property
     def state(self) -> StateView:
-        """After these blocks."""
+        """The state after these blocks."""
 
     def receipt(self, account: int, nonce: int) -> Executed | None:
-        """That of a decided transaction."""
+        """Return the receipt of a committed transaction, or None."""
 
     def receipts_at(self, height: Height) -> Sequence[Executed]:
-        """All of a height, in order."""
+        """Return all receipts of a height, in order."""
 
     def effects_leaves(self, height: Height) -> Sequence[bytes]:
-        """Of its effects tree."""
+        """Return the leaf hashes of a height's effects tree."""
 
 
 def past_reply(ledger: LedgerStore, outcomes: BlockOutcomes, request: PastRequest) -> PastReply | None:
-    """What the blocks that are asked for came to, as far as it fits a message; None where nothing here proves that."""
+    """Build the reply to a request for blocks and receipts. Return None if we cannot prove them within one message."""
     reply = told_from(ledger, outcomes, request.start)
     return None if reply is None or len(encode(reply)) >= limits.FRAME_BYTES_MAX - _WRAPPING else reply
 
@@ -69,7 +69,10 @@ def past_reply(ledger: LedgerStore, outcomes: BlockOutcomes, request: PastReques
 def told_from(
     ledger: LedgerStore, outcomes: BlockOutcomes, start: Height, last: Height | None = None
 ) -> PastReply | None:
-    """The same of at least one block, and up to `last` at most, whatever its size."""
+    """Build a reply with at least one block from `start`, up to `last` at most, even if it exceeds the message size.
+
+    Return None if the ledger has no certificate that proves those blocks.
+    """
     proof = _proof(ledger, outcomes, start)
     if proof is None:
         return None
@@ -90,7 +93,7 @@ def told_from(
 
 
 def _together(blocks: Iterator[PastBlock]) -> list[PastBlock]:
-    """Those that go into one reply: there is one at least, and all are whole or none is."""
+    """Take the blocks for one reply: at least one, and either all complete or all header-only."""
     found = [next(blocks)]
     size = len(encode(found[0]))
     for block in blocks:
@@ -102,7 +105,7 @@ def _together(blocks: Iterator[PastBlock]) -> list[PastBlock]:
 
 
 def _proof(ledger: LedgerStore, outcomes: BlockOutcomes, start: Height) -> CommittedRecord | None:
-    """The highest certified block nearby that lists the effects of the one at `start`."""
+    """Find the highest nearby certified block by which the effects root of block `start` has been listed."""
     if start <= outcomes.genesis:
         return None
     for height in range(min(ledger.tip(), start + _REACH), start, -1):
@@ -115,7 +118,7 @@ def _proof(ledger: LedgerStore, outcomes: BlockOutcomes, start: Height) -> Commi
 
 
 def _passages(ledger: LedgerStore, first: int, last: int) -> Iterator[Passage]:
-    """Raises InvalidInput for an epoch whose end lacks its certificate here."""
+    """Yield the epoch change proofs in a range. Raise InvalidInput if an epoch's last block lacks its certificate."""
     for charter in ledger.charters():
         if first < charter.first <= last + 1:
             end = _record(ledger, charter.first - 1)
@@ -157,7 +160,7 @@ def _is_indexed(outcomes: BlockOutcomes, body: Body, transaction: TransactionId)
 
 
 def receipt_keys(block: PastBlock, state: Values) -> Iterator[tuple[int, int]]:
-    """(account number, nonce) by which each receipt is looked up; (0, 0) for those that used none."""
+    """Yield the (account number, nonce) under which each receipt is indexed, or (0, 0) if it used no nonce."""
     bodies = dict(bodies_of(block.batches)) if block.receipts else {}
     for place, executed in enumerate(block.receipts):
         body = bodies[executed.receipt.transaction]
@@ -166,7 +169,7 @@ def receipt_keys(block: PastBlock, state: Values) -> Iterator[tuple[int, int]]:
 
 
 def bodies_of(batches: Sequence[bytes | PrunedBatch]) -> Iterator[tuple[TransactionId, Body]]:
-    """The signed part of every transaction, by its id."""
+    """Yield the id and signed body of every transaction in these batches."""
     for batch in batches:
         left = prunable(batch) if isinstance(batch, bytes) else batch
         for one in left.transactions:
@@ -177,9 +180,9 @@ def bodies_of(batches: Sequence[bytes | PrunedBatch]) -> Iterator[tuple[Transact
 
 
 def check_past(reply: PastReply, parent: Header, charters: Charters) -> list[Header]:
-    """All headers of a reply that goes on from `parent`; raises InvalidInput naming what does not hold.
+    """Verify a reply that continues from `parent`, and return all its headers. Raise InvalidInput if it is invalid.
 
-    `charters` learn what the passages say.
+    The epochs that the reply proves are added to `charters`.
     """
     follow(reply.passages, charters)
     headers = [*(block.header for block in reply.blocks), *reply.tail]
@@ -218,7 +221,7 @@ def _check_bodies(block: PastBlock, charters: Charters) -> None:
 
 
 def _check_outcome(block: PastBlock, root: bytes | None) -> None:
-    """A block with batches writes, which makes one leaf behind those of the receipts."""
+    """Check a block's receipts against its effects root. A block with batches has one more leaf, for its writes."""
     height, receipts = block.header.height, [executed.receipt for executed in block.receipts]
     leaves = [block.leaves[start : start + 32] for start in range(0, len(block.leaves), 32)]
     beside = len(leaves) - len(receipts)

@@ -1,12 +1,12 @@
-"""What has come of a state so far. Keys and values are on the shelf; in memory is a bit for each row that is missing.
+"""Track the rows that state sync has received. They are in the staging store; memory holds one bit per missing row.
 
-| key on the shelf | value                                                      |
+| staging key      | value                                                      |
 |------------------|------------------------------------------------------------|
 | `s` key          | value of the state                                         |
 | `k` bucket (3)   | the bucket's (key hash ‖ value hash) pairs, as in the tree |
 | `p` part (2)     | the hash of a part, all of whose buckets are here          |
 
-Rows may be here that are not wanted any more, since the state goes on: only those count which a bucket names.
+The target checkpoint can change during a download, so some staged rows may be obsolete. Only rows in a bucket count.
 """
 
 from collections import Counter
@@ -17,21 +17,21 @@ from p2pledger.state.tree import PAIR_BYTES, bucket_of, buckets_of, key_hash, pa
 
 ROW, BUCKET, PART = b"s", b"k", b"p"
 SLICE = 1_000
-"""Rows looked at before others get their turn: some ten milliseconds."""
+"""The number of rows scanned before yielding to other work, which takes about ten milliseconds."""
 
 
 def bucket_key(bucket: int) -> bytes:
-    """Where a bucket is on the shelf."""
+    """Return the staging store key of a bucket."""
     return BUCKET + bucket.to_bytes(3, "big")
 
 
 def part_key(part: int) -> bytes:
-    """Where the hash of a part is."""
+    """Return the staging store key of a part's hash."""
     return PART + part.to_bytes(2, "big")
 
 
 def buckets_on(shelf: Shelf, part: int) -> dict[int, bytes]:
-    """All of a part, as they are there."""
+    """Read all of a part's buckets from the staging store."""
     buckets = dict.fromkeys(buckets_of(part), b"")
     for key, record in shelf.scan(BUCKET, buckets_of(part).start.to_bytes(3, "big")):
         bucket = int.from_bytes(key, "big")
@@ -42,27 +42,27 @@ def buckets_on(shelf: Shelf, part: int) -> dict[int, bytes]:
 
 
 def place_in(record: bytes, hashed: bytes) -> int | None:
-    """Which pair of a bucket is that of a key."""
+    """Return the index of the pair that starts with `hashed` in a bucket, or None."""
     at = record.find(hashed)
     return None if at % PAIR_BYTES else at // PAIR_BYTES
 
 
 class HeldState:
-    """Which rows are on the shelf."""
+    """Tracks which rows are in the staging store and which are missing."""
 
     def __init__(self, shelf: Shelf) -> None:
         self.reached = b""
-        """The key up to which somebody has looked: the next one begins there, whatever checkpoint is shown then."""
+        """The key that the last scan reached. The next scan starts there, even for a different checkpoint."""
         self.parts: dict[int, bytes] = {}
-        """The hashes of those parts whose pairs are here."""
+        """The hashes of the parts whose pairs we have."""
         self.missing: Counter[int] = Counter()
-        """How many rows each of these parts lacks."""
+        """The number of rows that each of those parts lacks."""
         self._shelf = shelf
         self._lacks: dict[int, int] = {}
-        """By bucket, a bit for each pair whose row is missing, the lowest for the first; none where nothing is."""
+        """For each incomplete bucket, a bit mask of the pairs whose rows are missing. Bit 0 is the first pair."""
 
     def recall(self) -> Iterator[None]:
-        """Find out what an earlier life has taken, slice by slice."""
+        """Rebuild this index from the staging store after a restart, yielding regularly so that other work can run."""
         for key, digest in self._shelf.scan(PART):
             self.parts[int.from_bytes(key, "big")] = digest
         for part in self.parts:
@@ -85,7 +85,7 @@ class HeldState:
             self._lacks.pop(bucket, None)
 
     def learn(self, part: int, records: Mapping[int, bytes], digest: bytes) -> dict[bytes, bytes | None]:
-        """These are the buckets of a part now; what changes on the shelf. Rows that are the same stay."""
+        """Set a part's buckets, and return the changes to stage. Rows that have not changed are kept."""
         lacks, rows = {}, dict[bytes, bytes | None]()
         earlier = buckets_on(self._shelf, part) if part in self.parts else {}
         for bucket, record in records.items():
@@ -106,7 +106,9 @@ class HeldState:
         return bits
 
     def take(self, hashed: bytes, digest: bytes) -> bool | None:
-        """A row came, by the hashes of key and value: whether it was missing. None: its value is another one."""
+        """Mark a row as received, by its key and value hashes. Return whether it was missing, or None if it
+        is wrong.
+        """
         bucket = bucket_of(hashed)
         bits = self._lacks.get(bucket, 0)
         if not bits:

@@ -1,8 +1,8 @@
-"""Shows the state at a checkpoint to nodes that lack it, beside everything else that this node does (P21, P23).
+"""Serve the state at a checkpoint to nodes that need it, alongside this node's normal work (P21, P23).
 
-One view of the state serves everybody. The store keeps all that has changed since, so the view ends after a while;
-whoever asks about a checkpoint that is not shown any more is told of the next. An answer costs a few milliseconds, and
-how often a node gets one is up to `RateLimit`.
+One snapshot serves all peers. While it is open the store cannot reuse changed pages, so the snapshot is closed after a
+while. A peer that asks about a closed checkpoint is told about the current one. Each reply takes a few milliseconds,
+and `RateLimit` controls how often a node gets one.
 """
 
 from collections.abc import Container
@@ -25,26 +25,26 @@ from p2pledger.primitives.ids import Height, NodeId
 from p2pledger.state.tree import PARTS, key_hash, part_hashes, part_of, part_pairs
 
 VIEW_MS = 600_000
-"""A view ends after this time, whoever needs it."""
+"""The snapshot is closed after this time, even if it is in use."""
 GROWTH_MAX = 16 * 1024 * 1024
-"""Or with so many bytes of new blocks, which change some hundred thousand rows."""
+"""It is also closed after this many bytes of new blocks, which change a few hundred thousand rows."""
 IDLE_MS = 30_000
-"""Or when nobody has asked for so long."""
+"""It is also closed after this long without a request."""
 BYTES_MAX = 256 * 1024
-"""Of one answer, but for the last row or part in it."""
+"""The size of one reply. Its last row or part may exceed it."""
 ROWS_SEEN = 1_000
-"""Rows looked at for one answer: three milliseconds."""
+"""The number of rows scanned for one reply, which takes three milliseconds."""
 PARTS_EACH = 16
-"""Parts whose pairs come in one answer."""
+"""The number of parts whose pairs are sent in one reply."""
 SCANS_MAX = 4
-"""Nodes that get rows at the same time. Beginning a scan is costly, and it has a copy of the newest rows."""
+"""The number of nodes that can download rows at once. A scan is costly to start, and copies the newest rows."""
 SCAN_IDLE_MS = 5_000
-"""After so long without a question a scan makes room for another one."""
+"""After this long without a request, a scan can be evicted to make room for another."""
 DEADLINE = "view"
 
 
 class _Scan:
-    """Goes through the rows for one node, from answer to answer."""
+    """One node's scan through the rows, which continues from one reply to the next."""
 
     def __init__(self, view: StateSnapshot, after: bytes) -> None:
         self.after = after
@@ -52,7 +52,7 @@ class _Scan:
         self._rows = view.scan(b"", after + b"\0" if after else b"")
 
     def answer(self, request: RowsRequest) -> RowsReply:
-        """The next rows of the parts that are asked for."""
+        """Return the next rows of the requested parts."""
         rows: list[tuple[bytes, bytes]] = []
         size = 0
         for _ in range(ROWS_SEEN):
@@ -70,7 +70,7 @@ class _Scan:
 
 
 class Showing:
-    """The view, and what it answers."""
+    """Holds the snapshot for state sync, and answers requests from it."""
 
     def __init__(self, executor: Executor, ledger: LedgerStore, timers: Timers, limit: RateLimit) -> None:
         self._executor = executor
@@ -84,16 +84,16 @@ class Showing:
 
     @property
     def is_open(self) -> bool:
-        """Whether there is a view now, for which the store keeps what has changed."""
+        """Whether a snapshot is open, which keeps the store from reusing changed pages."""
         return self._view is not None
 
     @property
     def height(self) -> Height | None:
-        """That of the view."""
+        """The height of the open snapshot, or None."""
         return None if self._view is None else self._view.height
 
     def close_due(self) -> None:
-        """End a view that nobody needs any more, or that was open for long enough."""
+        """Close the snapshot if it is idle or has been open for too long."""
         is_over = self._timers.monotonic_ms >= min(self._until_ms, self._idle_ms) or self._limit.grown > self._grown_max
         if self._view is not None and is_over:
             self._scans.clear()
@@ -101,12 +101,12 @@ class Showing:
             self._view = self._shown = None
 
     def rows_go_to(self, nodes: Container[NodeId]) -> int:
-        """How many of these get rows now."""
+        """Count how many of these nodes are downloading rows now."""
         since_ms = self._timers.monotonic_ms - SCAN_IDLE_MS
         return sum(node in nodes and scan.used_ms > since_ms for node, scan in self._scans.items())
 
     def shown(self) -> StateShown | None:
-        """What can be asked for now; None where there is nothing yet."""
+        """Describe the checkpoint that we serve, opening a snapshot if necessary. Return None if there is none yet."""
         self.close_due()
         now = self._timers.monotonic_ms
         if self._view is None:
@@ -122,7 +122,9 @@ class Showing:
     def answer(
         self, node: NodeId, request: PastRequest | PairsRequest | RowsRequest
     ) -> StateShown | PastReply | PairsReply | RowsReply | None:
-        """The answer; what is shown instead where that is another checkpoint. None: others may help."""
+        """Answer a request, or describe our checkpoint if it asks about a different one. Return None if we
+        cannot help.
+        """
         if isinstance(request, PastRequest):
             return past_reply(self._ledger, self._executor, request)
         shown, view = self.shown(), self._view

@@ -1,4 +1,4 @@
-"""States on their way from node to node: what this one shows to others, and what it takes when it has to (P21)."""
+"""Route state sync messages to the side that serves our state or the side that downloads one (P21)."""
 
 from collections.abc import Iterator
 
@@ -23,7 +23,7 @@ from p2pledger.primitives.ids import Height, NodeId
 
 
 class Transfers:
-    """Both sides."""
+    """The serving and downloading sides of state sync."""
 
     def __init__(
         self,
@@ -35,24 +35,26 @@ class Transfers:
         timers: Timers,
         limit: RateLimit,
     ) -> None:
-        """Without a shelf nothing is taken."""
+        """Without a staging store (`shelf`), the node serves its state but never downloads one."""
         self._showing = Showing(executor, ledger, timers, limit)
         self._taking = None if shelf is None else StateTaker(founding, executor, ledger, router, timers, shelf)
         self._router = router
         self._limit = limit
 
     def shown(self) -> Height | None:
-        """The checkpoint that others take from here now."""
+        """Return the checkpoint that we are currently serving, if any."""
         return self._showing.height
 
     def due(self, is_stuck: bool) -> Iterator[EngineEffect]:
-        """`is_stuck`: nobody has the blocks that this node needs next."""
+        """Do any state sync work that is due. Download only if `is_stuck`: no peer has the blocks that we need next."""
         self._showing.close_due()
         if is_stuck and self._taking is not None:
             yield from self._taking.ask()
 
     def hear(self, node: NodeId, message: Transfer | HeaderRequest) -> Iterator[EngineEffect]:
-        """A question, within bounds (P23), or an answer. Over a link only: relaying a state would burden everybody."""
+        """Handle a rate-limited request (P23) or a reply. Only direct peers are served, as relaying a state
+        is costly.
+        """
         if node not in self._router.links and node not in self._router.served:
             return
         match message:
@@ -66,7 +68,7 @@ class Transfers:
                 yield from self._taking.hear(node, answer)  # type: ignore[arg-type]
 
     def _has_room(self, node: NodeId, request: PastRequest | PairsRequest | RowsRequest) -> bool:
-        """Few get rows at a time. Observers leave half of the room for members, which cannot vote without a state."""
+        """Tell whether a node may download rows. Observers get half the slots, because members need a state to vote."""
         observers = self._router.served.keys()
         if node not in observers or not isinstance(request, RowsRequest):
             return True
