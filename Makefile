@@ -13,16 +13,24 @@ MINUTES ?= 2
 IN_FIREFOX ?= first_visit.py or patient.py or guardians.py or lies.py or breaks_the_glass or doctor_command
 SOURCES := p2pledger tests bench $(wildcard examples) docs packages native web
 # tests/browser imports Playwright, which only `make test-pages` installs.
-PYTEST = $(PY) -m pytest -q -n $(WORKERS) --dist loadfile tests --ignore=tests/browser
+PYTEST = $(PY) -m pytest -q tests --ignore=tests/browser
+# By file where tests share fixtures; one by one where they are long and independent.
+BY_FILE = -n $(WORKERS) --dist loadfile
+BY_TEST = -n $(WORKERS) --dist worksteal
+APT_INSTALL = bash tests/system/apt-install
+SINCE ?= main
+COVER ?= tests
+EXTENDED := simulate-all mutants model-short model test-pages gateway-faults gateway-peers renewals observers first-step \
+	bench-guard bench-cometbft consent-reference fuzz chaos soak mutation coverage docs
 
 # Tests start thousands of processes: each would compile the whole package anew.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help docs reference demo gateway test test-fast test-full check format lint types imports unit consent-reference process first-step renewals observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages test-pages requirements clean
+.PHONY: help docs reference demo gateway test test-fast test-full test-slice slices java test-extended check format coverage bench-guard bench-cometbft mutants-changed lint types imports unit consent-reference process first-step renewals observers chaos simulate simulate-all soak fuzz sim-long model model-short test-system gateway-faults gateway-figures gateway-peers mutants mutation bench bench-pairs native packages pages test-pages requirements clean
 
 help:  ## list the targets
-	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | sort | expand -t 16
+	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | sort | expand -t 20
 
 $(VENV)/.runtime: requirements/runtime.txt
 	@$(PYTHON) -c 'import sys; sys.exit(0 if sys.version_info >= (3, 11) else "Python 3.11 or newer is needed, this is " + sys.version.split()[0] + "; set PYTHON=/path/to/python3.11")'
@@ -66,7 +74,7 @@ test-pages: $(VENV)/.pages $(VENV)/.dev build/peers/.npm  ## their types and tes
 		{ echo "install both browsers: apt-get install chromium firefox-esr" >&2; exit 1; }
 	$(PY) web/build.py --with-tests
 	$(PY) web/check.py
-	$(PY) -m pytest -q tests/browser -m pages
+	$(PY) -m pytest -q tests/browser
 	PAGES_BROWSER=firefox $(PY) -m pytest -q --timeout 900 tests/browser -k "$(IN_FIREFOX)"
 
 $(VENV)/.docs: $(VENV)/.dev requirements/docs.txt
@@ -87,15 +95,48 @@ $(VENV)/.gateway: $(VENV)/.runtime requirements/gateway.txt
 gateway: $(VENV)/.gateway  ## a hospital's FHIR server behind the gateway, with requests to try
 	@$(PY) -m p2pledger gateway try $(GATEWAY_ARGS)
 
-test: lint types imports test-fast  ## before every commit: lint, types, import rules and the fast tests
+test: lint types imports test-fast  ## tier 1, before every commit: lint, types, import rules and the fast tests
 
-test-fast: $(VENV)/.dev  ## the fast tests alone
-	$(PYTEST) --tier fast
+test-fast: $(VENV)/.dev  ## the fast tests alone; lists the slowest, which may need the `slow` marker
+	$(PYTEST) $(BY_FILE) --tier fast --durations 10
 
-test-full: $(VENV)/.dev  ## the slow tests, the simulator and real node processes; run it after `make test`
-	$(PYTEST) --tier full
+test-full: $(VENV)/.dev  ## tier 2: the slow tests, the simulator and real node processes; does not repeat tier 1
+	$(PYTEST) $(BY_FILE) --tier full
 
-check: test test-full  ## both of these: everything in the gate that needs only Python
+# The portal comes last: once Node.js is in the environment, the test of `make packages` would build it twice more.
+test-system: $(VENV)/.dev  ## tier 3: the tests that need root or Debian packages; installs them, and never skips
+	bash tests/system/install
+	$(PYTEST) --ignore=tests/system/test_pages.py --tier system --durations 10
+	$(MAKE) --no-print-directory pages || $(MAKE) --no-print-directory pages
+	$(PY) -m pytest -q tests/system/test_pages.py --tier system
+
+test-extended: $(VENV)/.dev  ## tier 4, for a schedule and before a release: takes hours and needs root
+	bash tests/system/install
+	$(APT_INSTALL) firefox-esr haproxy
+	$(MAKE) --keep-going $(EXTENDED)
+
+ifndef SLICE
+test-slice: $(VENV)/.dev  ## one slice of tier 4: SLICE=NAME, or else the one that CI runs for this commit
+	@commit=$$(git rev-parse HEAD) && slice=$$($(PY) -m tests.tiers $$commit) && \
+		$(MAKE) --no-print-directory test-slice SLICE=$$slice
+else
+test-slice: $(VENV)/.dev $(if $(filter model-%,$(SLICE)),java $(VENV)/.model)
+	@echo "Extended tier, slice $(SLICE). To run it again: make test-slice SLICE=$(SLICE)"
+	$(PYTEST) $(BY_TEST) --slice $(SLICE)
+endif
+
+slices: $(VENV)/.dev  ## list the slices of tier 4
+	@$(PY) -m tests.tiers
+
+java:
+	@command -v java >/dev/null || $(APT_INSTALL) default-jre-headless
+
+check: test test-full  ## tiers 1 and 2, which need only Python
+
+coverage: $(VENV)/.dev  ## branch coverage of the in-process tests (COVER=PATH for some), with a report in build/coverage
+	$(BIN)/coverage run -m pytest -q $(COVER) --ignore=tests/browser --timeout 1800 -m "not (process or system or extended or long)"
+	$(BIN)/coverage html --directory build/coverage
+	$(BIN)/coverage report
 
 format: $(VENV)/.dev  ## sort imports and format the Python code
 	$(BIN)/ruff check --select I --fix $(SOURCES)
@@ -108,19 +149,19 @@ lint: $(VENV)/.dev  ## ruff
 types: $(VENV)/.dev  ## mypy --strict
 	$(BIN)/mypy
 
-imports: $(VENV)/.dev  ## the import floors of docs/architecture.md
+imports: $(VENV)/.dev  ## the import rules of docs/architecture.md
 	$(BIN)/lint-imports
 
-unit: $(VENV)/.dev  ## unit, interface, scenario, vector and network tests
-	$(PY) -m pytest -n $(WORKERS) --dist loadfile -q tests -m "not process and not system" --ignore=tests/simulation --ignore=tests/browser
+unit: $(VENV)/.dev  ## the fast and slow tests that run in one process, without the simulator
+	$(PYTEST) $(BY_FILE) --ignore=tests/simulation -m "not (process or system or extended)"
 
 consent-reference: $(VENV)/.dev  ## 100,000 random consents and requests, judged by the evaluator and by its reference
 	CONSENT_CASES=100000 $(PY) -m pytest -q tests/unit/health/test_evaluator.py::test_decide_agrees_with_the_reference
 
-simulate: $(VENV)/.dev  ## every test of the simulator; of the five largest campaigns a sample
+simulate: $(VENV)/.dev  ## the simulator, with a sample of each large campaign
 	$(PY) -m pytest -n $(WORKERS) -q tests/simulation -m "not long"
 
-simulate-all: $(VENV)/.dev  ## the same with all their worlds, which must have met every listed situation
+simulate-all: $(VENV)/.dev  ## the simulator with all seeds; also checks that the campaigns reached every listed situation
 	$(PY) -m pytest -n $(WORKERS) -q tests/simulation
 
 sim-long: $(VENV)/.runtime  ## the long simulation, all cores, resumable: 100 million messages, 100,000 Twins scenarios
@@ -139,24 +180,29 @@ fuzz: $(VENV)/.fuzz  ## what reads bytes of others gets changed ones, guided by 
 	$(PY) -m tests.fuzz --minutes $$(($(HOURS) * 60))
 
 process: $(VENV)/.dev  ## real node processes over TLS: kills, restarts, cut links
-	$(PY) -m pytest -n $(WORKERS) --dist loadfile -q tests/node -m process --ignore=tests/node/test_bench_guard.py --ignore=tests/node/test_renewals.py --ignore=tests/node/test_many_observers.py
-	$(PY) -m pytest -q tests/node/test_bench_guard.py
+	$(PYTEST) $(BY_FILE) -m "process and not extended"
+
+bench-guard: $(VENV)/.dev  ## CPU cost per transaction and per key release, as ratios; needs a quiet machine
+	$(PYTEST) --group bench-guard
+
+bench-cometbft: $(VENV)/.dev  ## the CometBFT baseline of the benchmark builds and commits; needs Go
+	$(PYTEST) --group cometbft
 
 first-step: $(VENV)/.dev  ## nodes of release 0.1.0 itself adopt rules 2 under load, one of them forgotten
 	released=$$(mktemp -d) && trap "rm -rf $$released" EXIT && git archive 199cfdd p2pledger | tar -x -C $$released && \
 	RELEASED=$$released $(PY) -m pytest -q tests/node/test_first_step.py
 
 renewals: $(VENV)/.dev  ## every member's disk is renewed in turn, with real processes
-	$(PY) -m pytest -q tests/node/test_renewals.py
+	$(PYTEST) --group renewals
 
 observers: $(VENV)/.dev  ## thirty nodes without a vote on one machine, a third of which freezes
-	$(PY) -m pytest -q -s tests/node/test_many_observers.py
+	$(PYTEST) -s --group observers
 
 chaos: $(VENV)/.dev  ## real nodes amid bad networks, kills, full disks and wrong clocks, MINUTES=2 SEED=7; needs root
 	$(PY) -m tests.chaos --minutes $(MINUTES) $(if $(SEED),--seed $(SEED))
 
 gateway-faults: $(VENV)/.dev  ## two gateways behind a balancer, while each part of a hospital fails; needs haproxy
-	$(PY) -m pytest -q -m system tests/hospital
+	$(PYTEST) --group hospital
 
 build/peers/classpath: tests/peers/pom.xml $(wildcard tests/peers/src/main/java/peers/*.java)
 	mkdir -p build/peers
@@ -179,10 +225,14 @@ soak: $(VENV)/.dev  ## four nodes under load and among strangers, whose memory m
 gateway-peers: $(VENV)/.dev build/peers/classpath build/peers/.npm  ## the gateway among programs of others: FHIR server, clients, validator, identity provider; needs Java, Maven and npm
 	test -x build/peers/venv/bin/python || $(PYTHON) -m venv build/peers/venv
 	build/peers/venv/bin/python -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/peers.txt
-	$(PY) -m pytest -q -m system tests/peers
+	$(PYTEST) --group peers
 
 mutants: $(VENV)/.dev  ## every seeded defect is noticed, by its test and by simulation
+	$(PYTEST) $(BY_TEST) --group mutants
 	$(PY) -m tests.mutants.run --jobs $(WORKERS)
+
+mutants-changed: $(VENV)/.dev  ## plant the mutants whose patch, source file or test has changed, SINCE=main
+	$(PY) -m tests.mutants.run --jobs $(WORKERS) --cited --changed-since $(SINCE)
 
 mutation: $(VENV)/.dev  ## which small changes of consensus/ and health/ no test notices
 	$(PY) -m tests.mutation.run --jobs $(WORKERS)
@@ -190,11 +240,8 @@ mutation: $(VENV)/.dev  ## which small changes of consensus/ and health/ no test
 model: $(VENV)/.model  ## TLC on every model of the agreement (tests/model/README.md): half an hour, needs Java
 	$(PY) -m tests.model.run --workers $(WORKERS)
 
-model-short: $(VENV)/.model  ## TLC on the small models and every unsafe variant: minutes, needs Java
-	$(PY) -m tests.model.run --short --workers $(WORKERS)
-
-test-system: $(VENV)/.dev  ## what needs Debian packages or root; installs them, fails rather than skips
-	bash tests/system/run
+model-short: $(VENV)/.model $(VENV)/.dev  ## TLC on the small models and every unsafe variant: minutes, needs Java
+	$(PYTEST) --group model
 
 $(VENV)/.bench: $(VENV)/.runtime $(VENV)/.native requirements/bench.txt
 	$(PY) -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/bench.txt

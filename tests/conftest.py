@@ -1,11 +1,11 @@
-"""Fixtures and hooks for all tests: the `--tier` option (tests/tiers.py) and attack tests (tests/attack.py)."""
+"""Fixtures and hooks for all tests: selection by tier (tests/tiers.py) and attack tests (tests/attack.py)."""
 
 from collections.abc import Iterator
 
 import pytest
 
 from tests.attack import Without
-from tests.tiers import TIERS, tier_of
+from tests.tiers import COLLECTED, GROUPS, SLICES, TIERS, places
 
 
 @pytest.fixture
@@ -17,14 +17,19 @@ def without() -> Iterator[Without]:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--tier", choices=TIERS, help="run only the tests of this tier (docs/testing.md)")
+    group = parser.getgroup("tiers", "test tiers (docs/testing.md)")
+    group.addoption("--tier", choices=TIERS, help="run only this tier")
+    group.addoption("--group", choices=GROUPS, help="run only this group of the extended tier")
+    group.addoption("--slice", choices=SLICES, help="run only this slice of the extended tier")
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     _check_attack_markers(items)
-    if tier := config.getoption("--tier"):
-        config.hook.pytest_deselected(items=[item for item in items if tier_of(item) != tier])
-        items[:] = [item for item in items if tier_of(item) == tier]
+    config.stash[COLLECTED] = list(items)
+    wanted = [config.getoption(name) for name in ("--tier", "--group", "--slice")]
+    is_selected = {item: place.matches(*wanted) for item, place in zip(items, places(items), strict=True)}
+    config.hook.pytest_deselected(items=[item for item in items if not is_selected[item]])
+    items[:] = [item for item in items if is_selected[item]]
 
 
 def _check_attack_markers(items: list[pytest.Item]) -> None:

@@ -94,7 +94,7 @@ class Mutant:
             before, after = "".join(hunk.before), "".join(hunk.after)
             found = ("\n" + text).count("\n" + before)
             if found != 1:
-                raise PatchError(f"{self.name}: a hunk stands {found} times in {hunk.file}; regenerate the patch")
+                raise PatchError(f"{self.name}: a hunk matches {found} times in {hunk.file}; regenerate the patch")
             texts[hunk.file] = ("\n" + text).replace("\n" + before, "\n" + after, 1)[1:]
         return texts
 

@@ -1,7 +1,7 @@
 """`python -m tests.mutants.run [NAME...]` plants each defect and shows what notices it: the cited test, and seeds.
 
 Each mutant runs in a process of its own, forked from this one, which has loaded everything but p2pledger. Status 1
-if any survives. `--write` notes in found.tsv how seeds found them; `--cited` leaves the seeds out, as `make test` does.
+if any survives. `--write` notes in found.tsv how seeds found them; `--cited` leaves the seeds out, as CI does.
 """
 
 import argparse
@@ -12,6 +12,7 @@ import multiprocessing
 import os
 import re
 import signal
+import subprocess
 import sys
 import tempfile
 import time
@@ -22,7 +23,7 @@ from types import FrameType
 
 import pytest
 
-from tests.mutants.mutant import FOLDER, SIMULATORS, Mutant, Seeds, load_all
+from tests.mutants.mutant import FOLDER, ROOT, SIMULATORS, Mutant, Seeds, load_all
 from tests.mutants.report import Found, Outcome, load_found, store_found, table
 
 SECONDS_MAX = 120
@@ -113,6 +114,22 @@ def controls(mutants: list[Mutant]) -> list[Seeds]:
     return list(largest.values())
 
 
+def affected_by(files: set[str], mutants: Iterable[Mutant]) -> list[Mutant]:
+    """Return the mutants whose patch, patched source file or cited test is among these paths."""
+    return [
+        mutant
+        for mutant in mutants
+        if f"tests/mutants/{mutant.name}.patch" in files
+        or any(hunk.file in files for hunk in mutant.hunks)
+        or any(test.partition("::")[0] in files for test in mutant.tests)
+    ]
+
+
+def _changed_since(revision: str) -> set[str]:
+    command = ["git", "diff", "--name-only", "--merge-base", revision, "--"]
+    return set(subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=True).stdout.splitlines())
+
+
 def main() -> int:
     """Run, print the table, say what survived."""
     parser = argparse.ArgumentParser(prog="python -m tests.mutants.run", description=__doc__)
@@ -120,6 +137,7 @@ def main() -> int:
     parser.add_argument("--folder", type=Path, default=FOLDER, help="where the patches are")
     parser.add_argument("--jobs", type=int, default=1, help="processes at a time")
     parser.add_argument("--cited", action="store_true", help="only the cited tests, no seeds")
+    parser.add_argument("--changed-since", metavar="REV", help="only mutants whose files have changed since then")
     parser.add_argument("--write", action="store_true", help="note in found.tsv how seeds found them")
     arguments = parser.parse_args()
     known = {mutant.name: mutant for mutant in load_all(arguments.folder)}
@@ -127,6 +145,11 @@ def main() -> int:
     if unknown or (arguments.write and (arguments.cited or arguments.folder != FOLDER)):
         parser.error(f"no such mutant: {', '.join(unknown)}" if unknown else "--write needs a run with seeds")
     chosen = [known[name] for name in arguments.names] or list(known.values())
+    if arguments.changed_since:
+        chosen = affected_by(_changed_since(arguments.changed_since), chosen)
+        if not chosen:
+            print(f"no mutant is affected by the changes since {arguments.changed_since}")
+            return 0
     outcomes = list(run_all([Task(mutant, not arguments.cited) for mutant in chosen], arguments.jobs))
     print(table(outcomes))
     for seeds in () if arguments.cited else controls(chosen):

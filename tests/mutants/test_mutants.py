@@ -1,6 +1,6 @@
-"""Every rule of docs/protocol.md and every invariant of docs/records.md is missed when it is taken away.
+"""Removing any protocol rule or key-share invariant (rules.toml) makes a test fail.
 
-So are those promises of tests/promises.toml for which there are mutants.
+The same holds for those promises in tests/promises.toml that have mutants.
 """
 
 import ast
@@ -25,8 +25,6 @@ INVARIANTS = set(RULES["key_shares"])
 PROMISES = set(promises())
 """Of the health layer; not each of them is a rule that a few lines could take away."""
 
-each_mutant = pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
-
 
 @cache
 def functions(file: str) -> dict[str, ast.FunctionDef | ast.AsyncFunctionDef]:
@@ -35,34 +33,25 @@ def functions(file: str) -> dict[str, ast.FunctionDef | ast.AsyncFunctionDef]:
     return {node.name: node for node in ast.walk(tree) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)}
 
 
-@each_mutant
-def test_it_is_small_and_fits_the_present_tree(mutant: Mutant) -> None:
-    """One to five lines, each hunk at exactly one place, and the result is Python."""
+@pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
+def test_the_patch_applies_and_its_tests_cite_its_rules(mutant: Mutant) -> None:
+    """This is the cheap check for every commit. Planting the mutants belongs to the extended tier."""
     assert 1 <= mutant.lines <= LINES_MAX
-    assert (mutant.seeds is None) == bool(mutant.without_seeds), "seeds, or why there are none"
+    assert (mutant.seeds is None) == bool(mutant.without_seeds), "name the seeds, or say why there are none"
     for file, text in mutant.patched().items():
         compile(text, file, "exec")
 
-
-@each_mutant
-def test_its_tests_notice_what_it_does_and_not_that_it_is_there(mutant: Mutant) -> None:
-    """A test that switches a check off by its text fails as soon as the text is gone, whatever it was good for."""
-    for test in mutant.tests:
-        file, name = test.split("::")
-        assert "without" not in [argument.arg for argument in functions(file)[name].args.args], test
-
-
-@each_mutant
-def test_its_tests_cite_its_rules(mutant: Mutant) -> None:
-    """The rules are in force, and a test that must fail says which of them it is about."""
     assert set(mutant.rules) <= IN_FORCE | INVARIANTS | PROMISES
-    said = ""
+    docstrings = ""
     for test in mutant.tests:
         file, name = test.split("::")
         assert name in functions(file), f"{test} does not exist"
-        said += ast.get_docstring(functions(file)[name]) or ""
+        function = functions(file)[name]
+        # An attack test quotes the source of a check, so it would fail on the changed text rather than on the defect.
+        assert "without" not in [argument.arg for argument in function.args.args], test
+        docstrings += ast.get_docstring(function) or ""
     for rule in mutant.rules:
-        assert re.search(rf"\b{rule}\b", said), f"no cited test says that it is about {rule}"
+        assert re.search(rf"\b{rule}\b", docstrings), f"no cited test says that it is about {rule}"
 
 
 def test_every_rule_has_a_mutant() -> None:

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.mutants.mutant import ROOT, PatchError, load
+from tests.mutants.run import affected_by
 
 TEST = "tests/unit/engine/test_sync.py::test_who_sent_what_does_not_verify_comes_last"
 COUNTS = "        self.faults[node] = self.faults.get(node, 0) + 1"
@@ -31,6 +32,7 @@ def outcome(folder: Path, text: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new", "status"),
     [
@@ -52,8 +54,17 @@ def test_a_patch_that_does_not_fit_is_an_error(tmp_path: Path) -> None:
     """Nothing is planted by guessing."""
     path = tmp_path / "it.patch"
     path.write_text(patch("RETRY_MS = 999", "RETRY_MS = 1"))
-    with pytest.raises(PatchError, match="stands 0 times"):
+    with pytest.raises(PatchError, match="matches 0 times"):
         load(path).patched()
     path.write_text("# rules: P21\n")
     with pytest.raises(PatchError, match="lacks"):
         load(path)
+
+
+def test_a_change_to_its_patch_source_or_test_selects_a_mutant(tmp_path: Path) -> None:
+    path = tmp_path / "it.patch"
+    path.write_text(patch(RETRY, "RETRY_MS = 1"))
+    mutant = load(path)
+    for file in ("tests/mutants/it.patch", "p2pledger/sync.py", TEST.partition("::")[0]):
+        assert affected_by({file, "README.md"}, [mutant]) == [mutant]
+    assert affected_by({"p2pledger/gossip.py"}, [mutant]) == []

@@ -13,14 +13,15 @@ from p2pledger.primitives.ids import NodeId
 ANYWHERE = Address("127.0.0.1", 0)
 
 
-def observe(cluster: Cluster, folder: Path, names: list[str], places: int, servers: int = 4) -> None:
-    """Homes for observers, and so many members that let them in; to be called before anybody starts.
+def observe(cluster: Cluster, folder: Path, names: list[str], places: int, servers: int = 4) -> list[Address]:
+    """Create the observers' homes, admit them at `servers` members, and return the new addresses. Call it first.
 
     All these serve `places` observers each, and so do observers. These know the members by their settings, and each
     other by what they are told.
     """
     members = list(cluster.members.values())[:servers]
     ports = free_ports(len(members) + len(names))
+    addresses = [Address("127.0.0.1", port) for port in ports]
     where = {member.name: Address("127.0.0.1", ports.pop()) for member in members}
     keys = {}
     for name in names:
@@ -33,6 +34,7 @@ def observe(cluster: Cluster, folder: Path, names: list[str], places: int, serve
     for member in members:
         with member.layout.config.open("a") as config:
             config.write(_serving(where[member.name], places) + _table("admitted", keys))
+    return addresses
 
 
 def client_port(cluster: Cluster, name: str) -> Node:

@@ -11,6 +11,7 @@ from dataclasses import replace
 from p2pledger.demo.cluster import Cluster, Member
 from p2pledger.node.config import Address
 from p2pledger.node.genesis.ceremony import free_ports, render_config
+from tests.node.ports import reserved
 
 SPARE = "the spare"
 
@@ -44,7 +45,8 @@ def spared(cluster: Cluster, name: str) -> Iterator[subprocess.Popen[bytes]]:
         command = [sys.executable, "-m", "p2pledger", "signer", "--home", str(signing)]
         process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
     try:
-        yield process
+        with reserved([p2p, client, ops, *served]):
+            yield process
     finally:
         process.kill()
         process.wait()

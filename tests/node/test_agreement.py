@@ -10,7 +10,7 @@ from p2pledger.client.ledger import open_ledger
 from p2pledger.client.timeouts import Patience
 from p2pledger.consensus.anchor import check_receipt
 from p2pledger.primitives.errors import Code, Unavailable
-from tests.node.health import agree, height, hospital, load, quiet, reaches, receipt_at
+from tests.node.health import agree, height, hospital, load, quiet, reaches, receipt_at, until
 
 pytestmark = pytest.mark.process
 
@@ -61,8 +61,12 @@ async def test_what_enters_at_one_end_is_final_everywhere(consortium, shape):
     async with hospital(cluster, nodes=[cluster.names[-1]]) as at, load(at, 10) as running:
         await running.more(40)
     await reaches(cluster, cluster.names, max(receipt.executed.receipt.height for receipt in running.receipts))
-    links = {name: await cluster.metric(name, "p2pledger_p2p_links") for name in cluster.names}
-    assert sum(links.values()) == 2 * (6 if shape == "line" else 15), "the network has another shape than it should"
+
+    async def has_its_shape() -> bool:
+        links = [await cluster.metric(name, "p2pledger_p2p_links") for name in cluster.names]
+        return sum(links) == 2 * (6 if shape == "line" else 15)
+
+    await until(has_its_shape, f"exactly the links of the shape {shape!r}")
     await agree(cluster, running.receipts)
 
 

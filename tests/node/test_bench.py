@@ -2,7 +2,6 @@
 
 import gzip
 import json
-import os
 import signal
 import subprocess
 import sys
@@ -12,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from bench.run import load_results
+from tests.node.health import POLL_S
 from tests.node.processes import processes_of
 
 pytestmark = pytest.mark.process
@@ -76,9 +76,39 @@ def test_an_interrupted_run_stops_everything_that_it_started(tmp_path: Path) -> 
     deadline = time.monotonic() + 60
     while not any("p2pledger start" in line for line in processes_of(tmp_path)):
         assert running.poll() is None and time.monotonic() < deadline, "no validator was started"
-        os.sched_yield()
+        time.sleep(POLL_S)
     running.send_signal(signal.SIGINT)
     _, errors = running.communicate(timeout=60)
     assert running.returncode == 130, errors
     assert processes_of(tmp_path) == []
     assert not load_results(out).is_complete
+
+
+FOUR_VALIDATORS = """
+name = "four"
+floor_seconds = 0.2
+
+[[stages]]
+name = "four"
+senders = 8
+patients = 40
+
+[[stages.points]]
+name = "peak"
+in_flight = 1000
+warm_up_s = 0
+duration_s = 60  # at most; 3,000 transactions are sent
+pool_tps = 50
+"""
+
+
+def test_each_of_four_validators_checks_each_signature_once(tmp_path: Path) -> None:
+    """Gossip, proposal and execution share one check. This is a count, so it holds on a machine of any speed."""
+    scenario, out = tmp_path / "four.toml", tmp_path / "out"
+    scenario.write_text(FOUR_VALIDATORS)
+    command = [sys.executable, "-m", "bench", "run", str(scenario), "--out", str(out)]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    (point,) = load_results(out).points
+    assert point.succ > 0 and point.fail == 0
+    assert [validator and validator.checks_per_signature for validator in point.validators] == [1.0] * 4

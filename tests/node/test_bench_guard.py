@@ -1,10 +1,10 @@
-"""The regression guard: what a transaction costs validators, as ratios within one run, with room for a busy machine.
+"""Guards against performance regressions (`make bench-guard`): CPU costs, compared as ratios within one run.
 
-The bounds are not the goals (`python -m bench goals`): they are what the source has measured and half as much again, so
-that only a change of the source crosses them. Whoever makes it faster, tightens them.
+Ratios are noisy on a busy machine, so these tests are not in CI. The bounds are not the goals (`python -m bench
+goals`): they are measured values plus a margin of half. Tighten them when you make the code faster.
 
-The nodes run without native code. What a check costs is measured with libsodium; taken from the time of a node that
-checks faster, it leaves too little, and a ratio of two such rests is mostly noise.
+The nodes run without native code, because the cost of a signature check is measured with libsodium. Subtracting that
+from the time of a node that checks faster leaves a remainder that is mostly noise.
 """
 
 import os
@@ -16,6 +16,7 @@ import pytest
 
 from bench.arithmetic import ratio
 from bench.goals import FIGURES, outside_us
+from bench.micro.ward import N, open_ward
 from bench.run import load_results
 from bench.summary import PointResult
 from p2pledger import NATIVE
@@ -56,3 +57,12 @@ def measured(out: Path) -> list[PointResult]:
     assert [point.fail for point in points] == [0, 0]
     assert all(one.checks_per_signature == 1.0 for point in points for one in point.validators if one is not None)
     return points
+
+
+async def test_most_of_a_key_release_is_computing_the_share(tmp_path: Path) -> None:
+    """The policy check, the journal and TLS together cost less than twice the arithmetic."""
+    async with open_ward(tmp_path / "consortium") as ward:
+        released = await ward.release(2)
+        opened = await ward.chart(1)
+    assert released.whole_s <= 3 * released.shares_s
+    assert opened.reader_s < opened.validators_s, f"a reader costs less than {N} validators"

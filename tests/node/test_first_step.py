@@ -21,6 +21,7 @@ from p2pledger.node.home.home import Home, Layout, load_founding
 from p2pledger.primitives.ids import Height
 from p2pledger.storage.ledger import LmdbLedgerStore
 from tests.node.health import height, hospital, load, reaches, until
+from tests.node.ports import addresses_of, reserved
 
 pytestmark = pytest.mark.process
 
@@ -54,7 +55,8 @@ async def command(cluster: Cluster, name: str, *words: object) -> bytes:
 
 async def test_a_chain_of_0_1_0_goes_on_by_rules_2(tmp_path):
     """Nothing that was acknowledged is lost, all roots are equal, and the forgotten node commits nothing beyond."""
-    with recorded(tmp_path / "homes") as cluster:
+    cluster = recorded(tmp_path / "homes")
+    with reserved(addresses_of(cluster)), cluster:
         *upgraded, forgotten = cluster.names
         await cluster.start(environ=OLD)
         await cluster.wait_ready()

@@ -49,6 +49,7 @@ from tests.network.stage import OTHER_CHAIN, is_closed, member, tls_to
 from tests.node.conftest import BRISK
 from tests.node.health import PATIENCE_S, agree, register, until
 from tests.node.insider import Insider, ends, is_cut_off
+from tests.node.ports import addresses_of, reserved
 
 pytestmark = pytest.mark.process
 
@@ -100,7 +101,8 @@ class Besieged:
 
 @pytest.fixture(scope="module")
 def besieged(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Besieged]:
-    with Cluster.create(tmp_path_factory.mktemp("hostile") / "cluster", 4, params=BRISK) as cluster:
+    cluster = Cluster.create(tmp_path_factory.mktemp("hostile") / "cluster", 4, params=BRISK)
+    with reserved(addresses_of(cluster)), cluster:
         made = Besieged(cluster)
         trio.run(made.start)
         yield made

@@ -12,6 +12,7 @@ from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Height
 from tests.node.health import height, hospital, load, reaches
 from tests.node.observers import observe
+from tests.node.ports import reserved
 
 pytestmark = [pytest.mark.process, pytest.mark.extended("observers")]
 
@@ -24,11 +25,11 @@ def rss_mib(cluster: Cluster, name: str) -> float:
     return int(status.partition("VmRSS:")[2].split()[0]) / 1024
 
 
-async def test_thirty_follow_whoever_freezes(consortium, tmp_path):
+async def test_thirty_follow_whoever_freezes(consortium, tmp_path, exit_stack):
     """Each gets every block about once, members serve as many as they have places for, and a third stands still."""
     cluster = consortium(4, has_records=False)
     members, observers = cluster.names, [f"observer-{i:02}" for i in range(OBSERVERS)]
-    observe(cluster, tmp_path, observers, PLACES)
+    exit_stack.enter_context(reserved(observe(cluster, tmp_path, observers, PLACES)))
     await cluster.start(*members)
     await cluster.wait_ready(*members)
     for first in range(0, OBSERVERS, AT_ONCE):

@@ -10,6 +10,7 @@ from p2pledger.demo.cluster import Cluster, Member
 from p2pledger.node.config import Address
 from p2pledger.node.genesis.ceremony import CreatedMember, render_config
 from tests.node.governed import start_governed
+from tests.node.health import until
 from tests.node.readers import secret_files, sharing_comes
 from tests.node.test_wallet import Terminal
 
@@ -75,10 +76,13 @@ async def test_a_fifth_member_joins_and_a_founder_is_removed(
             await trio.sleep(0.1)
     await cluster.stop(founders[0])
     start_governed(cluster, founders[0])
-    with trio.fail_after(60):
-        while "ops" not in cluster.member(founders[0]).ports():
-            await trio.sleep(0.1)
-    assert "this node has no seat" in await cluster.ops(founders[0], "/readyz?verbose"), "it starts without the key"
+
+    async def reports_its_removal() -> bool:
+        if "ops" not in cluster.member(founders[0]).ports():
+            return False
+        return "this node has no seat" in await cluster.ops(founders[0], "/readyz?verbose")
+
+    await until(reports_its_removal, "the removed founder's start without its key")
 
 
 async def test_a_burnt_machine_is_replaced(consortium: Callable[..., Cluster], tmp_path: Path) -> None:

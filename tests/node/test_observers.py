@@ -9,15 +9,16 @@ from p2pledger.primitives.errors import Code
 from p2pledger.wallet.keyring import Wallet
 from tests.node.health import until
 from tests.node.observers import client_port, observe
+from tests.node.ports import reserved
 
 pytestmark = pytest.mark.process
 
 
-async def test_an_observer_behind_another_one_serves_clients(consortium, tmp_path):
+async def test_an_observer_behind_another_one_serves_clients(consortium, tmp_path, exit_stack):
     """The members have no place left, so it follows an observer. Its client's transaction goes the same way to them."""
     cluster = consortium(4, has_records=False)
     members = cluster.names
-    observe(cluster, tmp_path, ["near", "far"], places=1, servers=3)
+    exit_stack.enter_context(reserved(observe(cluster, tmp_path, ["near", "far"], places=1, servers=3)))
 
     async def no_place_is_left() -> bool:
         return await cluster.metric("near", "p2pledger_p2p_links") == 3

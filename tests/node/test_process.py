@@ -12,7 +12,7 @@ import trio
 
 from p2pledger.node.home.home import Layout
 from p2pledger.node.node import POST_EVERY_S
-from tests.node.health import agree, hospital, load
+from tests.node.health import agree, hospital, load, logged
 
 pytestmark = pytest.mark.process
 
@@ -69,15 +69,13 @@ async def test_settings_change_while_a_node_runs(consortium):
     member = cluster.member(cluster.names[0])
     member.layout.config.write_text(member.layout.config.read_text() + "\n[mempool]\ntransactions_max = 700\n")
     member.process.send_signal(signal.SIGHUP)
-    with trio.fail_after(30):
-        while not any(one["event"] == "settings_taken_over" for one in cluster.events(cluster.names[0])):
-            await trio.sleep(0.05)
+    await logged(cluster, cluster.names[0], "settings_taken_over")
     command = [sys.executable, "-m", "p2pledger", "reload", "--home", str(member.home), "--log-level", "debug"]
     done = await trio.run_process(command, capture_stdout=True)
     assert "node.log_level" in done.stdout.decode()
     async with hospital(cluster) as at:
         await at.issue()
-    assert any(one["event"] == "block_executed" for one in cluster.events(cluster.names[0])), "which is logged in debug"
+    await logged(cluster, cluster.names[0], "block_executed")  # only at the debug level
     await cluster.stop()
 
 

@@ -2,16 +2,18 @@
 
 import shutil
 import sys
+import time
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-import trio
 
+from p2pledger.chain.genesis import Founding, parse_genesis
 from p2pledger.demo.cluster import Cluster, Member
 from p2pledger.node.genesis.ceremony import CreatedMember, render_config
 from p2pledger.node.home.home import Layout, load_founding
 from p2pledger.primitives.ids import Epoch, View
+from tests.node.health import until
 from tests.node.test_wallet import Terminal
 
 pytestmark = pytest.mark.process
@@ -97,7 +99,12 @@ async def test_two_of_four_burn_and_a_patient_reads_her_whole_log_on_the_new_cha
     signed = papers / "genesis.signed"
     await terminal.types("genesis", "combine", genesis, *signatures, "--to", signed)
     assert not (await terminal.types("refound", "check", signed, exported))["void"]
-    await trio.sleep(1.5)  # until it begins
+    begins_ms = Founding(parse_genesis(signed.read_bytes())).header.time_ms
+
+    async def has_begun() -> bool:
+        return time.time_ns() // 1_000_000 > begins_ms
+
+    await until(has_begun, "the new chain's start time")
     for home in homes.values():
         await terminal.types("refound", "install", signed, *inheritance, "--home", home)
 

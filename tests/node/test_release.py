@@ -11,7 +11,7 @@ from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.threshold.key_release import TooFewShares
 from tests.alerts import shows
 from tests.node.dying import CEREMONY, RELEASE, start_dying
-from tests.node.health import until
+from tests.node.health import metric_becomes, until
 from tests.node.readers import Chart, active_key, chart_of, only_these_stay, reported, secret_files, sharing_comes
 from tests.node.test_wallet import Terminal
 
@@ -63,7 +63,7 @@ async def test_validators_make_a_key_and_release_to_a_reader(
     refused = await chart.hear()
     assert refused.replies == ()
     assert codes(refused.failures) == [Code.E_REVOKED] * 4
-    assert await cluster.metric(cluster.names[0], "p2pledger_release_refused_total") == 1
+    await metric_becomes(cluster, cluster.names[0], "p2pledger_release_refused_total", 1)
 
 
 async def test_a_ceremony_survives_a_kill_at_each_of_its_steps(
@@ -160,7 +160,11 @@ async def test_old_shares_are_gone_and_open_nothing_with_new_ones(
     await only_these_stay(cluster, [late])
     heard = await chart.hear([late])
     assert codes(heard.failures) == [Code.E_NO_SHARE], "a restored old share is of no use"
-    assert shows(await cluster.ops(late, "/metrics"), "NoShare")
+
+    async def raises_the_alert() -> bool:
+        return shows(await cluster.ops(late, "/metrics"), "NoShare")
+
+    await until(raises_the_alert, "the metrics of the NoShare alert")
 
 
 async def test_a_home_restored_from_before_a_refresh_releases_nothing_old(

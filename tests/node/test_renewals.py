@@ -7,7 +7,7 @@ import pytest
 from p2pledger.chain.epoch_config import Charters
 from p2pledger.consensus.anchor import check_receipt
 from p2pledger.demo.cluster import Cluster
-from tests.node.health import agree, height, hospital, load, quiet, receipt_at, until, votes_are_heard
+from tests.node.health import agree, height, hospital, load, logged, quiet, receipt_at, until, votes_are_heard
 
 pytestmark = [pytest.mark.process, pytest.mark.extended("renewals")]
 WITHIN_S = 30.0
@@ -75,5 +75,5 @@ async def test_a_home_that_is_put_back_says_so_and_votes_again(consortium, tmp_p
         await cluster.start(name)
         await runs(cluster, name)
         await votes_are_heard(at, begun, WITHIN_S)
-    assert "rollback_seen" in {event.get("event") for event in cluster.events(name)}
+    await logged(cluster, name, "rollback_seen")
     await agree(cluster, running.receipts)

@@ -6,7 +6,7 @@ from p2pledger.health.pruning import Prune
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Height
-from tests.node.health import agree, height, hospital, load, reaches, register
+from tests.node.health import agree, height, hospital, load, logged, reaches, register
 
 pytestmark = pytest.mark.process
 
@@ -32,8 +32,8 @@ async def test_back_after_a_pruning_without_a_command(consortium):
 
         await cluster.start(late)
         await cluster.wait_ready(late)
-        seen = [event.get("event") for event in cluster.events(late)]
-        assert "range_pruned" in seen and "state_taken" in seen
+        await logged(cluster, late, "range_pruned")
+        await logged(cluster, late, "state_taken")
 
         cluster.kill(others[2])  # now nothing is decided without the one that was away
         async with load(at, 5) as running:

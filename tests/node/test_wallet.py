@@ -1,6 +1,7 @@
 """F-20, F-75: a patient's wallet against real nodes, by the commands that people type, through a loss and kills."""
 
 import json
+import signal
 import subprocess
 import sys
 from collections.abc import Callable
@@ -95,7 +96,12 @@ async def test_a_wallet_is_lost_restored_rotated_through_kills_and_used(
             "wallet", "restore", wallet, *terminal.network, "--no-passphrase", typed=f"{words}\n"
         )
         owner = [*terminal.network, "--wallet", wallet]
+        paused = [cluster.member(name).process for name in cluster.names[2:]]
+        for process in paused:  # without a quorum the rotation cannot finish before it is killed, on any machine
+            process.send_signal(signal.SIGSTOP)
         await terminal.killed(lambda: Wallet.load(wallet).pending is not None, "wallet", "rotate", *owner, "--yes")
+        for process in paused:
+            process.send_signal(signal.SIGCONT)
         promised = Wallet.load(wallet).pending
         assert promised is not None
         await terminal.killed(lambda: bool(Wallet.load(wallet).moved), "wallet", "rotate", *owner, "--yes")

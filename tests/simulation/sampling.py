@@ -1,4 +1,4 @@
-"""Which worlds of a large campaign `make test` runs. `make simulate-all` runs all of them."""
+"""Split a large campaign between `make test-full`, which runs a sample, and the extended tier, which runs the rest."""
 
 from collections.abc import Iterable
 
@@ -6,7 +6,7 @@ import pytest
 
 
 def one_in(count: int, cases: Iterable[object]) -> list[object]:
-    """These cases for `parametrize`; all but each `count`th one, from the first on, are marked `long`."""
+    """Return the cases for `parametrize`, marking all as `long` except every `count`th, starting with the first."""
     return [
         pytest.param(*(case if isinstance(case, tuple) else (case,)), marks=[pytest.mark.long] if place % count else [])
         for place, case in enumerate(cases)

@@ -16,7 +16,7 @@ from tests.simulation.sampling import one_in
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("first", one_in(4, range(0, 40, 5)))
+@pytest.mark.parametrize("first", one_in(8, range(0, 40, 5)))
 def test_consents_and_logs_hold_in_unkind_worlds(first: int) -> None:
     for seed in range(first, first + 5):
         run_plan(draw(seed, 4, "nasty", 12), Clinic())

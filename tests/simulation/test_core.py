@@ -15,6 +15,7 @@ from p2pledger.sim.consortium import found
 from p2pledger.sim.core import recovery_bound_ms, run_seed
 from p2pledger.sim.core.signatures import Ed25519, Oracle
 from p2pledger.sim.faults import AIMS
+from tests.simulation.sampling import one_in
 
 pytestmark = pytest.mark.slow
 
@@ -36,7 +37,7 @@ REACHED = [
 ]
 
 
-@pytest.mark.parametrize(("n", "seeds"), [(4, range(250)), (7, range(50))])
+@pytest.mark.parametrize(("n", "seeds"), one_in(2, [(4, range(250)), (7, range(50))]))
 def test_no_seed_breaks_an_invariant(n: int, seeds: range) -> None:
     """Invariants 1 to 4 and 7 to 9, the quorum on the wire, and all that must have happened to mean anything."""
     reached: Counter[str] = Counter()

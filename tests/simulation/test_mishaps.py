@@ -8,6 +8,7 @@ from p2pledger.sim.machine_faults import LIVES
 from p2pledger.sim.plan import Plan, draw
 from tests.mutants.mutant import load_all
 from tests.seeded.lives import CAMPAIGN, NODES, profile_of, run_seed
+from tests.simulation.sampling import one_in
 
 pytestmark = pytest.mark.slow
 
@@ -28,7 +29,7 @@ SITUATIONS = {
 """What the worlds of each profile must have met."""
 
 
-@pytest.mark.parametrize("profile", LIVES)
+@pytest.mark.parametrize("profile", one_in(4, LIVES))
 def test_everybody_votes_again_after_each_mishap(profile: str) -> None:
     """I9; no fork, no vote against a key's own history, no honest node called a liar."""
     reached: Counter[str] = Counter()

@@ -30,7 +30,7 @@ pytestmark = pytest.mark.slow
 CHUNK = 10
 
 
-@pytest.mark.parametrize("first", one_in(5, range(0, 100, CHUNK)))
+@pytest.mark.parametrize("first", one_in(10, range(0, 100, CHUNK)))
 def test_whole_nodes_keep_every_invariant(first: int) -> None:
     """Agreement, certificates on the wire, nothing said before it is durable, nothing acknowledged ever lost."""
     reached: Counter[str] = Counter()
@@ -42,7 +42,7 @@ def test_whole_nodes_keep_every_invariant(first: int) -> None:
         assert reached[situation], f"no schedule of {first}:{first + CHUNK} reached {situation!r}"
 
 
-@pytest.mark.parametrize("aim", AIMS)
+@pytest.mark.parametrize("aim", one_in(2, AIMS))
 def test_nodes_killed_around_each_kind_of_write_go_on(aim: str) -> None:
     """Kills aim before the write, right after it and between the sends that follow; views change all the time."""
     _, parameters = draw(0, 4)

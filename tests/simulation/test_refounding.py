@@ -5,6 +5,8 @@ import sys
 
 import pytest
 
+from tests.simulation.sampling import one_in
+
 pytestmark = pytest.mark.slow
 
 
@@ -16,7 +18,7 @@ def told(program: str, seed: int) -> str:
     return done.stdout
 
 
-@pytest.mark.parametrize("seed", [1, 2, 3])
+@pytest.mark.parametrize("seed", one_in(3, [1, 2, 3]))
 def test_nothing_promised_is_lost_and_no_second_chain_is_followed(seed: int) -> None:
     """L1 to L5: homes burn at any moment, the others refound, clients follow, and forks are refused."""
     assert "promises kept" in told("refounded", seed)

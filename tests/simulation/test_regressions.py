@@ -28,6 +28,13 @@ def test_it_stays_fixed(name: str) -> None:
     run_plan(Plan.from_json((SCENARIOS / f"{name}.json").read_text(encoding="utf-8")))
 
 
+@pytest.mark.parametrize("seed", range(5_000, 5_003))
+def test_a_few_ordinary_worlds_keep_every_invariant(seed: int) -> None:
+    """A first sample for `make test`. The campaigns of the later tiers do not use these seeds."""
+    assert max(run_seed(seed, 4).heights) >= 20
+
+
+@pytest.mark.slow
 @pytest.mark.attack("T17")
 def test_a_primary_that_builds_good_blocks_on_bad_ones_stops_a_careless_network(without: Without) -> None:
     """P3: without the rule that a parent is vouched for first, one liar makes honest nodes stop; with it, nothing."""

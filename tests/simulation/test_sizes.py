@@ -4,11 +4,12 @@ import pytest
 
 from p2pledger.sim.campaign import run_seed
 from p2pledger.sim.world import World
+from tests.simulation.sampling import one_in
 
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("n", range(1, 11))
+@pytest.mark.parametrize("n", one_in(3, range(1, 11)))
 def test_small_consortia_survive_the_unkind_network(n: int) -> None:
     """n = 1..10: every fault but liars below four, with liars from four on."""
     for seed in range(2):

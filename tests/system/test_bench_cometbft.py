@@ -9,7 +9,7 @@ import pytest
 
 from bench.run import load_results
 
-pytestmark = pytest.mark.system
+pytestmark = pytest.mark.extended("cometbft")
 
 SCENARIO = """
 name = "one"

@@ -1,6 +1,5 @@
 """F-42 with a real broker, Mosquitto: a sample is acknowledged only when it is on disk."""
 
-import socket
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -9,6 +8,7 @@ import pytest
 import trio
 from paho.mqtt import publish
 
+from p2pledger.node.genesis.ceremony import free_ports
 from p2pledger.vitals.mqtt import BrokerFeed, broker_at
 from p2pledger.vitals.server import VitalsService
 from tests.unit.vitals.test_collector import START
@@ -22,8 +22,7 @@ PROGRAMS = Path(__file__).parents[2] / ".venv" / "bin"
 @pytest.fixture
 def port(tmp_path: Path) -> Iterator[int]:
     """Of a broker that lets `ward` in."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        number = free.getsockname()[1]
+    (number,) = free_ports(1)  # not an ephemeral port, which an outgoing connection could take first
     users, settings = tmp_path / "users", tmp_path / "mosquitto.conf"
     subprocess.run([PROGRAMS / "mosquitto_passwd", "-c", "-b", users, "ward", "secret"], check=True)
     settings.write_text(f"user root\nlistener {number} 127.0.0.1\npassword_file {users}\n")

@@ -7,7 +7,7 @@ import pytest
 
 from tests.model.case import FOLDER
 
-pytestmark = pytest.mark.system
+pytestmark = pytest.mark.extended("model")
 
 
 @pytest.mark.timeout(1_200)
