@@ -1,20 +1,19 @@
-"""What EPCIS events mean for the chain, and which of them tell the way of one package.
+"""Plan the capture of an EPCIS document: turn each event into the orders that the ledger has to carry out.
 
-An event becomes operations by its business step. Others, such as a sensor's report, and those that were declared an
-error, change nothing on the chain; nothing there is taken back either.
+Planning performs no I/O, and refuses the whole document before anything is done. `meaning` says what an event asks
+for, and `order_execution` turns orders into transactions by looking at where the packages are at that moment.
 """
 
 import re
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
-from datetime import UTC, datetime
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field, replace
+from functools import cached_property
 
-from p2pledger.client.ledger import LedgerClient
-from p2pledger.health import state_keys
 from p2pledger.health.medicines.contracts import (
     DISPENSED_MAX,
-    End,
+    LotRecall,
     PackPut,
     PackReceive,
     PackShip,
@@ -22,290 +21,580 @@ from p2pledger.health.medicines.contracts import (
     UnitsCommission,
     UnitsDispense,
     UnitsEnd,
-    UnitsMove,
+    UnitsHold,
 )
-from p2pledger.health.medicines.stock import Contact, Fate, Pack, ShortHandle, decode_pack
+from p2pledger.health.medicines.stock import Contact, Fate, ShortHandle
 from p2pledger.health.vocabulary import Handle
-from p2pledger.medicines.client import PackageNames, Trader, batches, unit_of, whole_pack
-from p2pledger.medicines.epcis.events import AggregationEvent, Event, ObjectEvent, named_in, when
-from p2pledger.medicines.epcis.gs1 import Printed, read_code
-from p2pledger.medicines.epcis.identifiers import check_digit, place, thing
-from p2pledger.primitives.errors import Code, InvalidInput, Refused
+from p2pledger.medicines.client import PackageNames, batches
+from p2pledger.medicines.epcis.context import expanded, prefixes_of
+from p2pledger.medicines.epcis.event_hash import event_id
+from p2pledger.medicines.epcis.events import (
+    AggregationEvent,
+    AssociationEvent,
+    Event,
+    EventQuantity,
+    ObjectEvent,
+    TransactionEvent,
+    TransformationEvent,
+    named_in,
+)
+from p2pledger.medicines.epcis.gs1 import SERIAL, Printed, expiry_ms
+from p2pledger.medicines.epcis.identifiers import check_digit, place, printed_in
+from p2pledger.medicines.history import known_as
+from p2pledger.medicines.meaning import EventMeaning, meaning_of
+from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import U64, AccountKey, Millis
 from p2pledger.primitives.table import read_rows
 
 LOT, EXPIRES = "cbvmda:lotNumber", "cbvmda:itemExpirationDate"
-_ENDS: Mapping[str, End] = {"destroying": "destroyed", "decommissioning": "inactive"}
-_FATES = {"dispensed": Fate.DISPENSED, "destroyed": Fate.DESTROYED, "inactive": Fate.INACTIVE}
-_LAST_STEPS = {"dispensing", *_ENDS}
-_EVER = (datetime.min.replace(tzinfo=UTC), datetime.max.replace(tzinfo=UTC))
+_MASTER_DATA = r"(?:cbvmda:|urn:epcglobal:cbv:mda[:#]?|http://epcis\.gs1us\.org/hc/ns[/#]?)"
+"""The namespaces of the lot number and expiry date: the CBV's, and the older one of GS1 US Healthcare."""
+_KEEP_ONLY = "To store it without changing the ledger, capture it with --keep-only"
 
 
 @dataclass(frozen=True, slots=True)
 class Unsaid:
-    """What the chain needs to know, and documents may leave out."""
+    """The options of a capture: what the ledger needs to know but documents may leave out."""
 
     pack: str | None = None
-    """The number of the case with new packages."""
+    """The SSCC of the case for new packages that no event packs."""
     to: AccountKey | None = None
-    """Under which a receiver trades: documents name it by a GLN, which the chain does not know."""
+    """The receiver's address. Documents name a receiver by its GLN, which the ledger does not know."""
     units: int | None = None
-    """How many packages were counted in a pack that has come."""
+    """The number of packages that were counted in a received pack."""
     contacts: tuple[Contact, ...] = ()
     partners: Mapping[str, AccountKey] = field(default_factory=dict)
-    """Receivers by their GLN, where `to` names none."""
+    """The receivers' addresses by GLN, used when `to` is not given."""
 
 
 def read_partners(text: str, source: str) -> dict[str, AccountKey]:
-    """A table of gln and address; raises InvalidInput naming the line."""
-    found = {}
+    """Read a CSV table with the columns gln and address. Raises InvalidInput with the line."""
+    found: dict[str, AccountKey] = {}
     for line, (gln, address) in read_rows(text, source, ("gln", "address")):
-        if not re.fullmatch("[0-9]{13}", gln) or check_digit(gln[:-1]) != gln[-1] or gln in found:
-            raise InvalidInput(f"{source}, line {line}: a GLN has 13 digits with its check digit, and one line")
+        if not re.fullmatch("[0-9]{13}", gln):
+            raise InvalidInput(
+                f"{source}, line {line}: a GLN has 13 digits. If a spreadsheet has dropped leading zeros or rounded "
+                "the number, format the column as text"
+            )
+        if check_digit(gln[:-1]) != gln[-1]:
+            raise InvalidInput(f"{source}, line {line}: the GLN {gln} has a wrong check digit")
         if not re.fullmatch("[0-9a-fA-F]{64}", address):
             raise InvalidInput(f"{source}, line {line}: an address has 64 hexadecimal digits")
-        found[gln] = AccountKey(bytes.fromhex(address))
+        if found.setdefault(gln, AccountKey(bytes.fromhex(address))).hex() != address.lower():
+            raise InvalidInput(f"{source}, line {line}: an earlier line gives the GLN {gln} a different address")
     return found
+
+
+# Orders
 
 
 @dataclass(frozen=True, slots=True)
 class Repacking:
-    """Packages go into a pack, from wherever they are."""
+    """An order to move packages into a pack, from wherever they are."""
 
     into: ShortHandle
     units: tuple[Handle, ...]
 
 
 @dataclass(frozen=True, slots=True)
+class Unpacking:
+    """An order to take packages out of a pack, so that they no longer share its fate."""
+
+    pack: str
+    units: tuple[Handle, ...] | None
+    """None means everything that is directly inside, including other packs."""
+
+
+@dataclass(frozen=True, slots=True)
 class PackOrder:
-    """For whoever holds a pack, or is to receive it."""
+    """An operation that the holder of a pack, or its receiver, has to sign."""
 
     pack: str
     operation: PackPut | PackShip | PackShipVoid | PackReceive
 
 
-Order = UnitsCommission | Repacking | PackOrder | UnitsDispense | UnitsEnd
+@dataclass(frozen=True, slots=True)
+class ContentsOrder:
+    """An order to give every package inside a pack, at any depth, a fate. `Fate.THERE` clears a hold."""
+
+    pack: str
+    fate: Fate
+
+
+FateOperation = UnitsDispense | UnitsEnd | UnitsHold
+Order = UnitsCommission | Repacking | Unpacking | PackOrder | ContentsOrder | FateOperation | LotRecall
+
+
+def fate_operations(units: Iterable[Handle], fate: Fate) -> list[FateOperation]:
+    """Return the operations that give these packages a fate."""
+    ordered = tuple(sorted(set(units)))
+    if fate is Fate.DISPENSED:
+        return [UnitsDispense(ordered[at : at + DISPENSED_MAX], None) for at in range(0, len(ordered), DISPENSED_MAX)]
+    if fate in (Fate.THERE, Fate.HELD_BACK):
+        return [UnitsHold(batch, fate is Fate.HELD_BACK) for batch in batches(ordered)]
+    return [UnitsEnd(batch, "destroyed" if fate is Fate.DESTROYED else "inactive") for batch in batches(ordered)]
+
+
+@dataclass(frozen=True, slots=True)
+class Containment:
+    """An event's claim that packages and packs are inside other packs, which the ledger must confirm."""
+
+    outer: tuple[str, ...]
+    packs: tuple[str, ...]
+    units: tuple[Handle, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class EventPlan:
+    """What to do for one event."""
+
+    orders: tuple[Order, ...] = ()
+    containment: Containment | None = None
+    note: str | None = None
+    """Why the ledger does not follow the event, or a part of it."""
+    may_repeat: bool = False
+    """Whether it is normal for us to have done this before, as with a second dose from an opened package."""
+    labels: tuple[Printed, ...] = ()
+    """The packages to dispense whose identifiers also state a lot or expiry date, which the ledger must confirm."""
+    is_on_ledger: bool = False
+    """Whether the ledger already has the event's effect, from the event that this one corrects."""
+    retracts: tuple[str, ...] = ()
+    """The hash IDs of the events, carried out earlier, that this error declaration takes back."""
+
+
+@dataclass(frozen=True, slots=True)
+class CaptureHistory:
+    """What earlier captures have done, as far as it concerns one document."""
+
+    packs: Collection[str] = ()
+    """The names of the document's SGTINs that the ledger knows as cases rather than packages."""
+    declared: Collection[str] = ()
+    """The hash IDs and eventIDs that earlier documents have declared errors."""
+    carried_out: Sequence[Event] = ()
+    """The events that were carried out earlier, and that this document declares errors."""
+
+
+# Planning
 
 
 def orders(
     events: Sequence[Event], are_known: Sequence[bool], names: PackageNames, unsaid: Unsaid
 ) -> list[tuple[Order, ...]]:
-    """For each event what it changes on the chain, which is nothing for known ones.
+    """Return the orders of each event of a document by itself; see `plan_capture`."""
+    return [plan.orders for plan in plan_capture(events, are_known, names, unsaid, CaptureHistory())]
 
-    Raises InvalidInput naming an event that does not say enough.
+
+def plan_capture(
+    events: Sequence[Event], are_known: Sequence[bool], names: PackageNames, unsaid: Unsaid, history: CaptureHistory
+) -> list[EventPlan]:
+    """Return a plan for each event, which is empty for those that were captured before.
+
+    Raises InvalidInput that names the first event that the ledger cannot follow, or that does not say enough.
     """
-    reader = _Reader(names, unsaid, _cases(events))
-    found = []
-    for number, (event, is_known) in enumerate(zip(events, are_known, strict=True), start=1):
-        try:
-            found.append(() if is_known else tuple(reader.orders(event)))
-        except InvalidInput as error:
-            raise InvalidInput(f"event {number}, {event.biz_step}: {error}") from error
+    errors = _Errors(events, history)
+    valid = {at: event for at, event in enumerate(events) if not errors.covers(event)}
+    planner = _Planner(names, unsaid, set(history.packs))
+    for event in valid.values():
+        with suppress(InvalidInput):  # The event is refused below, unless it is known.
+            planner.learn_packing(event)
+    plans = [EventPlan(note=None if at in valid else "declared an error") for at in range(len(events))]
+    new = {at: event for at, event in valid.items() if not are_known[at]}
+    for at, event in enumerate(events):
+        if event.error_declaration is not None and not are_known[at]:
+            for original in errors.take_originals(event):
+                with _naming(at, event):
+                    correction = planner.equivalent_correction(event, original, new)
+                    undo = tuple(planner.undo(original)) if correction is None else ()
+                retracts = (*plans[at].retracts, event_id(original))
+                plans[at] = replace(plans[at], orders=plans[at].orders + undo, retracts=retracts)
+                if correction is not None:
+                    plans[correction] = EventPlan(note="carried out before it was corrected", is_on_ledger=True)
+                    del new[correction]
+    for at, event in new.items():
+        with _naming(at, event):
+            plans[at] = planner.plan(event)
+    return plans
+
+
+def possible_cases(events: Iterable[Event]) -> set[str]:
+    """Return the names of the SGTINs for which only the ledger can tell whether they are packages or cases."""
+    found, made = set[str](), set[str]()
+    for event in events:
+        with suppress(InvalidInput):  # `plan_capture` reports it.
+            meaning = meaning_of(event)
+            printed = _printed(event, named_in(event) if meaning.changes_ledger else ())
+            is_made = meaning.commissions and event.error_declaration is None
+            (made if is_made else found).update(_name(one) for one in printed if one.sscc is None)
+    return found - made
+
+
+def event_label(at: int, event: Event) -> str:
+    """Return how messages refer to the event at this index of a document."""
+    return f"event {at + 1}, {event.biz_step or type(event).__name__}"
+
+
+@contextmanager
+def _naming(at: int, event: Event) -> Iterator[None]:
+    try:
+        yield
+    except InvalidInput as error:
+        raise InvalidInput(f"{event_label(at, event)}: {error}") from error
+
+
+def identifiers_of(event: Event) -> set[str]:
+    """Return the IDs by which an error declaration can refer to an event: its hash ID and any eventID."""
+    corrections = () if event.error_declaration is None else event.error_declaration.corrective_event_ids
+    return {event_id(event), *([event.event_id] if event.event_id and event.event_id not in corrections else [])}
+
+
+class _Errors:
+    """The error declarations of a document and of earlier ones."""
+
+    def __init__(self, events: Iterable[Event], history: CaptureHistory) -> None:
+        declarations = (event for event in events if event.error_declaration is not None)
+        self._declared = set(history.declared).union(*map(identifiers_of, declarations))
+        self._originals = [(identifiers_of(event), event) for event in history.carried_out]
+
+    def covers(self, event: Event) -> bool:
+        return bool(self._declared) and not self._declared.isdisjoint(identifiers_of(event))
+
+    def take_originals(self, declaration: Event) -> list[Event]:
+        """Return the events that a declaration has to undo; a second declaration of the same event gets none."""
+        wanted = identifiers_of(declaration)
+        found = [event for ids, event in self._originals if ids & wanted]
+        self._originals = [(ids, event) for ids, event in self._originals if not ids & wanted]
+        return found
+
+
+@dataclass(frozen=True)
+class _Objects:
+    """The packs and packages of one list in an event."""
+
+    names: PackageNames
+    packs: tuple[str, ...]
+    packages: tuple[Printed, ...]
+
+    @cached_property
+    def units(self) -> tuple[Handle, ...]:
+        return tuple(sorted({self.names.unit(one.gtin or "", one.serial or "") for one in self.packages}))
+
+
+@dataclass(slots=True)
+class _Planner:
+    names: PackageNames
+    unsaid: Unsaid
+    packs: set[str]
+    """The names of the SGTINs that are cases."""
+    cases: dict[str, str] = field(default_factory=dict)
+    """For each package, the first pack that the document puts it into."""
+    destinations: set[str] | None = None
+    """The GLNs of the shipments that were planned with `unsaid.to`."""
+
+    def learn_packing(self, event: Event) -> None:
+        if isinstance(event, AggregationEvent) and event.parent_id is not None:
+            (parent,) = map(_name, _printed(event, [event.parent_id]))
+            self.packs.add(parent)
+            for child in _printed(event, event.child_epcs) if meaning_of(event).packs else ():
+                self.cases.setdefault(_name(child), parent)
+
+    def plan(self, event: Event) -> EventPlan:
+        meaning = meaning_of(event)
+        if not meaning.changes_ledger:
+            return EventPlan(note="the ledger does not track this step")
+        if isinstance(event, TransformationEvent):
+            return self._transformation(event, meaning)
+        parent, listed = self._parent(event, meaning), self._objects(event, _listed(event))
+        if parent in listed.packs:
+            raise InvalidInput(f"{parent} is both the parent and one of its children")
+        found = list[Order](self._commission(event, listed) if meaning.commissions else ())
+        if meaning.packs and parent is not None:
+            found += self._pack(parent, listed)
+        whole = listed if parent is None else _Objects(self.names, (parent,), ())
+        # An unpacking event is about the children that it takes out, and not about what stays in the parent.
+        subject = listed if meaning.unpacks and (_listed(event) or _quantities(event)) else whole
+        fates = list[Order]()
+        if meaning.fate is not None:
+            fates += fate_operations(subject.units, meaning.fate)
+            fates += [ContentsOrder(pack, meaning.fate) for pack in subject.packs]
+        handover = self._hand_over(event, meaning, whole, listed)
+        # Only the holder may act on packages, and only while they are not in transit.
+        found += [*fates, *handover] if meaning.handover == "shipping" else [*handover, *fates]
+        if meaning.unpacks and parent is not None:
+            found += self._unpack(event, parent, listed)
+        recalls, note = self._classes(event, meaning)
+        if not found and meaning.commissions and listed.packs:
+            note = "a case or pallet enters the ledger when something is packed into it"
+        containment = self._containment(meaning, parent, listed)
+        labels = tuple(
+            one for one in subject.packages if meaning.fate is Fate.DISPENSED and (one.lot or one.expires_ms)
+        )
+        return EventPlan((*found, *recalls), containment, note, "partially_dispensed" in meaning.dispositions, labels)
+
+    def _objects(self, event: Event, uris: Iterable[str]) -> _Objects:
+        found = {_name(one): one for one in _printed(event, uris)}
+        packs = {name: None for name, one in found.items() if one.sscc is not None or name in self.packs}
+        return _Objects(self.names, tuple(packs), tuple(one for name, one in found.items() if name not in packs))
+
+    def _parent(self, event: Event, meaning: EventMeaning) -> str | None:
+        if not isinstance(event, AggregationEvent | TransactionEvent) or event.parent_id is None:
+            if meaning.packs:
+                raise InvalidInput("parentID is missing, so the ledger cannot tell what the children were packed into")
+            return None
+        (parent,) = _printed(event, [event.parent_id])
+        return _name(parent)
+
+    def _containment(self, meaning: EventMeaning, parent: str | None, listed: _Objects) -> Containment | None:
+        if parent is not None:
+            is_claimed = not meaning.packs and (listed.packs or listed.packages)
+            return Containment((parent,), listed.packs, listed.units) if is_claimed else None
+        is_claimed = meaning.handover is not None and not meaning.commissions and listed.packages
+        return Containment(listed.packs, (), listed.units) if is_claimed else None
+
+    # Commissioning
+
+    def _transformation(self, event: TransformationEvent, meaning: EventMeaning) -> EventPlan:
+        if any(_is_serialised(event, uri) for uri in event.input_epc_list):
+            raise InvalidInput(
+                "a TransformationEvent does not say whether its serialised inputs are used up. Decommission the inputs "
+                f"and commission the outputs with ObjectEvents. {_KEEP_ONLY}"
+            )
+        made = self._objects(event, (uri for uri in event.output_epc_list if _is_serialised(event, uri)))
+        if not made.packages:
+            return EventPlan(note="no output is a serialised package")
+        held = () if meaning.fate is None else fate_operations(made.units, meaning.fate)
+        return EventPlan((*self._commission(event, made), *held))
+
+    def _commission(self, event: Event, made: _Objects) -> Iterator[Order]:
+        """Commission packages straight into their first case, because on the ledger a package is always in a pack."""
+        stated = _master_data(event, LOT), _master_data(event, EXPIRES)
+        together: dict[tuple[str, str | None, int | None, str], list[Handle]] = defaultdict(list)
+        for one in made.packages:
+            case = self.cases.get(_name(one), self.unsaid.pack)
+            if case is None:
+                raise InvalidInput(f"no event says in which case {one.serial} is: name it with --pack")
+            together[one.gtin or "", one.lot, one.expires_ms, case].append(
+                self.names.unit(one.gtin or "", one.serial or "")
+            )
+        for (gtin, linked_lot, linked_ms, case), units in together.items():
+            lot, expires_ms = self.names.lot(gtin, _lot(stated[0], linked_lot)), _expiry(stated[1], linked_ms)
+            for batch in batches(units):
+                yield UnitsCommission(self.names.product(gtin), lot, expires_ms, self.names.pack(case), batch)
+
+    # Packing
+
+    def _pack(self, parent: str, children: _Objects) -> Iterator[Order]:
+        into = self.names.pack(parent)
+        if children.units:
+            yield Repacking(into, children.units)
+        for pack in children.packs:
+            yield PackOrder(pack, PackPut(self.names.pack(pack), into))
+
+    def _unpack(self, event: Event, parent: str, children: _Objects) -> Iterator[Order]:
+        if not _listed(event) and not _quantities(event):  # EPCIS: without children, all of them are taken out.
+            yield Unpacking(parent, None)
+        if children.units:
+            yield Unpacking(parent, children.units)
+        for pack in children.packs:
+            yield PackOrder(pack, PackPut(self.names.pack(pack), None))
+
+    # Shipping and receiving
+
+    def _hand_over(self, event: Event, meaning: EventMeaning, whole: _Objects, listed: _Objects) -> list[Order]:
+        if meaning.handover is None:
+            return []
+        if not whole.packs:
+            raise InvalidInput(
+                "only cases and pallets change hands on the ledger, and this event names none. Pack the packages first"
+            )
+        handles = {pack: self.names.pack(pack) for pack in whole.packs}
+        if meaning.handover == "void_shipping":
+            return [PackOrder(pack, PackShipVoid(handle)) for pack, handle in handles.items()]
+        if meaning.handover == "receiving":
+            count, contacts = self._counted(event, whole, listed), self.unsaid.contacts
+            return [PackOrder(pack, PackReceive(handle, count, contacts)) for pack, handle in handles.items()]
+        receiver, is_return = self._receiver(event), "returned" in meaning.dispositions
+        return [PackOrder(pack, PackShip(handle, receiver, is_return)) for pack, handle in handles.items()]
+
+    def _receiver(self, event: Event) -> AccountKey:
+        named = _destinations(event)
+        if self.unsaid.to is not None:
+            if named and self.destinations is not None and named != self.destinations:
+                raise InvalidInput(
+                    "the document ships to several destinations, and --to names only one receiver: use --partners"
+                )
+            self.destinations = named or self.destinations
+            return self.unsaid.to
+        found = {self.unsaid.partners[gln] for gln in named if gln in self.unsaid.partners}
+        if len(found) > 1:
+            raise InvalidInput("its destinations are partners with different addresses: choose one with --to")
+        if not found:
+            hint = f", or list {' or '.join(sorted(named))} in the file for --partners" if named else ""
+            raise InvalidInput(f"name the receiver's address with --to{hint}")
+        return found.pop()
+
+    def _counted(self, event: Event, whole: _Objects, listed: _Objects) -> U64:
+        """Return how many packages arrived: those that the event lists for its only pack, or else `unsaid.units`."""
+        quantities = [one.quantity for one in _quantities(event) if one.uom is None]
+        is_listed = len({*whole.packs, *listed.packs}) == 1
+        if is_listed and listed.packages:
+            return U64(len(listed.packages))
+        if is_listed and quantities and all(one is not None and 0 < one == int(one) < 2**32 for one in quantities):
+            return U64(sum(int(one or 0) for one in quantities))
+        if self.unsaid.units is None:
+            raise InvalidInput("say with --units how many packages were counted")
+        return U64(self.unsaid.units)
+
+    # Objects without serial numbers
+
+    def _classes(self, event: Event, meaning: EventMeaning) -> tuple[list[Order], str | None]:
+        """Return the recalls that an event's quantities ask for, or else a note that they are not tracked."""
+        quantities = _quantities(event)
+        if meaning.fate is None or not quantities:
+            return [], "the ledger does not track quantities without serial numbers" if quantities else None
+        prefixes, recalls = prefixes_of(event.context), list[Order]()
+        for one in quantities:
+            is_recall = meaning.fate is Fate.HELD_BACK and "recalled" in meaning.dispositions and one.quantity is None
+            lot = printed_in(expanded(one.epc_class, prefixes)) if is_recall else Printed()
+            if lot.gtin is None or lot.lot is None:
+                raise InvalidInput(
+                    f"the ledger cannot tell which packages of {one.epc_class[:100]} are meant. List their serial "
+                    f"numbers, or use 'medicine recall' for a whole lot. {_KEEP_ONLY}"
+                )
+            recalls.append(LotRecall(self.names.lot(lot.gtin, lot.lot), True))
+        return recalls, None
+
+    # Error declarations
+
+    def equivalent_correction(self, declaration: Event, original: Event, events: Mapping[int, Event]) -> int | None:
+        """Return the index of a correction that only changes what the ledger does not record, such as the time."""
+        assert declaration.error_declaration is not None
+        named, effect = declaration.error_declaration.corrective_event_ids, _effect(original)
+        if not named and declaration.error_declaration.reason == "did_not_occur":
+            return None
+        for at, event in events.items():
+            with suppress(InvalidInput):  # It is refused when its own turn comes.
+                if (not named or identifiers_of(event).intersection(named)) and _effect(event) == effect:
+                    return at
+        return None
+
+    def undo(self, original: Event) -> Iterator[Order]:
+        meaning = meaning_of(original)
+        parent, listed = self._parent(original, meaning), self._objects(original, _listed(original))
+        if remedy := _why_final(meaning, is_listed=bool(_listed(original))):
+            raise InvalidInput(f"it is declared an error, but was carried out before, and {remedy}. {_KEEP_ONLY}")
+        if meaning.handover == "shipping":
+            shipped = listed.packs if parent is None else (parent,)
+            yield from (PackOrder(pack, PackShipVoid(self.names.pack(pack))) for pack in shipped)
+        if parent is not None and _listed(original):
+            yield from self._unpack(original, parent, listed) if meaning.packs else ()
+            yield from self._pack(parent, listed) if meaning.unpacks else ()
+
+
+def _why_final(meaning: EventMeaning, is_listed: bool) -> str | None:
+    """Return why an event cannot be undone automatically and what to do instead, or None if it can."""
+    if meaning.commissions:
+        return "commissioning cannot be undone. Decommission the packages with 'medicine end --as inactive'"
+    if meaning.fate is Fate.HELD_BACK:
+        return "others may have their own reasons for the hold. Use 'medicine hold --clear' or 'medicine recall --end'"
+    if meaning.fate is not None:
+        return "the ledger cannot bring back a package that was dispensed, destroyed or decommissioned"
+    if meaning.handover in ("receiving", "void_shipping"):
+        return "you now hold the pack. Use 'medicine ship' to pass it on or, with --return, to send it back"
+    if meaning.unpacks and not is_listed:
+        return "it does not list what it unpacked. Send a packing event"
+    return None
+
+
+def _effect(event: Event) -> object:
+    """Return a value that is equal for two events that do the same on the ledger."""
+    meaning = meaning_of(event)
+    return (
+        replace(meaning, dispositions=meaning.dispositions & {"returned", "recalled"}),
+        {_name(one) for one in _printed(event, named_in(event)) if meaning.changes_ledger},
+        {_name(one) for one in _printed(event, _listed(event))},
+        _quantities(event),
+        (_master_data(event, LOT), _master_data(event, EXPIRES)),
+        _destinations(event) if meaning.handover == "shipping" else None,
+    )
+
+
+# Reading an event's fields
+
+
+def _listed(event: Event) -> Sequence[str]:
+    """Return the identifiers in an event other than its parent."""
+    if isinstance(event, AggregationEvent | AssociationEvent):
+        return event.child_epcs
+    return event.output_epc_list if isinstance(event, TransformationEvent) else event.epc_list
+
+
+def _quantities(event: Event) -> Sequence[EventQuantity]:
+    if isinstance(event, ObjectEvent | TransactionEvent):
+        return event.quantity_list
+    return event.output_quantity_list if isinstance(event, TransformationEvent) else event.child_quantity_list
+
+
+def _printed(event: Event, uris: Iterable[str]) -> list[Printed]:
+    prefixes, found = prefixes_of(event.context), []
+    for uri in uris:
+        found.append(printed_in(expanded(uri, prefixes)))
+        if known_as(found[-1]) is None:
+            raise InvalidInput(
+                f"the ledger tracks packages by SGTIN and packs by SSCC or SGTIN, and {uri[:100]} is neither"
+            )
     return found
 
 
-async def moves(ledger: LedgerClient, repacking: Repacking) -> list[UnitsMove]:
-    """From the packs where the packages are now; those that are there already stay. Raises Refused."""
-    sources: dict[ShortHandle, list[Handle]] = defaultdict(list)
-    for handle in repacking.units:
-        unit = await unit_of(ledger, handle)
-        if unit is None:
-            raise Refused(Code.E_UNKNOWN_UNIT)
-        if unit.pack != repacking.into:
-            sources[unit.pack].append(handle)
-    return [UnitsMove(source, repacking.into, batch) for source, units in sources.items() for batch in batches(units)]
+def _is_serialised(event: Event, uri: str) -> bool:
+    return known_as(printed_in(expanded(uri, prefixes_of(event.context)))) is not None
 
 
-async def is_carried_out(ledger: LedgerClient, order: Order, trader: Trader, time_ms: int) -> bool:
-    """Whether the chain shows what an order asked for, by us: for one that broke off after it was sent."""
-
-    def is_ours(pack: Pack) -> bool:
-        return pack.owner is not None and trader.key_of(pack.owner, time_ms) is not None
-
-    match order:
-        case PackOrder(operation=operation):
-            data = await ledger.current(state_keys.pack(operation.pack))
-            if data is None:
-                return False
-            pack = decode_pack(data)
-            if isinstance(operation, PackPut):
-                return pack.inside == operation.into
-            return is_ours(pack) and pack.to == (operation.to if isinstance(operation, PackShip) else None)
-        case UnitsDispense() | UnitsEnd():
-            fate = _FATES["dispensed" if isinstance(order, UnitsDispense) else order.end]
-            units = [await unit_of(ledger, handle) for handle in order.units]
-            packs = {unit.pack for unit in units if unit is not None and unit.fate == fate}
-            are_gone = all(unit is not None and unit.fate == fate for unit in units)
-            return are_gone and all([is_ours(await whole_pack(ledger, pack)) for pack in packs])
-        case _:
-            return False  # these look by themselves
+def _name(printed: Printed) -> str:
+    name = known_as(printed)
+    assert name is not None, "`_printed` has checked it"
+    return name
 
 
-@dataclass(frozen=True, slots=True)
-class _Things:
-    packs: tuple[str, ...]
-    units: tuple[Printed, ...]
-
-    @classmethod
-    def of(cls, uris: Iterable[str]) -> "_Things":
-        found = [thing(uri) for uri in uris]
-        if any(one.sscc is None and one.serial is None for one in found):
-            raise InvalidInput("the chain knows packages with serial numbers, and packs by their SSCC")
-        packs = tuple(one.sscc for one in found if one.sscc is not None)
-        return cls(packs, tuple(one for one in found if one.sscc is None))
+def _destinations(event: Event) -> set[str]:
+    prefixes = prefixes_of(event.context)
+    return {place(expanded(one.destination, prefixes)) for one in event.destination_list}
 
 
-def _cases(events: Iterable[Event]) -> dict[tuple[str | None, str | None], str]:
-    """By product and serial number, into which pack a document has new packages put."""
-    cases: dict[tuple[str | None, str | None], str] = {}
-    for event in events:
-        if isinstance(event, AggregationEvent) and event.biz_step == "packing" and event.action == "ADD":
-            (case,) = _Things.of([event.parent_id or ""]).packs or (None,)
-            for one in _Things.of(event.child_epcs).units if case else ():
-                cases.setdefault((one.gtin, one.serial), str(case))
-    return cases
+def lot_number(event: Event) -> str | None:
+    """Return the lot number in an event's master data. Raises InvalidInput if there are several."""
+    return _master_data(event, LOT)
 
 
-@dataclass(frozen=True, slots=True)
-class _Reader:
-    names: PackageNames
-    unsaid: Unsaid
-    cases: Mapping[tuple[str | None, str | None], str]
-
-    def orders(self, event: Event) -> Iterator[Order]:
-        if event.error_declaration is not None:
-            return
-        match event.biz_step:
-            case "commissioning" if isinstance(event, ObjectEvent) and event.action == "ADD":
-                yield from self._commission(event)
-            case "packing" | "unpacking" if isinstance(event, AggregationEvent) and event.action != "OBSERVE":
-                yield from self._pack(event)
-            case "shipping" | "void_shipping" | "receiving":
-                yield from self._hand_over(event)
-            case "dispensing":
-                units = self._units(_Things.of(named_in(event)).units)
-                for at in range(0, len(units), DISPENSED_MAX):
-                    yield UnitsDispense(units[at : at + DISPENSED_MAX], None)
-            case "destroying" | "decommissioning" as step:
-                for batch in batches(self._units(_Things.of(named_in(event)).units)):
-                    yield UnitsEnd(batch, _ENDS[step])
-
-    def _units(self, printed: Iterable[Printed]) -> tuple[Handle, ...]:
-        return tuple(sorted({self.names.unit(one.gtin or "", one.serial or "") for one in printed}))
-
-    def _commission(self, event: ObjectEvent) -> Iterator[Order]:
-        """Packs become known with the first package in them."""
-        together: dict[tuple[str, str], list[Printed]] = defaultdict(list)
-        for one in _Things.of(event.epc_list).units:
-            case = self.cases.get((one.gtin, one.serial), self.unsaid.pack)
-            if case is None:
-                raise InvalidInput(f"no event says in which case {one.serial} is: name it with --pack")
-            together[one.gtin or "", case].append(one)
-        for (gtin, case), units in together.items():
-            lot, expires_ms = _lot(event, gtin)
-            for batch in batches(self._units(units)):
-                yield UnitsCommission(
-                    self.names.product(gtin), self.names.lot(gtin, lot), expires_ms, self.names.pack(case), batch
-                )
-
-    def _pack(self, event: AggregationEvent) -> Iterator[Order]:
-        things, is_in = _Things.of(event.child_epcs), event.action == "ADD"
-        outer = _Things.of([event.parent_id or ""]).packs
-        if not outer:
-            raise InvalidInput("the chain knows packs by their SSCC")
-        into = self.names.pack(outer[0])
-        if units := self._units(things.units if is_in else ()):
-            yield Repacking(into, units)
-        for pack in things.packs:
-            yield PackOrder(pack, PackPut(self.names.pack(pack), into if is_in else None))
-
-    def _hand_over(self, event: Event) -> Iterator[Order]:
-        is_whole = isinstance(event, AggregationEvent) and event.parent_id is not None
-        things = _Things.of(named_in(event))
-        packs = things.packs[:1] if is_whole else things.packs
-        if not packs:
-            raise InvalidInput("cases and pallets change hands, and it names none by its SSCC")
-        for pack in packs:
-            handle = self.names.pack(pack)
-            if event.biz_step == "void_shipping":
-                yield PackOrder(pack, PackShipVoid(handle))
-            elif event.biz_step == "receiving":
-                is_counted = len(packs) == 1 and len(things.packs) == 1
-                yield PackOrder(pack, PackReceive(handle, self._counted(things, is_counted), self.unsaid.contacts))
-            else:
-                yield PackOrder(pack, PackShip(handle, self._receiver(event), event.disposition == "returned"))
-
-    def _receiver(self, event: Event) -> AccountKey:
-        if self.unsaid.to is not None:
-            return self.unsaid.to
-        named = (place(one.destination) for one in event.destination_list)
-        found = {self.unsaid.partners[gln] for gln in named if gln in self.unsaid.partners}
-        if len(found) != 1:
-            raise InvalidInput("name the receiver's address with --to")
-        return found.pop()
-
-    def _counted(self, things: _Things, is_counted: bool) -> U64:
-        """Where an event names one pack and packages, they are what was in it."""
-        units = len(things.units) if is_counted and things.units else self.unsaid.units
-        if units is None:
-            raise InvalidInput("say with --units how many packages were counted")
-        return U64(units)
+def _master_data(event: Event, name: str) -> str | None:
+    """Return a value from `ilmd`, whichever prefix the document uses for the namespace."""
+    ilmd = event.ilmd if isinstance(event, ObjectEvent | TransformationEvent) else {}
+    wanted, prefixes, found = re.compile(_MASTER_DATA + name.partition(":")[2]), prefixes_of(event.context), set[str]()
+    for key, value in ilmd.items():
+        if key == name or wanted.fullmatch(expanded(key, prefixes)):
+            text = value.get("@value", value.get("#text")) if isinstance(value, dict) else value
+            if type(text) not in (str, int):
+                raise InvalidInput(f"{name} must be a single text")
+            found.add(str(text).strip())
+    if len(found) > 1:
+        raise InvalidInput(f"ilmd has several different values for {name}")
+    return found.pop() if found else None
 
 
-def _lot(event: ObjectEvent, gtin: str) -> tuple[str, Millis]:
-    lot, expires = (str(event.ilmd.get(name, "")) for name in (LOT, EXPIRES))
-    if not lot or not expires:
-        raise InvalidInput(f"ilmd has no {EXPIRES if lot else LOT}")
-    printed = read_code(f"(01){gtin}(17){expires[2:10].replace('-', '')}(10){lot}")
-    assert printed.expires_ms is not None and printed.lot is not None
-    return printed.lot, Millis(printed.expires_ms)
+def _lot(stated: str | None, linked: str | None) -> str:
+    lot = stated or linked
+    if not lot:
+        raise InvalidInput(f"ilmd has no {LOT}")
+    if not SERIAL.fullmatch(lot):
+        raise InvalidInput(f"no barcode can carry the lot {lot[:40]!r}: a lot has 1 to 20 characters and no spaces")
+    if linked not in (None, lot):
+        raise InvalidInput(f"a package's Digital Link has the lot {linked}, but ilmd has {lot}")
+    return lot
 
 
-# The way of a package
-
-
-def known_as(printed: Printed) -> str | None:
-    """What a package or pack is called in our notes; None for what has no number of its own."""
-    if printed.sscc is not None:
-        return printed.sscc
-    return None if printed.serial is None else f"{printed.gtin} {printed.serial}"
-
-
-def named_as(uri: str) -> str | None:
-    """As `known_as`, of what an event names; None for anything but a package or pack."""
-    try:
-        return known_as(thing(uri))
-    except InvalidInput:
-        return None
-
-
-def way_of(name: str, about: Callable[[str], Iterable[Event]]) -> list[Event]:
-    """The events of a package by their time, with those of each pack for as long as it was in there."""
-    found: list[Event] = []
-    waiting, seen = [(name, _EVER[0], _EVER[1])], set[str]()
-    while waiting:
-        one, since, until = waiting.pop()
-        events = sorted((event for event in about(one) if since <= when(event) <= until), key=when)
-        found += [event for event in events if event not in found]
-        for at, event in enumerate(events):
-            pack = _pack_of(event, one)
-            if pack is not None and f"{pack} {when(event)}" not in seen:
-                seen.add(f"{pack} {when(event)}")
-                left = (when(later) for later in events[at + 1 :] if _has_left(later, one, pack))
-                waiting.append((pack, when(event), next(left, until)))
-    return sorted(found, key=when)
-
-
-def _pack_of(event: Event, name: str) -> str | None:
-    """The one that a package or pack is in by this event."""
-    if not isinstance(event, AggregationEvent) or event.action == "DELETE" or event.parent_id is None:
-        return None
-    pack = named_as(event.parent_id)
-    return None if pack == name else pack
-
-
-def _has_left(event: Event, name: str, pack: str) -> bool:
-    if isinstance(event, AggregationEvent) and event.parent_id is not None:
-        around = named_as(event.parent_id)
-        return around != name and (event.action == "DELETE" or around != pack)
-    return event.biz_step in _LAST_STEPS
+def _expiry(stated: str | None, linked_ms: int | None) -> Millis:
+    expires_ms = expiry_ms(stated) if stated else linked_ms
+    if expires_ms is None or expires_ms < 0:
+        raise InvalidInput(f"{EXPIRES} must be a date like 2029-12-31" if stated else f"ilmd has no {EXPIRES}")
+    if linked_ms not in (None, expires_ms):
+        raise InvalidInput(f"a package's Digital Link has a different expiry date from the {stated} in ilmd")
+    return Millis(expires_ms)

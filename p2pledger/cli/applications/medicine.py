@@ -1,5 +1,6 @@
 """`p2pledger medicine`: the way of packages with serial numbers, from their makers to patients."""
 
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -18,10 +19,11 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from p2pledger.client.ledger import LedgerClient
+    from p2pledger.health.medicines.stock import Fate
     from p2pledger.medicines.client import PackageCheck, PackageNames, Trader
     from p2pledger.medicines.epcis.gs1 import Printed
+    from p2pledger.medicines.order_execution import OrderExecutor
     from p2pledger.primitives.codec import Record
-    from p2pledger.primitives.ids import AccountKey
 
 CODES = click.argument("codes", nargs=-1, required=True, metavar="CODE...")
 PACK = click.argument("pack", metavar="SSCC")
@@ -88,7 +90,7 @@ def product(connection: Connection, gtin: str) -> None:
     """As a manufacturer, register a product by its GTIN as your own."""
     from p2pledger.health.medicines.contracts import ProductRegister
 
-    _as_house(connection, ProductRegister(_names(connection).product(_printed(f"(01){gtin}").gtin or "")))
+    _as_organisation(connection, ProductRegister(_names(connection).product(_printed(f"(01){gtin}").gtin or "")))
 
 
 @medicine.command("commission")
@@ -100,22 +102,25 @@ def product(connection: Connection, gtin: str) -> None:
 @with_connection
 def commission(connection: Connection, serials: Path, gtin: str, lot: str, expires: str, pack: str) -> None:
     """Put new packages on the chain: SERIALS has a serial number on each line."""
+    from dataclasses import replace
+
     from p2pledger.health.medicines.contracts import UnitsCommission
     from p2pledger.medicines.client import batches
     from p2pledger.medicines.client import commission as put
-    from p2pledger.medicines.epcis.gs1 import read_serials
+    from p2pledger.medicines.serial_lists import read_serials
     from p2pledger.node.home.home import read_text
     from p2pledger.primitives.ids import Millis
 
     naming, printed = _names(connection), _printed(f"(01){gtin}(17){expires}(10){lot}")
     assert printed.gtin is not None and printed.expires_ms is not None and printed.lot is not None
-    lines = read_serials(read_text(serials, 256 * 1024 * 1024), serials.name)
+    case = _pack_name(pack)
+    lines = read_serials(read_text(serials, 256 * 1024 * 1024), serials.name, replace(printed, sscc=case))
     made = [
         UnitsCommission(
             naming.product(printed.gtin),
             naming.lot(printed.gtin, printed.lot),
             Millis(printed.expires_ms),
-            naming.pack(_sscc(pack)),
+            naming.pack(case),
             units,
         )
         for units in batches(naming.unit(printed.gtin, line) for line in lines)
@@ -197,7 +202,7 @@ def move(connection: Connection, codes: tuple[str, ...], source: str, target: st
 
     naming = _names(connection)
     units = _units(naming, codes)
-    _as_holder(connection, source, lambda handle: UnitsMove(handle, naming.pack(_sscc(target)), units))
+    _as_holder(connection, source, lambda handle: UnitsMove(handle, naming.pack(_pack_name(target)), units))
 
 
 @medicine.command("put")
@@ -207,9 +212,13 @@ def move(connection: Connection, codes: tuple[str, ...], source: str, target: st
 def put(connection: Connection, pack: str, into: str | None) -> None:
     """Put a case onto a pallet, or take it off."""
     from p2pledger.health.medicines.contracts import PackPut
+    from p2pledger.medicines.capture import EventPlan, PackOrder
+    from p2pledger.medicines.order_execution import OrderRefused
 
-    outer = None if into is None else _names(connection).pack(_sscc(into))
-    _as_holder(connection, pack, lambda handle: PackPut(handle, outer))
+    executor, name = _executor(connection), _pack_name(pack)
+    outer = None if into is None else executor.names.pack(_pack_name(into))
+    if not executor.carry_out(EventPlan((PackOrder(name, PackPut(executor.names.pack(name), outer)),))):
+        raise OrderRefused(Code.E_STATE, f"{name} is already there")
 
 
 # Packages in hand
@@ -257,6 +266,7 @@ def _checked(connection: Connection, codes: tuple[str, ...]) -> "list[tuple[Prin
 def dispense(connection: Connection, codes: tuple[str, ...]) -> None:
     """Give packages to a patient: each once. What is wrong with one is said, and none is given out."""
     from p2pledger.health.medicines.contracts import UnitsDispense
+    from p2pledger.medicines.capture import EventPlan
 
     units = _units(_names(connection), codes)
     if len(units) < len(codes):
@@ -265,7 +275,7 @@ def dispense(connection: Connection, codes: tuple[str, ...]) -> None:
         if checked.verdict is not Code.OK:
             say(f"{printed.serial}: {checked.detail}")
             raise Refused(checked.verdict)
-    _as_holder_of_units(connection, units, UnitsDispense(units, None))
+    _executor(connection).carry_out(EventPlan((UnitsDispense(units, None),)))
 
 
 @medicine.command("end")
@@ -274,10 +284,9 @@ def dispense(connection: Connection, codes: tuple[str, ...]) -> None:
 @with_connection
 def end(connection: Connection, codes: tuple[str, ...], how: Any) -> None:
     """Say that packages were destroyed, or that their serial numbers are void."""
-    from p2pledger.health.medicines.contracts import UnitsEnd
+    from p2pledger.health.medicines.stock import Fate
 
-    units = _units(_names(connection), codes)
-    _as_holder_of_units(connection, units, UnitsEnd(units, how))
+    _set_fate(connection, codes, Fate.DESTROYED if how == "destroyed" else Fate.INACTIVE)
 
 
 @medicine.command("hold")
@@ -286,10 +295,9 @@ def end(connection: Connection, codes: tuple[str, ...], how: Any) -> None:
 @with_connection
 def hold(connection: Connection, codes: tuple[str, ...], clear: bool) -> None:
     """Hold packages back, as their holder, their maker or an agency; or clear them."""
-    from p2pledger.health.medicines.contracts import UnitsHold
+    from p2pledger.health.medicines.stock import Fate
 
-    units = _units(_names(connection), codes)
-    _as_holder_of_units(connection, units, UnitsHold(units, not clear), or_house=True)
+    _set_fate(connection, codes, Fate.THERE if clear else Fate.HELD_BACK)
 
 
 @medicine.command("suspect")
@@ -305,7 +313,7 @@ def suspect(connection: Connection, code: str) -> None:
     now_ms = own.time_ms(trader.wallet.account)
     if own.ask(trader.wallet.account, lambda ledger: is_with_us(ledger, unit, trader, now_ms)):
         raise InvalidInput("for the chain this package is yours, or on its way to you: use 'medicine hold' if in doubt")
-    _as_house(connection, UnitSuspect(unit))
+    _as_organisation(connection, UnitSuspect(unit))
 
 
 # Recalls
@@ -320,7 +328,7 @@ def recall(connection: Connection, gtin: str, lot: str, ends: bool) -> None:
     """As its maker or an agency, call back a lot: nobody can ship or dispense any of it from now on."""
     from p2pledger.health.medicines.contracts import LotRecall
 
-    _as_house(connection, LotRecall(_lot(connection, gtin, lot), not ends))
+    _as_organisation(connection, LotRecall(_lot(connection, gtin, lot), not ends))
     if not ends:
         say(f"who has it: p2pledger medicine holders --gtin {gtin} --lot {lot}")
 
@@ -353,11 +361,13 @@ def _printed(text: str) -> "Printed":
     return read_code(text)
 
 
-def _sscc(text: str) -> str:
-    """The number of a case or pallet, by itself or as scanned."""
-    found = _printed(f"(00){text}" if text.isdigit() and len(text) == 18 else text).sscc
+def _pack_name(text: str) -> str:
+    """Return the name of a package or pack from its scanned code, or from the 18 digits of an SSCC."""
+    from p2pledger.medicines.history import known_as
+
+    found = known_as(_printed(f"(00){text}" if text.isdigit() and len(text) == 18 else text))
     if found is None:
-        raise InvalidInput(f"{text!r} is no number of a case or pallet (00)")
+        raise InvalidInput(f"{text!r} has neither an SSCC (00) nor a serial number (21): scan the label again")
     return found
 
 
@@ -390,7 +400,7 @@ def _own_node(connection: Connection) -> Connection:
     return replace(connection, genesis_file=None, node_texts=())
 
 
-def _as_house(connection: Connection, operation: "Record") -> None:
+def _as_organisation(connection: Connection, operation: "Record") -> None:
     connection.ask(connection.organisation().account, lambda ledger: ledger.submit(operation))
 
 
@@ -403,7 +413,7 @@ def _as_holder(
     """By the key that holds the pack, or to which it was sent."""
     from p2pledger.medicines.client import whole_pack
 
-    handle, trader = _names(connection).pack(_sscc(pack)), _trader(connection)
+    handle, trader = _names(connection).pack(_pack_name(pack)), _trader(connection)
     own = _own_node(connection)
     now_ms = own.time_ms(trader.wallet.account)
     found = own.ask(trader.wallet.account, lambda ledger: whole_pack(ledger, handle))
@@ -414,27 +424,26 @@ def _as_holder(
     connection.ask(key, lambda ledger: ledger.submit(operation(handle)))
 
 
-def _as_holder_of_units(
-    connection: Connection, units: tuple[bytes, ...], operation: "Record", or_house: bool = False
-) -> None:
-    """By the key that holds the first unit, or in the house's own name; the chain judges the rest."""
-    from p2pledger.health.medicines.stock import Fate
-    from p2pledger.medicines.client import unit_of, whole_pack
+def _executor(connection: Connection) -> "OrderExecutor":
+    from p2pledger.medicines.order_execution import OrderExecutor
 
     trader, own = _trader(connection), _own_node(connection)
-    now_ms = own.time_ms(trader.wallet.account)
+    return OrderExecutor(
+        _names(connection), trader, own.ask, connection.ask, partial(own.time_ms, trader.wallet.account)
+    )
 
-    async def holder(ledger: "LedgerClient") -> "AccountKey | None":
-        unit = await unit_of(ledger, units[0])
-        if unit is not None and unit.fate > Fate.HELD_BACK:  # says more than that somebody else had it
-            raise Refused(Code.E_UNIT_GONE)
-        return None if unit is None else (await whole_pack(ledger, unit.pack)).owner
 
-    owner = own.ask(trader.wallet.account, holder)
-    key = None if owner is None else trader.key_of(owner, now_ms)
-    if key is None and owner is not None and not or_house:
-        raise Refused(Code.E_NOT_OWNER)
-    connection.ask(key or trader.wallet.account, lambda ledger: ledger.submit(operation))
+def _set_fate(connection: Connection, codes: tuple[str, ...], fate: "Fate") -> None:
+    """Give a fate to the packages with these codes, and to all packages inside the packs with these codes."""
+    from p2pledger.medicines.capture import ContentsOrder, EventPlan, fate_operations
+    from p2pledger.medicines.order_execution import OrderRefused
+
+    executor, named = _executor(connection), {_pack_name(code): code for code in codes}
+    packs = {name for name in named if name.isdigit()} | executor.packs_among(named)
+    units = _units(executor.names, tuple(code for name, code in named.items() if name not in packs))
+    orders = (*fate_operations(units, fate), *(ContentsOrder(pack, fate) for pack in sorted(packs)))
+    if not executor.carry_out(EventPlan(orders)):
+        raise OrderRefused(Code.E_UNIT_GONE, "no packages are left inside")
 
 
 from p2pledger.cli.applications import medicine_documents as _documents  # noqa: E402, F401  (more commands)

@@ -71,8 +71,8 @@ def plan(connection: Connection, unsaid: "Unsaid", events: "Sequence[Event]", gi
     import re
     from dataclasses import replace
 
-    from p2pledger.cli.applications.medicine import _sscc
-    from p2pledger.cli.applications.medicine_documents import capturing
+    from p2pledger.cli.applications.medicine import _pack_name
+    from p2pledger.cli.applications.medicine_documents import capture_job
     from p2pledger.primitives.ids import AccountKey
 
     forms = {"to": "[0-9a-fA-F]{64}", "pack": "[0-9]{18}", "units": "[1-9][0-9]{0,8}", "keepOnly": "true|false"}
@@ -82,10 +82,12 @@ def plan(connection: Connection, unsaid: "Unsaid", events: "Sequence[Event]", gi
     said = replace(
         unsaid,
         to=AccountKey(bytes.fromhex(given["to"])) if "to" in given else None,
-        pack=_sscc(given["pack"]) if "pack" in given else None,
+        pack=_pack_name(given["pack"]) if "pack" in given else None,
         units=int(given["units"]) if "units" in given else None,
     )
-    return capturing(connection, events, None if given.get("keepOnly") == "true" else said)
+    job = capture_job(connection, events, None if given.get("keepOnly") == "true" else said)
+    job.plan()  # Refuse the document now if we can. `run` plans again, after the jobs that are ahead of this one.
+    return job.run()
 
 
 def _token(file: Path) -> bytes:

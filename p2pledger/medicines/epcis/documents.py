@@ -5,15 +5,18 @@ Of JSON-LD this knows prefixes. It fetches no context: what the standard's own s
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass
 from typing import Any
 
 import msgspec
 
-from p2pledger.medicines.epcis.events import FORMS, Event, when
+from p2pledger.medicines.epcis.context import read_context, without_standard_terms
+from p2pledger.medicines.epcis.events import FORMS, Event, ObjectEvent, TransformationEvent, when
 from p2pledger.medicines.epcis.vocabulary import DISPOSITIONS, ERRORS, PARTIES, STEPS, TRANSACTIONS, Vocabulary
 from p2pledger.primitives.codec import prepared
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import read_json
+from p2pledger.primitives.text import text_of
 
 BYTES_MAX = 64 * 1024 * 1024
 """A pallet with ten thousand packages has one."""
@@ -34,26 +37,83 @@ _EXTENDED = ("readPoint", "bizLocation", "errorDeclaration")
 """Besides the event itself, these may have a company's own fields."""
 _OWN = ":"
 _SHOWN_MAX = 60
+_NAMES_SHOWN_MAX = 10
+_PATHS = {
+    "EPCISDocument": ("epcisBody", "eventList"),
+    "EPCISQueryDocument": ("epcisBody", "queryResults", "resultsBody", "eventList"),
+}
+_ENVELOPE = {"@context", "id", "type", "schemaVersion", "creationDate", "queryName", "subscriptionID"}
+"""The members that describe the document itself and say nothing about goods or partners."""
+
+
+@dataclass(frozen=True, slots=True)
+class EpcisDocument:
+    """The events of a document, and the names of its other parts."""
+
+    events: tuple[Event, ...]
+    unread: tuple[str, ...] = ()
+    """The parts outside the events, such as the header and master data. They are not stored, so tell the user."""
+
+    @property
+    def warnings(self) -> list[str]:
+        """What the sender should know although the document is valid."""
+        names = ", ".join(name[:_SHOWN_MAX] for name in self.unread[:_NAMES_SHOWN_MAX])
+        names += " and more" if len(self.unread) > _NAMES_SHOWN_MAX else ""
+        unread = [f"only events are read and stored, so these parts are not: {names}"] if self.unread else []
+        return unread if self.events else [*unread, "the document has no events"]
 
 
 def read_document(data: bytes) -> tuple[Event, ...]:
-    """The events of an EPCISDocument, a query's answer, or one event by itself; raises InvalidInput."""
-    if len(data) > BYTES_MAX:
-        raise InvalidInput(f"the document has {len(data)} bytes; the limit is {BYTES_MAX}")
-    try:
-        document = read_json(data.decode("utf-8-sig"), "an EPCIS document")
-    except UnicodeDecodeError as error:
-        raise InvalidInput(f"the document is not UTF-8: {error.reason} at byte {error.start}") from error
+    """Return the events of an EPCISDocument, an EPCISQueryDocument or a single event. Raises InvalidInput."""
+    return parse_json(data).events
+
+
+def parse_json(data: bytes) -> EpcisDocument:
+    """Read a JSON-LD document that came from outside. Raises InvalidInput."""
+    demand_size(data)
+    document = read_json(text_of(data, "the document", BYTES_MAX), "an EPCIS document")
     if not isinstance(document, dict):
-        raise InvalidInput("an EPCIS document is an object")
+        raise InvalidInput("an EPCIS document is an object in JSON, but this is not one")
     demand_shallow(document)
     if not document.get("@context"):
-        raise InvalidInput(f"@context is missing: without {CONTEXT} the words have no meaning")
-    prefixes = _prefixes(document["@context"])
-    return tuple(
-        event_of({**fields, "@context": prefixes | _prefixes(fields.get("@context", []))}, number)
-        for number, fields in enumerate(_listed(document), start=1)
-    )
+        raise InvalidInput(f"@context is missing: an EPCIS document must name the context {CONTEXT}")
+    shared, events, unread = without_standard_terms(read_context(document["@context"])), [], list[str]()
+    for number, fields in enumerate(_listed(document, unread), start=1):
+        own = without_standard_terms(read_context(fields["@context"], shared)) if "@context" in fields else shared
+        events.append(checked_event({**fields, "@context": own}, number))
+    return EpcisDocument(tuple(events), tuple(unread))
+
+
+def read_stored(data: bytes) -> Event:
+    """Return the event of a document that `write_stored` wrote, without the checks that later releases added."""
+    document = msgspec.json.decode(data)
+    (fields,) = document["epcisBody"]["eventList"]
+    return event_of({**fields, "@context": read_context(document["@context"])})
+
+
+def write_stored(event: Event) -> bytes:
+    """Return an event as a compact document of its own."""
+    return msgspec.json.encode(_document([event], event.event_time, None))
+
+
+def demand_writable(event: Event) -> None:
+    """Raise InvalidInput if an event is nested too deeply to be read back from a document or a query result."""
+    demand_shallow(_document([event], event.event_time, "SimpleEventQuery"))
+
+
+def demand_size(data: bytes) -> None:
+    """Raise InvalidInput if a document is too large."""
+    if len(data) > BYTES_MAX:
+        raise InvalidInput(f"the document has {len(data)} bytes; the limit is {BYTES_MAX}")
+
+
+def checked_event(fields: Mapping[str, Any], number: int) -> Event:
+    """Build an event like `event_of`, and apply the rules for new input that stored events need not meet."""
+    event = event_of(fields, number)
+    for name in event.ilmd if isinstance(event, ObjectEvent | TransformationEvent) else ():
+        if ":" not in name:
+            raise InvalidInput(f"event {number}, ilmd: {name[:_SHOWN_MAX]!r} needs a namespace, as in cbvmda:lotNumber")
+    return event
 
 
 def write_document(events: Iterable[Event], created: str) -> bytes:
@@ -67,8 +127,12 @@ def write_answer(events: Iterable[Event], created: str, query: str = "SimpleEven
 
 
 def _written(events: Iterable[Event], created: str, query: str | None) -> bytes:
-    """Where two events have one prefix for two things, they say so."""
-    shared: dict[str, str] = {}
+    return msgspec.json.format(msgspec.json.encode(_document(events, created, query)), indent=2) + b"\n"
+
+
+def _document(events: Iterable[Event], created: str, query: str | None) -> dict[str, Any]:
+    """Build a document. An event that uses a prefix differently from an earlier one gets its own context."""
+    shared: dict[str, Any] = {}
     listed = []
     for event in events:
         fields = fields_of(event)
@@ -77,14 +141,13 @@ def _written(events: Iterable[Event], created: str, query: str | None) -> bytes:
         others = {prefix: meaning for prefix, meaning in event.context.items() if shared[prefix] != meaning}
         listed.append({**fields, "@context": others} if others else fields)
     body = {"eventList": listed}
-    document = {
+    return {
         "@context": [CONTEXT, *({prefix: meaning} for prefix, meaning in shared.items())],
         "type": "EPCISDocument" if query is None else "EPCISQueryDocument",
         "schemaVersion": "2.0",
         "creationDate": created,
         "epcisBody": body if query is None else {"queryResults": {"queryName": query, "resultsBody": body}},
     }
-    return msgspec.json.format(msgspec.json.encode(document), indent=2) + b"\n"
 
 
 def event_of(fields: Mapping[str, Any], number: int = 1) -> Event:
@@ -126,34 +189,27 @@ def _inside(value: Any) -> Iterable[Any]:
     return value if isinstance(value, list) else ()
 
 
-def _listed(document: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
-    """The fields of each event, wherever they stand."""
-    kind, body = document.get("type"), document.get("epcisBody")
-    if kind not in ("EPCISDocument", "EPCISQueryDocument"):
+def _listed(document: Mapping[str, Any], unread: list[str]) -> Iterator[Mapping[str, Any]]:
+    """Yield the fields of each event, and add the names of the document's other parts to `unread`."""
+    path = _PATHS.get(str(document.get("type")))
+    if path is None:
         yield document
         return
-    if kind == "EPCISQueryDocument" and isinstance(body, dict):
-        results = body.get("queryResults")
-        body = results.get("resultsBody") if isinstance(results, dict) else None
-    events = body.get("eventList") if isinstance(body, dict) else None
+    events: Any = document
+    for step in path:
+        members = events if isinstance(events, dict) else {}
+        if step != "eventList" and "eventList" in members:
+            raise InvalidInput(f"eventList is in the wrong place: it belongs in {'.'.join(path[:-1])}")
+        unread += [name for name in members if name != step and name not in _ENVELOPE]
+        events = members.get(step)
     if not isinstance(events, list):
         raise InvalidInput("epcisBody has no eventList")
     if len(events) > EVENTS_MAX:
         raise InvalidInput(f"the document has {len(events)} events; the limit is {EVENTS_MAX}")
     for number, event in enumerate(events, start=1):
         if not isinstance(event, dict):
-            raise InvalidInput(f"event {number} is no object")
+            raise InvalidInput(f"event {number} is not an object")
         yield event
-
-
-def _prefixes(context: Any) -> dict[str, str]:
-    found: dict[str, str] = {}
-    for part in context if isinstance(context, list) else [context]:
-        if isinstance(part, dict) and all(isinstance(meaning, str) for meaning in part.values()):
-            found |= part
-        elif not isinstance(part, str):
-            raise InvalidInput("@context may have addresses, and prefixes with the URI that each stands for")
-    return found
 
 
 def _in_words(vocabulary: Vocabulary | None, value: Any) -> Any:

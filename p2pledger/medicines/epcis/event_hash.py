@@ -17,6 +17,7 @@ from typing import Any, NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
+from p2pledger.medicines.epcis.context import prefixes_of
 from p2pledger.medicines.epcis.documents import fields_of
 from p2pledger.medicines.epcis.events import Event
 from p2pledger.medicines.epcis.identifiers import canonical
@@ -101,8 +102,8 @@ def with_ids(events: Sequence[Event]) -> list[Event]:
 
 def pre_hash(event: Event) -> str:
     """Everything that an event says, in one line."""
-    fields = fields_of(event)
-    said = [one for name, value in fields.items() if name not in _LEFT_OUT for one in _said(name, value, event.context)]
+    fields, prefixes = fields_of(event), prefixes_of(event.context)
+    said = [one for name, value in fields.items() if name not in _LEFT_OUT for one in _said(name, value, prefixes)]
     text, left = _in_order(said, _FIELDS)
     return f"eventType={fields['type']}{text}{_sorted(left)}"
 

@@ -6,7 +6,7 @@ both come out again unchanged.
 
 from collections.abc import Iterable, Mapping
 from datetime import datetime
-from typing import Annotated, Any, Literal, TypeAlias
+from typing import Annotated, Any, Literal, TypeAlias, get_args
 
 from msgspec import Meta, Struct, field
 
@@ -103,7 +103,7 @@ class ErrorDeclaration(_Extended, frozen=True, kw_only=True):
 
 
 class _Event(_Extended, frozen=True, kw_only=True, tag_field="type"):
-    context: Mapping[str, str] = field(name="@context", default_factory=dict)
+    context: Mapping[str, Any] = field(name="@context", default_factory=dict)
     """What the prefixes in it stand for."""
     event_id: Uri | None = field(name="eventID", default=None)
     event_time: Time
@@ -191,6 +191,23 @@ class TransformationEvent(_Event, frozen=True, kw_only=True, tag=True):
 
 
 Event: TypeAlias = ObjectEvent | AggregationEvent | AssociationEvent | TransactionEvent | TransformationEvent
+
+
+FIELD_NAMES = frozenset(
+    name
+    for kind in (
+        *get_args(Event),
+        EventPlace,
+        EventQuantity,
+        EventPaper,
+        EventSource,
+        EventDestination,
+        ErrorDeclaration,
+    )
+    for name in (*kind.__struct_encode_fields__, "epcisBody", "eventList")
+    if name.isalpha()
+) | {kind.__name__ for kind in get_args(Event)}
+"""The standard's names for event types and their fields."""
 
 
 def when(event: Event) -> datetime:

@@ -4,6 +4,7 @@ biip knows GS1's application identifiers; this says what is wrong in words for t
 """
 
 import re
+from calendar import monthrange
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING
@@ -61,21 +62,21 @@ def read_code(text: str) -> Printed:
     )
 
 
-def read_serials(text: str, source: str) -> list[str]:
-    """One on each line; raises InvalidInput naming the line whose number no package could show, or is there twice."""
-    found: dict[str, int] = {}
-    for number, line in enumerate(text.splitlines(), start=1):
-        serial = line.strip()
-        if not serial:
-            continue
-        if not SERIAL.fullmatch(serial):
-            raise InvalidInput(f"{source}, line {number}: a serial number has 1 to 20 letters, digits and signs")
-        if serial in found:
-            raise InvalidInput(f"{source}, line {number}: the same serial number as in line {found[serial]}")
-        found[serial] = number
-    if not found:
-        raise InvalidInput(f"{source} has no serial number")
-    return list(found)
+def expiry_ms(date: str) -> int | None:
+    """Return the end of an expiry date written as YYMMDD or YYYY-MM-DD, or None if it is not a valid date.
+
+    Day 00 means the end of the month. A time or time zone after the date is allowed, as barcodes carry neither.
+    """
+    found = re.fullmatch(r"([0-9]{4})-([0-9]{2})-([0-9]{2})(?:[TZ+-][0-9:.Z+-]*)?|([0-9]{2})([0-9]{2})([0-9]{2})", date)
+    if found is None:
+        return None
+    year, month, day = (int(part) for part in found.groups() if part is not None)
+    year += 0 if found[1] else 2000
+    try:
+        last_day = datetime(year, month, day or monthrange(year, month)[1], tzinfo=UTC)
+        return int((last_day + timedelta(days=1)).timestamp() * 1000)
+    except (ValueError, OverflowError):
+        return None
 
 
 def _elements(typed: str) -> "list[GS1ElementString]":

@@ -7,10 +7,12 @@ are both https://id.gs1.org/01/10614141073464/21/2017, the *canonical link*.
 
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import lru_cache
 from typing import NamedTuple
+from urllib.parse import unquote
 
-from p2pledger.medicines.epcis.gs1 import Printed, read_code
+from p2pledger.medicines.epcis.gs1 import Printed, expiry_ms, read_code
 from p2pledger.primitives.errors import InvalidInput
 
 CANONICAL = "https://id.gs1.org"
@@ -48,6 +50,10 @@ _NAMES = {"giai": "8004", "ginc": "401"}
 
 _URN = re.compile(r"urn:epc:(?:id|class|idpat):([a-z]+):([0-9]{6,12})\.(\S*)")
 _LINK = re.compile(r"https?://[^/?#]+(/[^?#]*)(?:[?#].*)?", re.DOTALL)
+_PLAIN_SGTIN = re.compile(rf"{re.escape(CANONICAL)}/01/([0-9]{{14}})/21/([0-9A-Za-z][0-9A-Za-z_-]{{0,19}})")
+"""The usual identifier of a package, which is read without the much slower general parser."""
+_LOT_IN_LINK = re.compile(r"/[0-9]{8,14}(?:/(?:22|cpv)/[^/?#]+)?/(?:10|lot)/([^/?#]+)")
+_EXPIRY_IN_LINK = re.compile(r"[?&](?:17|exp)=([0-9]{6})(?![^&#])")
 _SHORT_NAMES = {
     "gtin": "01", "itip": "8006", "cpid": "8010", "gln": "414", "party": "417", "gsrnp": "8017", "gsrn": "8018",
     "gcn": "255", "sscc": "00", "gdti": "253", "ginc": "401", "gsin": "402", "grai": "8003", "giai": "8004",
@@ -73,6 +79,7 @@ _FINEST = {"01": ("21", "235", "10"), "8006": ("21", "10"), "414": ("254",), "80
 """What may stand behind a key; the first that is there tells most, and the others are left out."""
 
 
+@lru_cache(131_072)
 def canonical(uri: str) -> str:
     """The canonical link of what has a GS1 key; anything else as it is."""
     if found := _URN.fullmatch(uri):
@@ -88,7 +95,31 @@ def canonical(uri: str) -> str:
 @lru_cache(32_768)
 def thing(uri: str) -> Printed:
     """Product, serial and lot, or a pack's number; raises InvalidInput for anything else, or a wrong check digit."""
-    return read_code(canonical(uri))
+    link = canonical(uri)
+    plain = _PLAIN_SGTIN.fullmatch(link)
+    if plain and check_digit(plain[1][:-1]) == plain[1][-1]:
+        return Printed(plain[1], plain[2])
+    return read_code(link)
+
+
+def printed_in(uri: str) -> Printed:
+    """Return what an identifier says about a package, lot or pack, or an empty Printed if it names something else.
+
+    Unlike `thing`, this includes the lot and expiry date that a Digital Link may have beside the serial number. Raises
+    InvalidInput for a malformed GTIN or SSCC.
+    """
+    link = canonical(uri)
+    if not link.startswith((f"{CANONICAL}/01/", f"{CANONICAL}/00/")):
+        return Printed()
+    try:
+        printed = thing(link)
+    except InvalidInput as error:
+        reason = error if "check digit" in str(error) else "it is not a valid SGTIN or SSCC"
+        raise InvalidInput(f"{uri[:100]}: {reason}") from error
+    if uri == link or not uri.startswith("http"):
+        return printed
+    lot, expiry = _LOT_IN_LINK.search(uri), _EXPIRY_IN_LINK.search(uri)
+    return replace(printed, lot=unquote(lot[1]) if lot else None, expires_ms=expiry_ms(expiry[1]) if expiry else None)
 
 
 def place(uri: str) -> str:

@@ -13,7 +13,7 @@ from datetime import datetime
 from functools import partial
 from typing import Any, TypeAlias
 
-from p2pledger.medicines.epcis.identifiers import CANONICAL, canonical
+from p2pledger.medicines.epcis.identifiers import CANONICAL, canonical, check_digit
 from p2pledger.medicines.epcis.vocabulary import DISPOSITIONS, ERRORS, PARTIES, STEPS, TRANSACTIONS
 from p2pledger.primitives.errors import InvalidInput
 
@@ -64,6 +64,9 @@ _TIMES = {
 }
 _COMPARISONS = {"GE": operator.ge, "LT": operator.lt}
 _SHAPING = ("orderBy", "orderDirection", "eventCountLimit", "maxEventCount")
+_ONE_OBJECT = re.compile(
+    rf"{re.escape(CANONICAL)}/(?=00/[0-9]{{18}}$|01/[0-9]{{14}}/)..?/([0-9]+)(?:/21/([0-9A-Za-z_-]{{1,20}}))?"
+)
 _COMPANY = re.compile(r"urn:epc:idpat:(sgtin|sscc):(?:([0-9]{6,12})|\*)(?:\.\*)+")
 
 
@@ -78,6 +81,9 @@ class EventQuery:
     """Only so many are wanted."""
     count_max: int | None
     """More are an error."""
+
+    mentioning: frozenset[str] | None = None
+    """If set, a matching event mentions one of these SSCCs or "GTIN serial" names, so others need not be parsed."""
 
     def matches(self, event: Fields) -> bool:
         return all(test(event) for test in self.tests)
@@ -97,7 +103,15 @@ def read_query(parameters: QueryParameters) -> EventQuery:
     order_by = _choice("orderBy", given.get("orderBy", ["recordTime"]), ("eventTime", "recordTime"))
     direction = _choice("orderDirection", given.get("orderDirection", ["DESC"]), ("ASC", "DESC"))
     tests = tuple(_test(name, values) for name, values in given.items() if name not in _SHAPING)
-    return EventQuery(tests, order_by, "orderBy" in given and direction == "DESC", first, count_max)
+    return EventQuery(tests, order_by, "orderBy" in given and direction == "DESC", first, count_max, _mentioning(given))
+
+
+def _mentioning(parameters: QueryParameters) -> frozenset[str] | None:
+    for name in ("MATCH_epc", "MATCH_anyEPC", "MATCH_parentID"):
+        found = [_ONE_OBJECT.fullmatch(canonical(value)) for value in parameters.get(name, ())]
+        if found and all(one and check_digit(one[1][:-1]) == one[1][-1] for one in found):
+            return frozenset(" ".join(filter(None, one.groups())) for one in found if one)
+    return None
 
 
 def count_in(parameters: QueryParameters, name: str) -> int | None:

@@ -12,13 +12,27 @@ from dataclasses import dataclass, field
 from typing import Any
 from xml.parsers import expat
 
-from p2pledger.medicines.epcis.documents import BYTES_MAX, DEPTH_MAX, EVENTS_MAX, event_of, fields_of, read_document
+from p2pledger.medicines.epcis.context import prefixes_of
+from p2pledger.medicines.epcis.documents import (
+    DEPTH_MAX,
+    EVENTS_MAX,
+    EpcisDocument,
+    checked_event,
+    demand_size,
+    fields_of,
+    parse_json,
+)
 from p2pledger.medicines.epcis.events import Event
 from p2pledger.medicines.epcis.vocabulary import DISPOSITIONS, ERRORS, PARTIES, STEPS, TRANSACTIONS
 from p2pledger.primitives.errors import InvalidInput
 
 EPCIS = "urn:epcglobal:epcis:xsd:1"
-_ROOTS = {f"{EPCIS} EPCISDocument", "urn:epcglobal:epcis-query:xsd:1 EPCISQueryDocument"}
+_NAMESPACES = {f"urn:epcglobal:{schema}:xsd:{version}" for schema in ("epcis", "epcis-query") for version in (1, 2)}
+"""The schema puts only the root in one of these, but many programs make it the default namespace."""
+_SCHEMA_INSTANCE = "http://www.w3.org/2001/XMLSchema-instance "
+_ENVELOPE = {"EPCISBody", "QueryResults", "resultsBody"}
+_SENSOR_PARTS = {"sensorMetadata", "sensorReport"}
+_SENSOR_NUMBERS = {"value", "minValue", "maxValue", "meanValue", "sDev", "percRank", "percValue"}
 _WRAPPERS = {"extension", "baseExtension"}
 _STANDARD = {
     "cbvmda": "urn:epcglobal:cbv:mda",
@@ -51,75 +65,105 @@ _EMPTY = {"ObjectEvent": "epcList", "AggregationEvent": "childEPCs", "Transactio
 @dataclass(slots=True)
 class _Node:
     name: str
-    """Behind its namespace and a space, where it has one."""
+    """The local name, preceded by the namespace and a space unless the element is one of the standard's."""
     attributes: Mapping[str, str]
+    line: int = 0
     inside: "list[_Node]" = field(default_factory=list)
     text: str = ""
 
+    @property
+    def local_name(self) -> str:
+        return self.name.rpartition(" ")[2]
 
-# In
+    def error(self, problem: str) -> InvalidInput:
+        return InvalidInput(f"line {self.line}: {self.local_name[:60]} {problem}")
+
+
+# Reading
 
 
 def read_json_or_xml(data: bytes) -> tuple[Event, ...]:
-    """The events of a document of either kind; raises InvalidInput."""
-    return read_xml(data) if data.lstrip(b"\xef\xbb\xbf \t\r\n").startswith(b"<") else read_document(data)
+    """Return the events of a JSON-LD or XML document. Raises InvalidInput."""
+    return parse_json_or_xml(data).events
+
+
+def parse_json_or_xml(data: bytes) -> EpcisDocument:
+    """Read a JSON-LD or XML document. Raises InvalidInput."""
+    is_xml = data.lstrip(b"\xef\xbb\xbf\xff\xfe\0 \t\r\n").startswith(b"<")  # in UTF-8 or UTF-16
+    return _parse_xml(data) if is_xml else parse_json(data)
 
 
 def read_xml(data: bytes) -> tuple[Event, ...]:
-    """The events of a document or of a query's answer; raises InvalidInput."""
-    if len(data) > BYTES_MAX:
-        raise InvalidInput(f"the document has {len(data)} bytes; the limit is {BYTES_MAX}")
+    """Return the events of an EPCISDocument or EPCISQueryDocument in XML. Raises InvalidInput."""
+    return _parse_xml(data).events
+
+
+def _parse_xml(data: bytes) -> EpcisDocument:
+    demand_size(data)
     reader = _Reader()
     root = reader.read(data)
-    if root.name not in _ROOTS:
-        raise InvalidInput("this is no document of EPCIS 1.2: of later versions send JSON")
-    events = [event for found in _all(root, "EventList") for event in _unwrapped(found)]
+    if root.name not in ("EPCISDocument", "EPCISQueryDocument"):
+        raise InvalidInput(
+            f"this is not an EPCIS document: its root must be EPCISDocument or EPCISQueryDocument in the namespace "
+            f"{EPCIS} (or of version 2, or of queries), but is {root.name[:120]!r}"
+        )
+    if not any(one.name == "EPCISBody" for one in root.inside):
+        raise root.error("has no EPCISBody; the standard's elements must be in no namespace or in that of EPCIS")
+    names, unread = _Prefixes(reader.prefixes), list[str]()
+    events = list(_events(root, unread))
     if len(events) > EVENTS_MAX:
         raise InvalidInput(f"the document has {len(events)} events; the limit is {EVENTS_MAX}")
-    names = _Prefixes(reader.prefixes)
     listed = [{**_fields(event, names), "type": event.name} for event in events]
-    return tuple(event_of({**one, "@context": names.context}, number) for number, one in enumerate(listed, start=1))
+    read = (checked_event({**one, "@context": names.context}, number) for number, one in enumerate(listed, start=1))
+    unread += (name for event in events for name in _unread_attributes(event))
+    return EpcisDocument(tuple(read), tuple(dict.fromkeys(unread)))
 
 
 class _Reader:
+    """A parser that turns XML into a tree of `_Node`s."""
+
     def __init__(self) -> None:
         self.prefixes: dict[str, str] = {}
-        """What the document calls each namespace."""
+        """The document's prefix for each namespace."""
         self._top = _Node("", {})
-        self._around = [self._top]
+        self._around: list[tuple[_Node, list[str]]] = [(self._top, [])]
+        """The open elements, each with the pieces of its text."""
+        self._parser = expat.ParserCreate(namespace_separator=" ")
 
     def read(self, data: bytes) -> _Node:
-        parser = expat.ParserCreate(namespace_separator=" ")
+        parser = self._parser
         parser.buffer_text = True
         parser.StartElementHandler, parser.EndElementHandler = self._start, self._end
         parser.CharacterDataHandler, parser.StartNamespaceDeclHandler = self._characters, self._prefix
-        parser.StartDoctypeDeclHandler = self._grammar
+        parser.StartDoctypeDeclHandler = self._doctype
         try:
             parser.Parse(data, True)
         except expat.ExpatError as error:
-            raise InvalidInput(f"no XML in line {error.lineno}: {expat.ErrorString(error.code)}") from error
+            raise InvalidInput(f"invalid XML in line {error.lineno}: {expat.ErrorString(error.code)}") from error
         except (LookupError, ValueError) as error:
-            raise InvalidInput(f"no XML: {error}") from error
+            raise InvalidInput(f"invalid XML: {error}") from error
         return self._top.inside[0]
 
     def _start(self, name: str, attributes: Mapping[str, str]) -> None:
-        node = _Node(name, attributes)
         if len(self._around) > DEPTH_MAX:
             raise InvalidInput(f"the document is nested deeper than {DEPTH_MAX} levels")
-        self._around[-1].inside.append(node)
-        self._around.append(node)
+        namespace, _, local = name.rpartition(" ")
+        node = _Node(local if namespace in _NAMESPACES else name, attributes, self._parser.CurrentLineNumber)
+        self._around[-1][0].inside.append(node)
+        self._around.append((node, []))
 
     def _end(self, _: str) -> None:
-        self._around.pop()
+        node, pieces = self._around.pop()
+        node.text = "".join(pieces)
 
     def _characters(self, text: str) -> None:
-        self._around[-1].text += text
+        self._around[-1][1].append(text)
 
     def _prefix(self, prefix: str | None, namespace: str) -> None:
         self.prefixes.setdefault(namespace, prefix or "ns")
 
-    def _grammar(self, *_: object) -> None:
-        raise InvalidInput("the document has a DOCTYPE: EPCIS has none, and it may declare entities")
+    def _doctype(self, *_: object) -> None:
+        raise InvalidInput("the document has a DOCTYPE, which EPCIS does not use and which could declare entities")
 
 
 class _Prefixes:
@@ -142,15 +186,40 @@ class _Prefixes:
         return f"{self._prefixes[namespace]}:{local}"
 
 
-def _all(node: _Node, name: str) -> Iterator[_Node]:
+def _events(node: _Node, unread: list[str]) -> Iterator[_Node]:
+    """Yield the event elements below the envelope, and add the names of its other parts to `unread`."""
+    for one in _unwrapped(node):
+        if one.name == "EventList":
+            yield from _unwrapped(one)
+        elif one.name in _ENVELOPE:
+            yield from _events(one, unread)
+        elif misplaced := _first_event(one):
+            raise misplaced.error("is not in the EventList of the EPCISBody, or is in the wrong namespace")
+        elif one.name not in ("queryName", "subscriptionID"):
+            unread.append(one.local_name)
+
+
+def _first_event(node: _Node) -> _Node | None:
+    if node.local_name in (*_ORDERS, "AssociationEvent", "QuantityEvent"):
+        return node
+    return next(filter(None, map(_first_event, node.inside)), None)
+
+
+def _unread_attributes(node: _Node) -> Iterator[str]:
+    """Yield the attributes on the standard's elements that JSON, and so a stored event, has no place for."""
+    if " " in node.name or node.name in _SENSOR_PARTS:
+        return
+    for name in node.attributes:
+        if not name.startswith(_SCHEMA_INSTANCE) and not (name == "type" and f"{node.name}List" in _TYPED):
+            yield f"the attribute {name.rpartition(' ')[2]} of {node.name}"
     for one in node.inside:
-        if one.name == name:
-            yield one
-        else:
-            yield from _all(one, name)
+        yield from _unread_attributes(one)
 
 
 def _unwrapped(node: _Node) -> Iterator[_Node]:
+    """Yield the children of an element that may not contain text, looking through `extension` wrappers."""
+    if node.text.strip():
+        raise node.error("must contain elements, not text")
     for one in node.inside:
         if one.name in _WRAPPERS:
             yield from _unwrapped(one)
@@ -158,22 +227,41 @@ def _unwrapped(node: _Node) -> Iterator[_Node]:
             yield one
 
 
+def _entries(node: _Node, *allowed: str) -> list[_Node]:
+    """Return the children of a list element, which must have one of these names."""
+    entries = list(_unwrapped(node))
+    for one in entries:
+        if one.name not in allowed:
+            raise one.error(f"is not allowed in {node.name}, which may only contain {' and '.join(allowed)}")
+    return entries
+
+
+def _text(node: _Node) -> str:
+    if node.inside:
+        raise node.error("must contain text, not elements")
+    return node.text.strip()
+
+
 def _fields(node: _Node, names: _Prefixes) -> dict[str, Any]:
-    """As JSON has them."""
+    """Return the children of an element as the JSON format has them."""
     found: dict[str, Any] = {}
     own = []
     for one in _unwrapped(node):
         if " " in one.name:
             own.append(one)
+        elif one.name == "sensorReport":
+            found.setdefault(one.name, []).append(_standard(one, names))
+        elif one.name == "type":
+            raise one.error(f"is not allowed in {node.name}")
         elif one.name in found:
-            raise InvalidInput(f"{one.name} stands twice in one {node.name}")
+            raise one.error(f"appears twice in one {node.name}")
         else:
             found[one.name] = _standard(one, names)
     return {name: value for name, value in found.items() if value not in ([], {}, "")} | _own_fields(own, names)
 
 
 def _own_fields(nodes: Iterable[_Node], names: _Prefixes) -> dict[str, Any]:
-    """Those of a company: several with one name become a list."""
+    """Return a company's extension fields. Several with the same name become a list."""
     found: dict[str, list[Any]] = {}
     for one in nodes:
         found.setdefault(names.json_name(one.name), []).append(_own(one, names))
@@ -181,19 +269,47 @@ def _own_fields(nodes: Iterable[_Node], names: _Prefixes) -> dict[str, Any]:
 
 
 def _standard(node: _Node, names: _Prefixes) -> Any:
+    """Return the JSON value of one of the standard's elements."""
     if node.name in _TEXTS:
-        return [one.text.strip() for one in node.inside]
+        return [_text(one) for one in _entries(node, _entry_name(node.name))]
     if node.name in _QUANTITIES:
-        return [{part.name: _quantity(part) for part in one.inside} for one in node.inside]
+        return [_fields(one, names) for one in _entries(node, "quantityElement")]
     if node.name in _TYPED:
-        return [{**one.attributes, one.name: one.text.strip()} for one in node.inside]
-    return _fields(node, names) if node.name in _WITH_FIELDS else node.text.strip()
+        entries = _entries(node, node.name.removesuffix("List"))
+        return [{**_type_of(one), one.name: _text(one)} for one in entries]
+    if node.name == "sensorElementList":
+        return [_fields(one, names) for one in _entries(node, "sensorElement")]
+    if node.name in _SENSOR_PARTS:
+        values = {names.json_name(name): _sensor_value(name, text) for name, text in node.attributes.items()}
+        return values | _fields(node, names)
+    if node.name == "persistentDisposition":
+        entries = _entries(node, "set", "unset")
+        return {name: [_text(one) for one in entries if one.name == name] for name in ("set", "unset") if entries}
+    if node.name in _WITH_FIELDS:
+        return _fields(node, names)
+    return _number(_text(node)) if node.name == "quantity" else _text(node)
 
 
-def _quantity(node: _Node) -> str | float:
-    text = node.text.strip()
-    is_number = node.name == "quantity" and re.fullmatch(r"[+-]?[0-9]+(\.[0-9]*)?", text)
-    return float(text) if is_number and "." in text else int(text) if is_number else text
+def _entry_name(list_name: str) -> str:
+    return "correctiveEventID" if list_name == "correctiveEventIDs" else "epc"
+
+
+def _type_of(node: _Node) -> dict[str, str]:
+    return {"type": node.attributes["type"].strip()} if "type" in node.attributes else {}
+
+
+def _sensor_value(name: str, text: str) -> str | float | bool:
+    if name == "booleanValue":
+        return {"true": True, "1": True, "false": False, "0": False}.get(text.strip(), text)
+    return _number(text.strip()) if name in _SENSOR_NUMBERS else text
+
+
+def _number(text: str) -> str | float:
+    """Return an XML number as a number, and anything else unchanged."""
+    if re.fullmatch(r"[+-]?[0-9]{1,18}", text):
+        return int(text)
+    is_decimal = re.fullmatch(r"[+-]?(?:[0-9]{1,18}(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][+-]?[0-9]{1,2})?", text)
+    return float(text) if is_decimal else text
 
 
 def _own(node: _Node, names: _Prefixes) -> Any:
@@ -204,14 +320,14 @@ def _own(node: _Node, names: _Prefixes) -> Any:
     return said | _own_fields(node.inside, names) | ({"#text": node.text.strip()} if node.text.strip() else {})
 
 
-# Out
+# Writing
 
 
 def write_xml(events: Iterable[Event], created: str) -> bytes:
     """A document of EPCIS 1.2; raises InvalidInput where an event says what that version cannot."""
     listed, prefixes = [], dict(_STANDARD)
     for number, event in enumerate(events, start=1):
-        for prefix, namespace in event.context.items():
+        for prefix, namespace in prefixes_of(event.context).items():
             if prefixes.setdefault(prefix, namespace) != namespace:
                 raise InvalidInput(f"event {number}: {prefix} stands for something else in another one: send JSON")
         listed.append(_event(event, number))
@@ -249,8 +365,7 @@ def _written(name: str, value: Any) -> str:
     if name in _TYPED:
         return _element(name, "".join(_typed(name, one) for one in value))
     if name in _TEXTS:
-        entry = "correctiveEventID" if name == "correctiveEventIDs" else "epc"
-        return _element(name, "".join(_element(entry, _escaped(one)) for one in value))
+        return _element(name, "".join(_element(_entry_name(name), _escaped(one)) for one in value))
     if name in _QUANTITIES:
         return _element(name, "".join(_element("quantityElement", _inside(one)) for one in value))
     if isinstance(value, list | tuple):

@@ -13,14 +13,15 @@ import trio
 from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
-from p2pledger.medicines.epcis.documents import BYTES_MAX, CONTEXT, EVENTS_MAX, fields_of
+from p2pledger.medicines.capture_job import CaptureOutcome
+from p2pledger.medicines.epcis.documents import BYTES_MAX, CONTEXT, EVENTS_MAX, EpcisDocument, fields_of
 from p2pledger.medicines.epcis.event_hash import event_id
 from p2pledger.medicines.epcis.events import Event
-from p2pledger.medicines.epcis.xml import read_json_or_xml
+from p2pledger.medicines.epcis.xml import parse_json_or_xml
 from p2pledger.medicines.server.problems import EpcisProblem, body_of, not_found, problem_of
 from p2pledger.primitives.errors import InvalidInput, Refused, Unavailable
 
-Steps: TypeAlias = Iterator[tuple[Event, str | Refused]]
+Steps: TypeAlias = Iterator[CaptureOutcome]
 """Each step captures one event, and blocks."""
 Planner: TypeAlias = Callable[[Sequence[Event], Mapping[str, str]], Steps]
 """From events and the parameters of their request; raises InvalidInput before anything is done."""
@@ -49,9 +50,10 @@ class CaptureDesk:
         async for job, steps, done in self._waiting:
             try:
                 while step := await trio.to_thread.run_sync(next, steps, None):
-                    event, result = step
-                    if isinstance(result, Refused):
-                        _fail(job, problem_of(result).body | {"instance": event_id(event)})
+                    if isinstance(step.result, Refused):
+                        _fail(job, problem_of(step.result).body | {"instance": event_id(step.event)})
+                    elif step.note and (warning := f"{step.event.biz_step}: {step.note}") not in job["warnings"]:
+                        job["warnings"][ERRORS_MAX - 1 :] = [warning]
             except Exception as error:  # the job tells it; one document must not end the others' jobs
                 _fail(job, problem_of(error).body | {"title": "The job broke off: send the document again"})
             job |= {"running": False, "finishedAt": self._now()}
@@ -60,16 +62,16 @@ class CaptureDesk:
     async def post_document(self, request: Request) -> Response:
         if request.headers.get(BEHAVIOUR, "proceed") != "proceed":
             raise EpcisProblem(501, "ImplementationException", f"the chain takes nothing back: {BEHAVIOUR} is proceed")
-        _, steps = await self._read(request)
-        job, _ = self._begin(steps)
+        job, _ = self._begin(*await self._read(request))
         return Response(status_code=202, headers={"Location": f"/capture/{job['captureID']}", BEHAVIOUR: "proceed"})
 
     async def post_event(self, request: Request) -> Response:
         """Answers when the chain has decided."""
-        events, steps = await self._read(request)
+        document, steps = await self._read(request)
+        events = document.events
         if len(events) != 1:
             raise InvalidInput(f"/events takes one event, not {len(events)}: documents go to /capture")
-        job, done = self._begin(steps)
+        job, done = self._begin(document, steps)
         await done.wait()
         if not job["success"]:
             return JSONResponse(job["errors"][0], job["errors"][0]["status"], media_type="application/problem+json")
@@ -85,15 +87,15 @@ class CaptureDesk:
             raise not_found("job: send the document again")
         return JSONResponse(self._jobs[request.path_params["name"]], headers={BEHAVIOUR: "proceed"})
 
-    async def _read(self, request: Request) -> tuple[Sequence[Event], Steps]:
+    async def _read(self, request: Request) -> tuple[EpcisDocument, Steps]:
         if request.headers.get("content-type", "").partition(";")[0].strip().lower() not in _TYPES:
             raise EpcisProblem(415, "UnsupportedMediaTypeException", f"Content-Type is one of {', '.join(_TYPES)}")
         async with self._reading:
             data = await body_of(request, BYTES_MAX, "CaptureLimitExceededException")
-            events = await trio.to_thread.run_sync(read_json_or_xml, data)
-            return events, await trio.to_thread.run_sync(self._plan, events, request.query_params)
+            document = await trio.to_thread.run_sync(parse_json_or_xml, data)
+            return document, await trio.to_thread.run_sync(self._plan, document.events, request.query_params)
 
-    def _begin(self, steps: Steps) -> tuple[dict[str, Any], trio.Event]:
+    def _begin(self, document: EpcisDocument, steps: Steps) -> tuple[dict[str, Any], trio.Event]:
         name, done = secrets.token_hex(16), trio.Event()
         job = {
             "captureID": name,
@@ -102,6 +104,7 @@ class CaptureDesk:
             "success": True,
             "captureErrorBehaviour": "proceed",
             "errors": [],
+            "warnings": document.warnings,
         }
         try:
             self._accept.send_nowait((job, steps, done))

@@ -35,7 +35,7 @@ def problem_of(error: Exception) -> EpcisProblem:
         case EpcisProblem():
             return error
         case Refused():
-            return EpcisProblem(400, "ValidationException", f"{error.code.name}: {error.code.advice}")
+            return EpcisProblem(400, "ValidationException", f"{error}. {error.code.advice}")
         case InvalidInput():
             return EpcisProblem(400, "ValidationException", str(error))
         case _:

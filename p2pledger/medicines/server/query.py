@@ -139,7 +139,7 @@ class QueryDesk:
         return Response(data, headers=headers, media_type="application/ld+json")
 
     def _matching(self, query: EventQuery) -> Iterator[tuple[_Place, Event]]:
-        for row, hashed, event in self._captured.all():
+        for row, hashed, event in self._captured.all(query.mentioning):
             fields = fields_of(event) | {"eventID": [hashed, event.event_id or hashed]}
             if query.matches(fields):
                 yield (query.rank(fields), row.hex()), msgspec.structs.replace(event, event_id=hashed)

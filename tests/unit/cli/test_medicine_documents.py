@@ -15,12 +15,13 @@ from p2pledger.cli.applications import medicine, medicine_documents
 from p2pledger.cli.common.connection import Connection
 from p2pledger.cli.common.output import CommandContext
 from p2pledger.health.medicines.contracts import ProductRegister
-from p2pledger.health.medicines.stock import Fate, unit_of
+from p2pledger.health.medicines.stock import Fate, search_contents, unit_of
 from p2pledger.medicines import client
 from p2pledger.medicines.client import PackageNames
 from p2pledger.medicines.epcis.documents import read_document, write_document
 from p2pledger.medicines.epcis.event_hash import event_id
 from p2pledger.medicines.epcis.xml import read_xml, write_xml
+from p2pledger.network.medicine_api import GetPackContents, PackContentsReply
 from p2pledger.node.home.layout import Layout
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
@@ -63,14 +64,18 @@ class House(Connection):
             found: bytes | None = self.trade.state.get(wanted)
             return found
 
-        async def submit(operation: Record) -> None:
-            code = self.trade.submit(account, operation)
+        async def told(request: GetPackContents, _: type) -> PackContentsReply:
+            page = search_contents(request.packs, request.kind, self.trade.state, request.after)
+            return PackContentsReply(request.id, *page)
+
+        async def submit(*operations: Record) -> None:
+            code = self.trade.submit(account, *operations)
             if code != Code.OK:
                 raise Refused(code)
             if self.breaks_off:
                 raise Unavailable("the line is dead")
 
-        return trio.run(work, SimpleNamespace(current=current, submit=submit))
+        return trio.run(work, SimpleNamespace(current=current, submit=submit, told=told))
 
     def captures(self, data: bytes, **options: Any) -> None:
         file = self.folder / "document"
@@ -205,7 +210,7 @@ def test_packages_move_between_packs(houses: dict[str, House], capsys: pytest.Ca
 def test_what_was_an_error_changes_nothing(houses: dict[str, House], capsys: pytest.CaptureFixture[str]) -> None:
     """The correction is another event."""
     maker = houses["Maker"]
-    maker.captures(document(MADE | {"errorDeclaration": FITTED["errorDeclaration"]}, PACKED | {"bizStep": "other"}))
+    maker.captures(document(MADE | {"errorDeclaration": FITTED["errorDeclaration"]}, COOLED))
     assert results(capsys) == ["kept", "kept"]
     assert unit_of(NAMES.unit(GTIN, "S-1"), maker.trade.state) is None
 
@@ -215,14 +220,14 @@ def test_what_was_an_error_changes_nothing(houses: dict[str, House], capsys: pyt
     [
         (MADE, "event 1, commissioning: no event says in which case S-1 is: name it with --pack"),
         (SENT, "event 1, shipping: name the receiver's address with --to"),
-        (SENT | {"epcList": PACKAGES}, "event 1, shipping: cases and pallets change hands"),
+        (SENT | {"epcList": PACKAGES}, "event 1, shipping: only cases and pallets change hands"),
         (SENT | {"bizStep": "receiving"}, "event 1, receiving: say with --units how many"),
         (
             GIVEN | {"epcList": ["urn:epc:idpat:sgtin:9504000.005400.*"]},
-            "event 1, dispensing: the chain knows packages",
+            "event 1, dispensing: the ledger tracks packages by SGTIN",
         ),
         (GIVEN | {"epcList": ["https://a.example/01/09504000054008/21/1"]}, "event 1, dispensing: .*wrong check digit"),
-        (PACKED | {"parentID": PACKAGES[0]}, "event 1, packing: the chain knows packs by their SSCC"),
+        (PACKED | {"parentID": PACKAGES[0]}, "event 1, packing: .* is both the parent and one of its children"),
     ],
 )
 def test_what_the_chain_needs_to_know_is_asked_for(houses: dict[str, House], said: dict[str, Any], told: str) -> None:

@@ -17,7 +17,8 @@ from p2pledger.health.medicines.stock import ShortHandle, pack_of
 from p2pledger.health.medicines.trade_keys import PERIOD_MS
 from p2pledger.medicines import client
 from p2pledger.medicines.client import PackageNames, Trader, check, commission, is_with_us, opening
-from p2pledger.medicines.epcis.gs1 import Printed, read_code, read_serials
+from p2pledger.medicines.epcis.gs1 import Printed, read_code
+from p2pledger.medicines.serial_lists import read_serials
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, Refused

@@ -81,13 +81,13 @@ def test_what_is_wrong_is_named(changes: dict[str, Any], told: str) -> None:
 @pytest.mark.parametrize(
     ("data", "told"),
     [
-        (b"\xff", "not UTF-8"),
+        (b"\xff", "UTF-8"),
         (b"[]", "is an object"),
         (b'{"a": 1, "a": 2}', "stands twice"),
         (document(MADE, context=[]), "@context is missing"),
-        (document(MADE, context=[{"eventTime": {"@id": "acme:other"}}]), "prefixes"),
+        (document(MADE, context=[{"eventTime": {"@id": "acme:other"}}]), "redefines eventTime"),
         (document(epcisBody={}), "no eventList"),
-        (document(MADE, 5), "event 2 is no object"),
+        (document(MADE, 5), "event 2 is not an object"),
         (document(event("ObjectEvent", "other", **{"acme:deep": json.loads("[" * 40 + "]" * 40)})), "deeper than 32"),
     ],
 )

@@ -90,13 +90,13 @@ def test_a_prefix_for_two_things_is_refused() -> None:
     ("data", "told"),
     [
         (b'<!DOCTYPE a [<!ENTITY b SYSTEM "file:///etc/passwd">]><a>&b;</a>', "DOCTYPE"),
-        (b"<a>&b;</a>", "no XML in line 1"),
-        (b"<a>", "no XML in line 1"),
-        (b"<a/>", "no document of EPCIS 1.2"),
+        (b"<a>&b;</a>", "invalid XML in line 1"),
+        (b"<a>", "invalid XML in line 1"),
+        (b"<a/>", "not an EPCIS document"),
         (b"<a>" * 40, "deeper than 32"),
         (xml(SHIPMENT.replace("OBSERVE", "LOOK")), "event 1, action is 'LOOK'"),
         (xml(SHIPMENT.replace("<quantity>20", "<quantity>many")), "quantity must be a number, not text"),
-        (xml(SHIPMENT.replace("<action>", "<action>ADD</action><action>")), "action stands twice in one ObjectEvent"),
+        (xml(SHIPMENT.replace("<action>", "<action>ADD</action><action>")), "action appears twice in one ObjectEvent"),
         (xml("<QuantityEvent/>"), "event 1"),
     ],
 )
