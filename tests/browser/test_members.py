@@ -10,8 +10,8 @@ from p2pledger.demo.portal import PARAMETERS, served_pages
 from tests.browser.conftest import Visit
 from tests.browser.world import World, run, stage_of
 from tests.node.governed import start_governed
+from tests.node.terminal import Terminal
 from tests.node.test_members import epoch_comes, joins
-from tests.node.test_wallet import Terminal
 
 pytestmark = pytest.mark.pages
 

@@ -16,9 +16,9 @@ from p2pledger.primitives.codec import encode
 from p2pledger.records.vault import Vault
 from p2pledger.wallet.keyring import Custodian
 from tests.node.health import PATIENCE_S, until
+from tests.node.terminal import Terminal
 from tests.node.test_privacy import SAMPLES
 from tests.node.test_records import Clinic, clinic_of, ended
-from tests.node.test_wallet import Terminal
 
 pytestmark = pytest.mark.process
 

@@ -6,20 +6,19 @@ stands in for the old one; with RELEASED=FOLDER (`make first-step`) the released
 
 import json
 import os
-import sys
 import tarfile
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 
 import pytest
-import trio
 
 from p2pledger.demo.cluster import Cluster, Member
 from p2pledger.node.genesis.ceremony import CreatedMember, _addresses, render_config
 from p2pledger.node.home.home import Home, Layout, load_founding
 from p2pledger.primitives.ids import Height
 from p2pledger.storage.ledger import LmdbLedgerStore
+from tests.node.forked import run_forked
 from tests.node.health import height, hospital, load, reaches, until
 from tests.node.ports import addresses_of, reserved
 
@@ -48,8 +47,8 @@ def recorded(folder: Path) -> Cluster:
 
 async def command(cluster: Cluster, name: str, *words: object) -> bytes:
     """As that member's administrator types it, after the upgrade."""
-    arguments = [sys.executable, "-m", "p2pledger", *map(str, words), "--home", str(cluster.homes[name])]
-    done = await trio.run_process(arguments, capture_stdout=True)
+    done = await run_forked([*map(str, words), "--home", str(cluster.homes[name])])
+    assert done.returncode == 0, done.stderr.decode()
     return done.stdout
 
 

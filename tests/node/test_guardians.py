@@ -13,8 +13,8 @@ from p2pledger.records.vault import Vault
 from p2pledger.wallet.keyring import Wallet
 from tests.node.health import PATIENCE_S
 from tests.node.readers import active_key, sharing_comes
+from tests.node.terminal import Terminal
 from tests.node.test_privacy import SAMPLES
-from tests.node.test_wallet import Terminal
 
 pytestmark = pytest.mark.process
 

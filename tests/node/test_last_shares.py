@@ -11,9 +11,9 @@ from p2pledger.demo.cluster import Cluster
 from p2pledger.fhir.spans import extract_bundle
 from tests.node.health import PATIENCE_S
 from tests.node.readers import sharing_comes
+from tests.node.terminal import Terminal
 from tests.node.test_members import epoch_comes, joins
 from tests.node.test_records import Clinic, ended, enrolled
-from tests.node.test_wallet import Terminal
 from tests.unit.fhir.samples import bundle
 
 pytestmark = pytest.mark.process

@@ -12,7 +12,7 @@ from p2pledger.node.genesis.ceremony import CreatedMember, render_config
 from tests.node.governed import start_governed
 from tests.node.health import until
 from tests.node.readers import secret_files, sharing_comes
-from tests.node.test_wallet import Terminal
+from tests.node.terminal import Terminal
 
 pytestmark = pytest.mark.process
 

@@ -13,8 +13,8 @@ from p2pledger.demo.cluster import Cluster
 from p2pledger.fhir.spans import extract_bundle
 from p2pledger.primitives.errors import Unavailable
 from tests.node.health import PATIENCE_S, quiet, until
+from tests.node.terminal import Terminal
 from tests.node.test_records import Clinic, ended, enrolled
-from tests.node.test_wallet import Terminal
 from tests.unit.fhir.samples import bundle
 
 pytestmark = pytest.mark.process

@@ -1,12 +1,14 @@
 """The way back after a lost quorum (L1 to L5), with real homes: two of four burn, and the others go on."""
 
 import shutil
+import subprocess
 import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+import trio
 
 from p2pledger.chain.genesis import Founding, parse_genesis
 from p2pledger.demo.cluster import Cluster, Member
@@ -14,7 +16,7 @@ from p2pledger.node.genesis.ceremony import CreatedMember, render_config
 from p2pledger.node.home.home import Layout, load_founding
 from p2pledger.primitives.ids import Epoch, View
 from tests.node.health import until
-from tests.node.test_wallet import Terminal
+from tests.node.terminal import Terminal
 
 pytestmark = pytest.mark.process
 
@@ -24,8 +26,11 @@ NEW = "New Clinic"
 class EarlierTerminal(Terminal):
     """On it two weeks pass in a moment."""
 
-    def command(self, *arguments: object) -> list[str]:
-        return [sys.executable, "-m", "tests.node.earlier", *(str(argument) for argument in arguments)]
+    async def run(self, *arguments: object, typed: str = "") -> subprocess.CompletedProcess[bytes]:
+        command = [sys.executable, "-m", "tests.node.earlier", *map(str, arguments)]
+        return await trio.run_process(
+            command, stdin=typed.encode(), capture_stdout=True, capture_stderr=True, check=False
+        )
 
 
 async def looked_at(terminal: Terminal, wallet: Path, pid: str, at: str) -> None:

@@ -13,7 +13,7 @@ from tests.alerts import shows
 from tests.node.dying import CEREMONY, RELEASE, start_dying
 from tests.node.health import metric_becomes, until
 from tests.node.readers import Chart, active_key, chart_of, only_these_stay, reported, secret_files, sharing_comes
-from tests.node.test_wallet import Terminal
+from tests.node.terminal import Terminal
 
 pytestmark = pytest.mark.process
 

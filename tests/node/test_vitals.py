@@ -11,7 +11,7 @@ import trio
 
 from p2pledger.demo.cluster import Cluster
 from p2pledger.vitals.minutes import GatewayFolder
-from tests.node.test_wallet import Terminal
+from tests.node.terminal import Terminal
 
 pytestmark = pytest.mark.process
 

@@ -1,12 +1,8 @@
 """F-20, F-75: a patient's wallet against real nodes, by the commands that people type, through a loss and kills."""
 
-import json
 import signal
-import subprocess
-import sys
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 import trio
@@ -14,58 +10,11 @@ import trio
 from p2pledger.demo.cluster import Cluster
 from p2pledger.wallet.keyring import Wallet
 from tests.node.health import PATIENCE_S
+from tests.node.terminal import Terminal
 
 pytestmark = pytest.mark.process
 
 PASSPHRASE = "open sesame"
-
-
-class Terminal:
-    """Commands typed at a cluster; whoever sits there has no home of a member unless it is named."""
-
-    def __init__(self, cluster: Cluster, folder: Path) -> None:
-        self.cluster = cluster
-        self.folder = folder
-        nodes = [f"{one.host}:{one.port}={one.key.hex()}" for one in cluster.addresses()]
-        genesis = cluster.member(cluster.names[0]).layout.genesis
-        self.network = ["--genesis", str(genesis), *(word for node in nodes for word in ("--node", node))]
-
-    def command(self, *arguments: object) -> list[str]:
-        return [sys.executable, "-m", "p2pledger", *(str(argument) for argument in arguments)]
-
-    async def types(self, *arguments: object, typed: str = "", expect: int = 0) -> Any:
-        """The JSON on stdout of a command that ends as expected; prompts read what is typed."""
-        done = await trio.run_process(
-            [*self.command(*arguments), "--output", "json"],
-            stdin=typed.encode(),
-            capture_stdout=True,
-            capture_stderr=True,
-            check=False,
-            start_new_session=True,  # without a terminal of its own, a prompt reads stdin
-        )
-        assert done.returncode == expect, done.stderr.decode()
-        return json.loads(done.stdout) if done.stdout.startswith((b"{", b"[")) else None
-
-    async def killed(self, when: Callable[[], bool], *arguments: object) -> None:
-        """The command, killed as soon as `when` holds, or at its end."""
-        process = await trio.lowlevel.open_process(
-            self.command(*arguments), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL
-        )
-        while process.poll() is None and not when():
-            await trio.sleep(0.005)
-        if process.poll() is None:
-            process.kill()
-        await process.wait()
-
-    async def registers(self, wallet: Path, at: str) -> str:
-        """A patient of a member; the pid."""
-        draft, signed = self.folder / f"{at}.draft", self.folder / f"{at}.signed"
-        person = [*self.network, "--wallet", wallet, "--at", at]
-        home = ["--home", self.cluster.member(at).home, *self.network]
-        await self.types("identity", "register", *person, "--to", draft)
-        await self.types("tx", "sign", draft, *home, "--to", signed)
-        shown = await self.types("tx", "submit", signed, *person)
-        return str(shown["events"][0]["did"])
 
 
 async def test_a_wallet_is_lost_restored_rotated_through_kills_and_used(

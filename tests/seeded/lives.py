@@ -7,7 +7,7 @@ PROFILES = (*FAMILIES, ALL)
 """Of the seeds below GAPS_FROM, in turn; those above have ledgers that lack certificates."""
 GAPS_FROM = 36
 CAMPAIGN = range(42)
-"""The seeds that `make simulate` runs with NODES; mutants that lives must find are found by these."""
+"""The seeds that `make simulate-all` runs with NODES; mutants that lives must find are found by these."""
 NODES = 4
 HEIGHTS = 5
 """After the mishaps there is no need for more."""

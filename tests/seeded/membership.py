@@ -3,7 +3,7 @@
 from p2pledger.sim import campaign, members
 
 CAMPAIGN = range(8)
-"""The seeds that `make simulate` runs with NODES."""
+"""The seeds that `make simulate-all` runs with NODES."""
 NODES = 4
 HEIGHTS = 5
 

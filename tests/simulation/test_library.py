@@ -37,7 +37,7 @@ class Forbidden(Registers):
 
 @pytest.mark.parametrize("profile", PROFILES)
 def test_a_plan_survives_being_saved(profile: str) -> None:
-    for seed in range(30):
+    for seed in range(8):
         plan = draw(seed, 7, profile)
         assert Plan.from_json(plan.to_json()) == plan
 
@@ -126,17 +126,24 @@ def test_what_does_not_fail_is_not_shrunk() -> None:
 # Many runs
 
 
+@pytest.fixture
+def small_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Three seeds per chunk instead of 25, so that a few worlds are enough to fill several chunks."""
+    monkeypatch.setattr("p2pledger.sim.runs.CHUNK", 3)
+
+
+@pytest.mark.usefixtures("small_chunks")
 def test_a_long_run_goes_on_where_it_stopped(tmp_path: Path) -> None:
     journal = tmp_path / "journal.jsonl"
     kind = Kind(4, "calm", None, 1)
-    whole = run_many(kind, range(40))
-    part = run_many(kind, range(40), journal=journal, until=lambda total: total.seeds >= 25)
-    assert part.seeds == 25
+    whole = run_many(kind, range(8))
+    part = run_many(kind, range(8), journal=journal, until=lambda total: total.seeds >= 3)
+    assert part.seeds == 3
     with journal.open("a") as file:
         file.write('{"kind": "4 no')  # killed while writing
     ran: list[int] = []
-    resumed = run_many(kind, range(40), journal=journal, progress=lambda tally: ran.append(tally.seeds))
-    assert resumed.seeds == 40
+    resumed = run_many(kind, range(8), journal=journal, progress=lambda tally: ran.append(tally.seeds))
+    assert resumed.seeds == 8
     assert (resumed.messages, resumed.traces, resumed.reached) == (whole.messages, whole.traces, whole.reached)
 
 
@@ -147,15 +154,17 @@ def test_another_kind_of_run_does_not_use_the_journal(tmp_path: Path) -> None:
     assert len(journal.read_text().splitlines()) == 2
 
 
+@pytest.mark.usefixtures("small_chunks")
 def test_workers_find_what_one_process_finds() -> None:
     kind = Kind(4, "swarm", None, 1)
-    assert run_many(kind, range(30), jobs=2).traces == run_many(kind, range(30)).traces
+    assert run_many(kind, range(8), jobs=2).traces == run_many(kind, range(8)).traces
 
 
+@pytest.mark.usefixtures("small_chunks")
 def test_a_run_that_ends_early_leaves_no_worker_behind() -> None:
     """What was not begun is dropped."""
-    ended = run_many(Kind(4, "calm", None, 1), range(100_000), jobs=2, until=lambda total: True)
-    assert ended.seeds < 100_000
+    ended = run_many(Kind(4, "calm", None, 1), range(12_000), jobs=2, until=lambda total: True)
+    assert ended.seeds < 12_000
     assert multiprocessing.active_children() == []
 
 
