@@ -1,4 +1,4 @@
-"""`p2pledger completion`."""
+"""`p2pledger completion`: print a shell completion script."""
 
 import click
 from click.shell_completion import get_completion_class
@@ -9,7 +9,13 @@ SHELLS = ("bash", "zsh", "fish")
 @click.command()
 @click.argument("shell", type=click.Choice(SHELLS))
 def completion(shell: str) -> None:
-    """Print a completion script: eval "$(p2pledger completion bash)"."""
+    """Print a completion script for your shell.
+
+    To turn completion on in bash, add this line to ~/.bashrc:
+
+    \b
+      eval "$(p2pledger completion bash)"
+    """
     from p2pledger.cli.main import root
 
     kind = get_completion_class(shell)

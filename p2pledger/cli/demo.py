@@ -1,4 +1,4 @@
-"""`p2pledger demo`: the main job, shown with real processes."""
+"""`p2pledger demo`: demonstrate the ledger with real node processes on this machine."""
 
 from pathlib import Path
 
@@ -9,20 +9,25 @@ from p2pledger.node.genesis.profiles import PROFILES, ProfileName
 
 @click.command()
 @click.option(
-    "--profile", type=click.Choice(PROFILES), default="full", show_default=True, help="Which first project to show."
+    "--profile", type=click.Choice(PROFILES), default="full", show_default=True, help="The use case to demonstrate."
 )
-@click.option("--keep", is_flag=True, help="Leave the network running and print how to talk to it.")
+@click.option("--keep", is_flag=True, help="Leave the network running, and print how to connect to it.")
 @click.option(
-    "--folder", type=click.Path(path_type=Path), help="The folder for all files. [default: a temporary folder]"
+    "--folder", type=click.Path(path_type=Path), help="Folder for all the demo's files. [default: a temporary folder]"
 )
-@click.option("--pages", is_flag=True, help="Serve the web pages with a patient's story in them, until Ctrl-C.")
+@click.option("--pages", is_flag=True, help="Serve the web portal with a sample patient, until you press Ctrl-C.")
 def demo(profile: ProfileName, keep: bool, folder: Path | None, pages: bool) -> None:
-    """Run a four-member network here and watch it work.
+    """Run a local four-member network and watch it work.
 
-    For demonstrations only: this one machine sees all keys.
+    This is for demonstration only, because one machine holds every member's keys.
+
+    \b
+    Examples:
+      p2pledger demo
+      p2pledger demo --keep --folder /tmp/demo
     """
     if pages and (keep or profile != "full"):
-        raise click.UsageError("--pages goes with neither --keep nor --profile")
+        raise click.UsageError("--pages cannot be combined with --keep or --profile")
 
     import trio
     from rich.console import Console
@@ -32,12 +37,13 @@ def demo(profile: ProfileName, keep: bool, folder: Path | None, pages: bool) -> 
 
     console = Console()
     if not console.is_terminal:
-        console = Console(width=140)  # for a file: lines long enough for whole sentences
-    # Only at checkpoints: in the midst of starting a process, Ctrl-C would leave it behind, unknown.
+        console = Console(width=140)  # Output goes to a file, so leave room for whole sentences on a line.
+    # Accept Ctrl-C only at trio checkpoints. If it arrived while a process was being started, we would lose track of
+    # that process and leave it running.
     if pages:
         from p2pledger.portal.assets_path import require_pages
 
-        require_pages()  # first: only the pages need a web server
+        require_pages()  # Check this first. Only the portal needs the web server packages.
 
         from p2pledger.demo.portal import show_pages
 

@@ -47,7 +47,7 @@ def _print_version(context: click.Context, _: click.Parameter, is_given: bool) -
 @click.group(cls=RootGroup, context_settings={"help_option_names": ["-h", "--help"]})
 @HOME
 @ORGANISATION_KEYS
-@click.option("--output", "form", type=click.Choice(FORMS), default="table", help="Form of the data on stdout.")
+@click.option("--output", "form", type=click.Choice(FORMS), default="table", help="Output format. [default: table]")
 @click.option(
     "--ledger-time",
     "ledger_ms",
@@ -55,7 +55,10 @@ def _print_version(context: click.Context, _: click.Parameter, is_given: bool) -
     default=0,
     metavar="TIME",
     envvar="P2PLEDGER_LEDGER_TIME",
-    help="Date by the ledger's time, as 'status' shows it, where this clock is behind it.",
+    help=(
+        "Use TIME as the current time if this machine's clock is behind it. Take the ledger's time from 'p2pledger "
+        "status'."
+    ),
 )
 @click.option(
     "--version",
@@ -71,14 +74,20 @@ def root(
 ) -> None:
     """A Byzantine-fault-tolerant ledger for healthcare consortia.
 
-    Data goes to stdout, messages to stderr. Exit statuses: 0 ok, 1 failure, 2 usage or invalid input, 3 node
-    unreachable, 4 refused by the ledger, 5 proof did not verify, 6 not found, 75 try later, 78 bad configuration.
+    New here? Run 'p2pledger demo'. For help with a command, run 'p2pledger COMMAND --help'. A node keeps its keys,
+    settings and data in a directory called its home.
+
+    To use a wallet on a machine without a home, also give --genesis and --node, or set P2PLEDGER_GENESIS and
+    P2PLEDGER_NODES. The examples in the help assume that you have. PID always means a patient's id.
+
+    Data goes to stdout and messages go to stderr. Exit statuses: 0 success, 1 failure, 2 wrong usage or invalid input,
+    3 node unreachable, 4 refused by the ledger, 5 invalid proof, 6 not found, 75 try again later, 78 bad configuration.
     """
     context.obj = CommandContext(home_flag, form, organisation_keys_flag, ledger_ms)
 
 
 def exit_status(error: BaseException) -> int:
-    """The exit status that says what happened; the first matching row wins, so subclasses stand above."""
+    """Return the exit status for an error. The first matching case wins, so subclasses come before their bases."""
     match error:
         case click.exceptions.Exit():
             return error.exit_code
@@ -105,35 +114,39 @@ def exit_status(error: BaseException) -> int:
 def main(arguments: Sequence[str] | None = None) -> None:
     """Run a command and end the process with its exit status."""
     if not __debug__:
-        click.echo("p2pledger: assertions guard agreement; run without python -O and PYTHONOPTIMIZE", err=True)
+        click.echo(
+            "p2pledger: cannot run with assertions disabled, because they protect consensus. Remove python's -O "
+            "option and unset PYTHONOPTIMIZE",
+            err=True,
+        )
         sys.exit(BAD_CONFIG)
     for stream in (sys.stdout, sys.stderr):
-        _write_any_letter(stream)
+        _configure_encoding(stream)
     try:
         status = root.main(args=arguments, prog_name="p2pledger", standalone_mode=False)
         sys.stdout.flush()
     except BrokenPipeError:
-        # The reader of our output left. Python would complain again when it flushes at exit.
+        # The reader closed the pipe. Redirect stdout, or Python would fail again when it flushes at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         sys.exit(FAILURE)
     except (click.ClickException, click.Abort, P2PLedgerError, KeyboardInterrupt, ModuleNotFoundError) as error:
         sys.exit(_report(error))
     except BaseExceptionGroup as group:
-        known = _first_known(group)
+        known = _first_expected_error(group)
         if known is None:
             raise
         sys.exit(_report(known))
     sys.exit(status if isinstance(status, int) else OK)
 
 
-def _write_any_letter(stream: object) -> None:
-    """UTF-8 in files and pipes, whatever the locale; on a terminal what it can show, and the rest as escapes."""
+def _configure_encoding(stream: object) -> None:
+    """Write UTF-8 to files and pipes, whatever the locale. On a terminal, escape what it cannot display."""
     if isinstance(stream, TextIOWrapper):
         stream.reconfigure(errors="backslashreplace") if stream.isatty() else stream.reconfigure(encoding="utf-8")
 
 
 def _report(error: BaseException) -> int:
-    """Say on stderr what is wrong, and in a second line what to do about a code."""
+    """Print an error to stderr, with advice if it has a refusal code, and return its exit status."""
     match error:
         case click.ClickException():
             error.show()
@@ -148,10 +161,10 @@ def _report(error: BaseException) -> int:
     return exit_status(error)
 
 
-def _first_known(group: BaseExceptionGroup[BaseException]) -> BaseException | None:
-    """The first error of ours inside a nursery's group, however deep."""
+def _first_expected_error(group: BaseExceptionGroup[BaseException]) -> BaseException | None:
+    """Return the first of our own errors, or a keyboard interrupt, in a possibly nested exception group."""
     for error in group.exceptions:
-        found = _first_known(error) if isinstance(error, BaseExceptionGroup) else error
+        found = _first_expected_error(error) if isinstance(error, BaseExceptionGroup) else error
         if isinstance(found, P2PLedgerError | KeyboardInterrupt):
             return found
     return None

@@ -1,4 +1,4 @@
-"""`p2pledger sim`: consortia in a seed. Runs many, replays one, shrinks what failed."""
+"""`p2pledger sim`: run many simulation seeds, replay one, or shrink a failing one."""
 
 import json
 from collections import Counter
@@ -30,29 +30,42 @@ GROUPS = {
 
 @click.group(cls=CommandGroup)
 def sim() -> None:
-    """Run simulated consortia through faults and liars.
+    """Simulate consortia under faults and Byzantine validators.
 
-    No sockets, no clock, no keys of yours: whole clusters in one process, the same for the same seed on every machine.
+    Whole clusters run in one process, without sockets, a real clock or any of your keys. The same seed gives the same
+    run on every machine.
     """
 
 
-def _worlds(command: Callable[..., Any]) -> Callable[..., Any]:
-    """The options that say which worlds a seed stands for."""
+def _simulation_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add the options that determine which simulation a seed generates."""
     from p2pledger.sim.plan import PROFILES
     from p2pledger.sim.runs import LAYERS
 
     options = [
-        click.option("--nodes", default=4, show_default=True, type=click.IntRange(1, 50), help="Validators."),
-        click.option("--byzantine", type=click.IntRange(0), help="Liars among them. [default: up to f, by chance]"),
-        click.option("--profile", default="swarm", show_default=True, type=click.Choice(PROFILES)),
+        click.option("--nodes", default=4, show_default=True, type=click.IntRange(1, 50), help="Number of validators."),
+        click.option(
+            "--byzantine",
+            type=click.IntRange(0),
+            help="Number of Byzantine validators. [default: random, up to the number tolerated]",
+        ),
+        click.option(
+            "--profile",
+            default="swarm",
+            show_default=True,
+            type=click.Choice(PROFILES),
+            help="The mix of faults to inject.",
+        ),
         click.option(
             "--layer",
             default="engine",
             show_default=True,
             type=click.Choice(LAYERS),
-            help="What runs as in a real node.",
+            help="Which parts of a node to simulate; see 'sim run --help'.",
         ),
-        click.option("--heights", default=20, show_default=True, type=click.IntRange(1), help="Heights to reach."),
+        click.option(
+            "--heights", default=20, show_default=True, type=click.IntRange(1), help="Number of blocks to commit."
+        ),
     ]
     for option in reversed(options):
         command = option(command)
@@ -60,13 +73,15 @@ def _worlds(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 @sim.command()
-@_worlds
-@click.option("--seeds", default=100, show_default=True, type=click.IntRange(1), help="How many.")
+@_simulation_options
+@click.option("--seeds", default=100, show_default=True, type=click.IntRange(1), help="Number of seeds to run.")
 @click.option("--first", default=0, show_default=True, type=click.IntRange(0), help="The first seed.")
-@click.option("--jobs", default=1, show_default=True, type=click.IntRange(1), help="Processes.")
-@click.option("--messages", type=click.IntRange(1), help="Stop early, once so many messages were simulated.")
-@click.option("--journal", type=click.Path(path_type=Path), help="Remember finished chunks here, and go on from them.")
-@click.option("--report", type=click.Path(path_type=Path), help="Write the summary to this JSON file, too.")
+@click.option("--jobs", default=1, show_default=True, type=click.IntRange(1), help="Number of worker processes.")
+@click.option("--messages", type=click.IntRange(1), help="Stop early, after simulating this many messages.")
+@click.option(
+    "--journal", type=click.Path(path_type=Path), help="Record progress in this file, and resume from it if it exists."
+)
+@click.option("--report", type=click.Path(path_type=Path), help="Also write the summary to this JSON file.")
 @with_session
 def run(
     session: CommandContext,
@@ -82,18 +97,30 @@ def run(
     journal: Path | None,
     report: Path | None,
 ) -> None:
-    """Run many seeds and show what they reached; status 1 if one breaks an invariant.
+    """Run many seeds, and show which situations they reached.
 
-    Layers: `engine` is everything but sockets, disks and tasks; `core` replicas alone, several times as fast; `twins`
-    drawn scenarios in which up to f replicas exist twice; `spares` the same for all, with a signer for both copies;
-    `node` the real tasks over LMDB in virtual time.
+    Exits with status 1 if a seed violates an invariant. The layers are:
+
+    \b
+      engine  everything except sockets, disks and tasks
+      core    only the consensus replicas; several times as fast
+      twins   random scenarios in which faulty replicas run twice
+      spares  every replica runs twice, and both copies share a signer
+      node    the real tasks and LMDB stores, in virtual time
+
+    \b
+    Example:
+      p2pledger sim run --seeds 200 --nodes 7 --jobs 2
     """
     from p2pledger.sim.plan import draw
     from p2pledger.sim.runs import Kind, Tally, run_many
 
     if layer != "engine" and (byzantine is not None or profile != "swarm"):
-        raise InvalidInput(f"--byzantine and --profile are of layer `engine`; {layer!r} draws its own liars and faults")
-    draw(first, nodes, profile, heights, byzantine)  # refuses what makes no sense before any worker starts
+        raise InvalidInput(
+            f"--byzantine and --profile apply only to --layer engine; layer {layer!r} chooses its own Byzantine "
+            "validators and faults"
+        )
+    draw(first, nodes, profile, heights, byzantine)  # Reject invalid options before any worker starts.
     kind = Kind(nodes, profile, byzantine, heights, layer)
     with _progress(seeds) as bar:
 
@@ -140,7 +167,7 @@ def _show_tally(session: CommandContext, kind: "Kind", tally: "Tally", report: P
 
 
 def _progress(total: int) -> "Progress":
-    """A bar on stderr where somebody watches, nothing elsewhere."""
+    """Return a progress bar for stderr, which is disabled unless stderr is a terminal."""
     from rich.console import Console
     from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
@@ -152,7 +179,7 @@ def _progress(total: int) -> "Progress":
 
 
 def _situations(reached: Counter[str]) -> list[dict[str, object]]:
-    """What was reached, sorted into kinds."""
+    """Return a row for each situation that was reached, grouped by kind."""
     rows: list[dict[str, object]] = []
     for name, times in sorted(reached.items()):
         kind = next((group for group, starts in GROUPS.items() if name.startswith(starts)), "other")
@@ -162,8 +189,8 @@ def _situations(reached: Counter[str]) -> list[dict[str, object]]:
 
 @sim.command()
 @click.argument("seed")
-@_worlds
-@click.option("--trace", is_flag=True, help="Print every event (layers `engine` and `node`).")
+@_simulation_options
+@click.option("--trace", is_flag=True, help="Print every event (only for the layers 'engine' and 'node').")
 @with_session
 def replay(
     session: CommandContext,
@@ -175,14 +202,23 @@ def replay(
     heights: int,
     trace: bool,
 ) -> None:
-    """Run one SEED again, or the scenario file of that name; status 1 if it breaks an invariant."""
+    """Run one seed or scenario file again.
+
+    SEED is a number or the path of a scenario file. Exits with status 1 if the run violates an invariant.
+
+    \b
+    Example:
+      p2pledger sim replay 42 --trace
+    """
     from p2pledger.sim.campaign import run_plan
     from p2pledger.sim.checker import InvariantBroken
     from p2pledger.sim.runs import Kind
 
     if layer != "engine":
         if not seed.isdecimal():
-            raise InvalidInput(f"{seed!r} is no seed (a number); scenario files are of layer `engine`")
+            raise InvalidInput(
+                f"{seed!r} is not a seed (a number). Scenario files can be replayed only with --layer engine"
+            )
         _replay_layer(session, Kind(nodes, profile, byzantine, heights, layer), int(seed), trace)
         return
     plan = _plan(seed, nodes, byzantine, profile, heights)
@@ -210,7 +246,7 @@ def replay(
 
 
 def _replay_layer(session: CommandContext, kind: "Kind", seed: int, trace: bool) -> None:
-    """A seed of another layer than `engine`."""
+    """Replay a seed on a layer other than `engine`."""
     from p2pledger.sim.runs import Tally, run_chunk
 
     tally = Tally()
@@ -225,7 +261,7 @@ def _replay_layer(session: CommandContext, kind: "Kind", seed: int, trace: bool)
 
 
 def _replay_node(kind: "Kind", seed: int, tally: "Tally") -> None:
-    """A schedule of whole nodes with every event, also if it fails."""
+    """Replay a seed with whole nodes and print every event, even if the run fails."""
     from p2pledger.sim.checker import InvariantBroken
     from p2pledger.sim.runs import run_node
 
@@ -238,14 +274,28 @@ def _replay_node(kind: "Kind", seed: int, tally: "Tally") -> None:
 
 
 @sim.command()
-@click.option("--nodes", default=4, show_default=True, type=click.IntRange(4, 10), help="Validators; f exist twice.")
-@click.option("--views", default=2, show_default=True, type=click.IntRange(1, 8), help="Views of each scenario.")
-@click.option("--phases", default=1, show_default=True, type=click.IntRange(1, 2), help="Partitions in each view.")
-@click.option("--first", default=0, show_default=True, type=click.IntRange(0), help="The place to begin at.")
-@click.option("--scenarios", type=click.IntRange(1), help="How many. [default: all that are left]")
+@click.option("--nodes", default=4, show_default=True, type=click.IntRange(4, 10), help="Number of validators.")
+@click.option(
+    "--views", default=2, show_default=True, type=click.IntRange(1, 8), help="Number of views in each scenario."
+)
+@click.option(
+    "--phases",
+    default=1,
+    show_default=True,
+    type=click.IntRange(1, 2),
+    help="Number of network partitions in each view.",
+)
+@click.option(
+    "--first", default=0, show_default=True, type=click.IntRange(0), help="Index of the first scenario to run."
+)
+@click.option("--scenarios", type=click.IntRange(1), help="Number of scenarios to run. [default: all the rest]")
 @with_session
 def twins(session: CommandContext, nodes: int, views: int, phases: int, first: int, scenarios: int | None) -> None:
-    """Run all scenarios of so many views, up to symmetry, in which f validators exist twice."""
+    """Run every scenario in which faulty validators run as two copies ("twins").
+
+    As many validators have a twin as the consortium tolerates faults. Scenarios that are symmetric to one another run
+    only once.
+    """
     from itertools import islice
 
     from p2pledger.sim.checker import InvariantBroken
@@ -271,9 +321,13 @@ def twins(session: CommandContext, nodes: int, views: int, phases: int, first: i
 
 @sim.command()
 @click.argument("seed")
-@_worlds
-@click.option("--attempts", default=150, show_default=True, type=click.IntRange(1), help="Runs to spend.")
-@click.option("--to", "target", type=click.Path(path_type=Path), help="Where to write it. [default: stdout]")
+@_simulation_options
+@click.option(
+    "--attempts", default=150, show_default=True, type=click.IntRange(1), help="Maximum number of runs to try."
+)
+@click.option(
+    "--to", "target", type=click.Path(path_type=Path), help="Write the scenario to this file. [default: stdout]"
+)
 @with_session
 def shrink(
     session: CommandContext,
@@ -286,21 +340,23 @@ def shrink(
     attempts: int,
     target: Path | None,
 ) -> None:
-    """Find a smaller plan that fails like SEED and save it as a scenario file."""
+    """Find a smaller scenario that fails in the same way as SEED, and save it."""
     from p2pledger.sim.shrink import shrunk
 
     if layer != "engine":
-        raise InvalidInput(f"layer {layer!r} has no plans to shrink; only `engine` has")
+        raise InvalidInput(
+            f"cannot shrink a run of layer {layer!r}: only --layer engine has scenarios that can be shrunk"
+        )
     smaller = shrunk(_plan(seed, nodes, byzantine, profile, heights), attempts)
     if target is None:
         click.echo(smaller.to_json(), nl=False)
     else:
         target.write_text(smaller.to_json(), encoding="utf-8")
-        say(f"written: {target}; run it with: p2pledger sim replay {target}")
+        say(f"written to {target}. Run it with: p2pledger sim replay {target}")
 
 
 def _plan(seed: str, nodes: int, byzantine: int | None, profile: str, heights: int) -> "Plan":
-    """The plan of a seed, or of a scenario file."""
+    """Return the plan that a seed generates, or the one in a scenario file."""
     from p2pledger.sim.plan import Plan, draw
 
     if seed.isdecimal():

@@ -99,7 +99,7 @@ async def test_guardians_recover_a_lost_wallet_and_a_veto_stops_them(family: Fam
         (other,) = await family.approved(request, "cousin")
         await family.types("recovery", "start", request, alone, other, *family.owner("new"))
         rows = await family.types("guardian", "status", family.card("brother"), *family.owner("brother"))
-        assert all("the present key can veto" in row["recovery"] for row in rows) and len(rows) == 2
+        assert all("the current key can veto" in row["recovery"] for row in rows) and len(rows) == 2
         await family.types("recovery", "veto", *family.owner("patient"), "--yes")
         await family.types("recovery", "finalize", *family.owner("new"), expect=2)
 

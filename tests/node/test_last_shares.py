@@ -40,7 +40,7 @@ async def test_two_of_four_holders_leave_and_no_record_stays_shut(
         cluster.kill(dead)
 
         status, said = await ended(clinic, "members", "remove", dead, *clinic.home)
-        assert (status, f"182 of {first}. It waits until these have run" in said) == (0, True), said
+        assert (status, f"182 of {first}. The change waits until these custodians have run" in said) == (0, True), said
         for home in (["--home", cluster.member(second).home], own):
             await clinic.terminal.types("proposals", "agree", "2", *home, *clinic.terminal.network)
         await clinic.terminal.types("record", "reseal", *clinic.home)

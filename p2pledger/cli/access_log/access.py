@@ -1,4 +1,4 @@
-"""`p2pledger access`: may I read? The chain answers, and writes the answer down either way."""
+"""`p2pledger access`: request access to records, and review emergency accesses."""
 
 import secrets
 from dataclasses import replace
@@ -27,35 +27,64 @@ VERDICTS = ("justified", "unjustified", "unclear")
 
 @click.group(cls=CommandGroup, commands=[emergency])
 def access() -> None:
-    """Ask for access to records."""
+    """Request access to records, and handle emergency access.
+
+    The chain decides each request and logs its decision. To request records and read them in one step, use 'record
+    get'.
+    """
 
 
 @access.command("request")
-@click.option("--card", "card_file", type=FILE, help="The consent card from the patient.")
-@click.option("--pid", type=Hex(16), help="The patient, if there is no card.")
-@click.option("--purpose", "purpose_text", required=True, help="Why, like treatment or TREAT.")
+@click.option("--card", "card_file", type=FILE, help="The consent card that the patient gave you.")
+@click.option("--pid", type=Hex(16), help="The patient's id, if you have no consent card.")
+@click.option("--purpose", "purpose_text", required=True, help="The purpose of use, such as treatment or TREAT.")
 @click.option(
     "--compartment",
     "compartments",
     type=CompartmentValue(),
     multiple=True,
     metavar="HANDLE",
-    help="A part of the chart; repeat. [default: all on the card]",
+    help="A compartment (part) of the patient's chart. Can be repeated. [default: all on the consent card]",
 )
-@click.option("--label", "labels", type=Hex(16), multiple=True, help="A sensitive label that the request includes.")
-@click.option("--records", "n_records", type=click.IntRange(1), default=1, help="How many records at most.")
-@click.option("--record", "refs", multiple=True, metavar="BATCH/INDEX", help="Which records; repeat.")
 @click.option(
-    "--for", "span_ms", type=Span(), default="1h", show_default=True, help="How long the records can be read."
+    "--label",
+    "labels",
+    type=Hex(16),
+    multiple=True,
+    help="The handle of a sensitivity label that the requested records carry. Can be repeated.",
 )
-@click.option("--slip", "slip_file", type=FILE, help="Write a slip that shows record list and reason of this access.")
-@click.option("--reason", help="The written reason for breaking the glass. Only a commitment to it is sent.")
 @click.option(
-    "--name-records", is_flag=True, help="Name each --record on the chain. Consents to single records need it."
+    "--records", "n_records", type=click.IntRange(1), default=1, help="Maximum number of records to read. [default: 1]"
+)
+@click.option("--record", "refs", multiple=True, metavar="BATCH/INDEX", help="A record to read. Can be repeated.")
+@click.option(
+    "--for",
+    "span_ms",
+    type=Span(),
+    default="1h",
+    show_default=True,
+    help="How long the access stays valid, such as 30m or 1h.",
+)
+@click.option(
+    "--slip",
+    "slip_file",
+    type=FILE,
+    help="Write an access statement to this file. It discloses the record list and the reason.",
+)
+@click.option("--reason", help="Your reason for breaking the glass. Only a commitment to the text goes on the chain.")
+@click.option(
+    "--name-records",
+    is_flag=True,
+    help="Name each --record on the chain. Required if the consent covers individual records.",
 )
 @scope_options
-@click.option("--with", "colleague", metavar="NAME|KEY", help="Who else signs to break the glass; makes a draft.")
-@click.option("--to", "target", type=FILE, help="With --with: write the draft here. [default: stdout]")
+@click.option(
+    "--with",
+    "colleague",
+    metavar="NAME|KEY",
+    help="The organisation or colleague who cosigns an emergency access. Writes a draft.",
+)
+@click.option("--to", "target", type=FILE, help="With --with: write the draft to this file. [default: stdout]")
 @with_connection
 def request(
     connection: Connection,
@@ -74,10 +103,17 @@ def request(
     colleague: str | None,
     target: Path | None,
 ) -> None:
-    """Ask for access as the wallet's owner. Either answer is logged. Status 0: ALLOWED, 4: DENIED.
+    """Request access to a patient's records as the wallet's owner.
 
-    Breaking the glass needs a second signature: --with names the organisation or a colleague's key, and the draft
-    is signed there with 'tx sign' and then sent with 'tx submit'.
+    The decision is logged either way. Exits with status 0 if access is allowed and 4 if it is denied.
+
+    Breaking the glass (emergency access) needs a second signature. Name your organisation or a colleague's key with
+    --with. They sign the draft with 'tx sign', and then anyone can send it with 'tx submit'.
+
+    \b
+    Example:
+      p2pledger access request --wallet doctor.wallet --at "City Hospital" \\
+          --card consent.card --purpose treatment
     """
     from p2pledger.audit.disclosures import Slip
     from p2pledger.cli.consents.consent import purpose_of, read_card
@@ -89,10 +125,10 @@ def request(
     card = None if card_file is None else read_card(card_file)
     patient = pid if pid is not None else card.pid if card is not None else None
     if patient is None:
-        raise InvalidInput("name the patient: --card FILE or --pid HEX")
+        raise InvalidInput("specify the patient with --card FILE or --pid HEX")
     asked = [one.handle for one in compartments] or list(card.handles if card is not None else ())
     if not asked:
-        raise InvalidInput("without a card, --compartment is needed")
+        raise InvalidInput("--compartment is required, because there is no consent card that lists compartments")
     reader = connection.persona()
     records = [ref_of(text) for text in refs]
     handles = [record_handle(ref.batch_id, ref.index) for ref in records] if name_records else []
@@ -113,7 +149,8 @@ def request(
         reason=None if reason is None else reason.encode(),
         scope_salt=salt,
     )
-    if slip_file is not None:  # before it is asked: an access on the log that nobody can open would be worse
+    # Write the statement first. Without it, nobody could ever disclose what the logged access covered.
+    if slip_file is not None:
         write_new(slip_file, Slip(operation.access_id, salt, tuple(records), reason).dump().encode(), 0o600)
 
     if colleague is not None:
@@ -127,7 +164,7 @@ def request(
 
 
 def _show_answer(connection: Connection, receipt: "Receipt") -> None:
-    """Status 4 for a denial."""
+    """Show the access decision, and exit with status 4 if it is a denial."""
     from p2pledger.audit import words
     from p2pledger.wallet.consents import decision_of
 
@@ -150,13 +187,16 @@ def _show_answer(connection: Connection, receipt: "Receipt") -> None:
 
 @access.command("review")
 @click.argument("access_id", type=Hex(16), metavar="ACCESS")
-@click.option("--verdict", required=True, type=click.Choice(VERDICTS))
-@click.option("--note", required=True, help="The written findings; only a commitment to them is sent.")
+@click.option(
+    "--verdict", required=True, type=click.Choice(VERDICTS), help="Whether the emergency access was justified."
+)
+@click.option("--note", required=True, help="Your written findings. Only a commitment to the text goes on the chain.")
 @with_connection
 def review(connection: Connection, access_id: bytes, verdict: Any, note: str) -> None:
-    """Review an emergency access, as the reader's organisation, the custodian, or an auditor of either.
+    """Record your review of the emergency access with id ACCESS.
 
-    Print the salt that opens the commitment to the note: keep both.
+    The reader's organisation, the custodian, or an auditor of either may review it. The command prints a salt. Keep it
+    with the note: you need both to prove later what you wrote.
     """
     import secrets
 
@@ -172,14 +212,17 @@ def review(connection: Connection, access_id: bytes, verdict: Any, note: str) ->
         return await ledger.submit(operation)
 
     show_receipt(connection, connection.ask(connection.signer(), work).executed)
-    say(f"the note's salt is {salt.hex()}. Keep it with the note")
+    say(f"the note's salt is {salt.hex()}. Keep it with the note: you need both to prove what you wrote")
 
 
 @access.command("unreviewed")
-@click.option("--overdue", is_flag=True, help="Only late ones.")
+@click.option("--overdue", is_flag=True, help="List only the accesses whose review is overdue.")
 @with_connection
 def unreviewed(connection: Connection, overdue: bool) -> None:
-    """List emergency accesses without a review, the first due first. For members; not proven."""
+    """List the emergency accesses that still need a review, most urgent first.
+
+    Only members can ask for this list. It comes from one node, without a proof.
+    """
     from p2pledger.audit import words
     from p2pledger.cli.common.clock import now_ms
 

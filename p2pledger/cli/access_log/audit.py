@@ -1,4 +1,4 @@
-"""`p2pledger audit`: a patient's access log, verified before it is shown."""
+"""`p2pledger audit`: verify, show and export a patient's access log, and audit the validators."""
 
 from collections import Counter
 from pathlib import Path
@@ -32,18 +32,25 @@ _COLUMNS = ["line", "when", "organisation", "person", "purpose", "decision", "ba
 
 @click.group(cls=CommandGroup, commands=[watch])
 def audit() -> None:
-    """Who accessed what, for what purpose, and when."""
+    """Show, watch and export who accessed what, when and why."""
 
 
 @audit.command("log")
-@click.option("--pid", type=Hex(16), help="The patient, for organisations. [default: the wallet's owner]")
+@click.option("--pid", type=Hex(16), help="The patient's id; required for organisations. [default: the wallet's owner]")
 @with_connection
 def log(connection: Connection, pid: bytes | None) -> None:
-    """Show the access log, proven to be complete up to a checkpoint. Newer lines are marked.
+    """Show a patient's access log, with proof that nothing is missing.
 
-    'released' says whether validators report that they gave the reader the keys, with the same proof.
+    The proof covers the log up to the last checkpoint; newer lines are marked as not proven. The column 'released'
+    shows whether the validators report that they gave the reader the keys, and is covered by the same proof.
 
-    Integrity alerts about the records follow without proof; `audit watch --kinds integrity` prints them with proof.
+    Integrity alerts about the records follow, without proof. To get them with proof, run 'audit watch --kinds
+    integrity'.
+
+    \b
+    Examples:
+      p2pledger audit log --wallet alice.wallet --at "City Hospital"
+      p2pledger audit log --pid $PID
     """
     from p2pledger.audit import words
     from p2pledger.client.releases import NOT_YET
@@ -71,23 +78,52 @@ def log(connection: Connection, pid: bytes | None) -> None:
 @audit.command("export")
 @click.argument("file", type=FILE)
 @click.option(
-    "--format", "kind", type=click.Choice(FORMATS), default="json", show_default=True, help="The form of FILE."
+    "--format", "kind", type=click.Choice(FORMATS), default="json", show_default=True, help="The file format."
 )
-@click.option("--pid", type=Hex(16), help="The patient, for organisations. [default: the wallet's owner]")
+@click.option("--pid", type=Hex(16), help="The patient's id; required for organisations. [default: the wallet's owner]")
 @click.option(
-    "--card", "cards", type=FILE, multiple=True, help="A consent card, for the names of what it covers; repeat."
+    "--card",
+    "cards",
+    type=FILE,
+    multiple=True,
+    help="A consent card, used to show what the consent covers by name. Can be repeated.",
 )
-@click.option("--slip", "slips", type=FILE, multiple=True, help="A reader's slip, for record list and reason; repeat.")
-@click.option("--since", "since_ms", type=Instant(), help="Accounting: the start. [default: six years ago]")
-@click.option("--addresses", type=FILE, help="Accounting: JSON with the address of each recipient's name.")
 @click.option(
-    "--suspension", "suspensions", type=FILE, multiple=True, help="Accounting: an agency's statement; repeat."
+    "--slip",
+    "slips",
+    type=FILE,
+    multiple=True,
+    help="A reader's access statement, which adds the record list and the reason. Can be repeated.",
 )
-@click.option("--font", type=FILE, help="PDF: a TrueType font, for names beyond Latin letters.")
-@language_option("Accounting: its language, English by default.")
-@click.option("--study", type=Hex(16), help="Instead of a log: every design, data cut and analysis of this study.")
-@click.option("--package", metavar="CODE", help="Instead of a log: the state, lot and holder of this package.")
-@click.option("--vitals", is_flag=True, help="Instead of a log: this home's anchors of vital signs, all or --since.")
+@click.option(
+    "--since",
+    "since_ms",
+    type=Instant(),
+    help="For html, pdf and --vitals: the start of the period. [default for html and pdf: six years ago]",
+)
+@click.option(
+    "--addresses", type=FILE, help="For html and pdf: a JSON file that maps each recipient's name to an address."
+)
+@click.option(
+    "--suspension",
+    "suspensions",
+    type=FILE,
+    multiple=True,
+    help="For html and pdf: an agency's statement that suspends the accounting. Can be repeated.",
+)
+@click.option("--font", type=FILE, help="For pdf: a TrueType font, needed for names in non-Latin scripts.")
+@language_option("For html and pdf: the document's language. The default is English.")
+@click.option(
+    "--study", type=Hex(16), help="Export every design, data cut and analysis of this study instead of a log."
+)
+@click.option(
+    "--package", metavar="CODE", help="Export the state, lot and holder of this medicine package instead of a log."
+)
+@click.option(
+    "--vitals",
+    is_flag=True,
+    help="Export this home's vital-sign anchors (all, or those after --since) instead of a log.",
+)
 @with_connection
 def export(
     connection: Connection,
@@ -105,10 +141,19 @@ def export(
     package: str | None,
     vitals: bool,
 ) -> None:
-    """Write the access log, verified, into FILE.
+    """Verify a patient's access log and write it to FILE.
 
-    json: with its proofs, for 'p2pledger verify'. csv: for spreadsheets. fhir: BALP AuditEvents in a Bundle. html and
-    pdf: the accounting of disclosures of 45 CFR 164.528.
+    The formats are:
+
+    \b
+      json       the log with its proofs, for 'p2pledger verify'
+      csv        a table for spreadsheets
+      fhir       a Bundle of AuditEvents (IHE BALP)
+      html, pdf  the HIPAA accounting of disclosures (45 CFR 164.528)
+
+    \b
+    Example:
+      p2pledger audit export log.json --pid $PID
     """
     from p2pledger.cli.access_log.audit_details import PatientPapers
     from p2pledger.node.home.home import write_new
@@ -118,7 +163,10 @@ def export(
 
         is_of_patient = any((pid, cards, slips, addresses, suspensions, font, since_ms and not vitals))
         if subjects > 1 or is_of_patient or kind not in ("json", "csv"):
-            raise InvalidInput("--study, --package and --vitals each stand alone, as json or csv")
+            raise InvalidInput(
+                "use only one of --study, --package and --vitals, with --format json or csv, and without the options "
+                "for a patient's log"
+            )
         write_extract(connection, file, kind, proofs_of(connection, study, package, since_ms))
         return
     asking, patient = connection.about(pid)
@@ -132,16 +180,16 @@ def export(
     write_new(file, data, 0o600)
     connection.session.show({"file": file, "lines": len(found.lines), "height": found.height, "bytes": len(data)})
     if kind == "json":
-        say(f"check it anywhere: p2pledger verify {file} --genesis {chain.hex()}")
+        say(f"anyone can verify it with: p2pledger verify {file} --genesis {chain.hex()}")
 
 
 @audit.command("prove")
 @click.argument("line", type=click.IntRange(1))
 @click.argument("file", type=FILE)
-@click.option("--pid", type=Hex(16), help="The patient, for organisations. [default: the wallet's owner]")
+@click.option("--pid", type=Hex(16), help="The patient's id; required for organisations. [default: the wallet's owner]")
 @with_connection
 def prove(connection: Connection, line: int, file: Path, pid: bytes | None) -> None:
-    """Write one LINE of the access log with its own proof into FILE, without the other lines."""
+    """Write one LINE of the access log to FILE, with a proof that does not reveal the other lines."""
     from p2pledger.client.export import write_line
     from p2pledger.node.home.home import write_new
 
@@ -156,13 +204,16 @@ def prove(connection: Connection, line: int, file: Path, pid: bytes | None) -> N
     data = connection.ask(asking, work)
     write_new(file, data, 0o600)
     connection.session.show({"file": file, "line": line, "bytes": len(data)})
-    say(f"check it anywhere: p2pledger verify {file} --genesis {founding.chain.hex()}")
+    say(f"anyone can verify it with: p2pledger verify {file} --genesis {founding.chain.hex()}")
 
 
 @audit.command("validators")
 @with_connection
 def validators(connection: Connection) -> None:
-    """Show which validators contradicted themselves, with proof. For organisations."""
+    """Show which validators were caught signing conflicting messages, with proof.
+
+    Only organisations can run this command.
+    """
 
     async def work(ledger: "LedgerClient") -> list[dict[str, Any]]:
         cards = ledger.founding.genesis.cards
@@ -178,7 +229,7 @@ def validators(connection: Connection) -> None:
 
 
 def _verdict(organisation: str, height: int, held: "Caught | None") -> dict[str, Any]:
-    """A row of `_VERDICT`; empty from the kind on for who was never caught."""
+    """Return a validator's row. The columns that describe the evidence are empty if it was never caught."""
     from p2pledger.chain.statement import place_of
 
     place = (None,) * 4 if held is None else place_of(held.evidence.first)
@@ -207,9 +258,9 @@ def _row(connection: Connection, line: "LogLine", released: str, *, proven: bool
 @audit.command("releases")
 @with_connection
 def releases(connection: Connection) -> None:
-    """Compare the shares that this home's validator has released with the chain, access by access.
+    """Check that the chain allowed every key share that this home's validator has released.
 
-    Status 5: a share was released that the chain does not know of, or that it never allowed.
+    Exits with status 5 if a share was released for an access that the chain does not know or did not allow.
     """
     from p2pledger.client.threshold_keys import audit_releases
     from p2pledger.storage.release_entries import ReleaseEntries
@@ -219,7 +270,8 @@ def releases(connection: Connection) -> None:
     if home.releases.is_dir():
         entries = ReleaseEntries(home.releases, home.founding.chain, home.node)
         try:
-            counts = Counter(entry.access.access_id for entry in entries)  # each is read, a damaged one is named
+            # Reading every entry also detects a damaged one.
+            counts = Counter(entry.access.access_id for entry in entries)
         finally:
             entries.close()
 

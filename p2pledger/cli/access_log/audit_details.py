@@ -1,4 +1,4 @@
-"""What `audit export` writes beside the proofs: names from the directory, and what cards, slips and the vault open."""
+"""Build the files of `audit export` for a patient, adding the names and details that the chain does not store."""
 
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -21,24 +21,24 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class PatientPapers:
-    """What is at hand about one patient."""
+    """The files and settings that are available for exporting one patient's log."""
 
     connection: Connection
     pid: bytes
     cards: tuple[Path, ...]
     slips: tuple[Path, ...]
     language: Language = ENGLISH
-    """Of the accounting."""
+    """The language of the accounting of disclosures."""
 
     async def proofs(self, ledger: "LedgerClient") -> "tuple[bytes, VerifiedLog]":
-        """(the file that verifies without anybody, what it proves); raises ProofError."""
+        """Return the self-contained export and the log that it proves. Raise ProofError if it does not verify."""
         from p2pledger.client.export import verify_export
 
         data = await ledger.export_log(self.pid)
         return data, verify_export(data, ledger.founding.chain)
 
     async def rows(self, ledger: "LedgerClient") -> "tuple[VerifiedLog, list[Named]]":
-        """The log, verified, with everything that can be said about its lines. Raises InvalidInput for bad papers."""
+        """Return the verified log and its lines with all known details. Raise InvalidInput for an unusable file."""
         from p2pledger.audit.disclosures import SLIP_CHARACTERS_MAX, Openings, Slip, named
         from p2pledger.audit.readers import roles_of
         from p2pledger.cli.consents.consent import read_card
@@ -56,9 +56,9 @@ class PatientPapers:
         return log, named(log.lines, names, await self._custodian(ledger), openings, consents, log.released)
 
     async def _custodian(self, ledger: "LedgerClient") -> bytes:
-        """The custodian whose pid it is: the wallet's --at, or for an organisation what the state proves.
+        """Return the patient's custodian: --at for a wallet, otherwise the organisation in the proven state.
 
-        Raises Rejected(E_NOT_FOUND) where no checkpoint knows the patient.
+        Raise Rejected(E_NOT_FOUND) if the last checkpoint does not contain the patient.
         """
         from p2pledger.health import state_keys
         from p2pledger.health.identity.directory import Identity
@@ -69,11 +69,13 @@ class PatientPapers:
             return self.connection.persona().organisation
         height, value = await ledger.state(state_keys.identity(self.pid))
         if value is None:
-            raise Rejected(Code.E_NOT_FOUND, f"no patient {self.pid.hex()} at checkpoint {height}")
+            raise Rejected(
+                Code.E_NOT_FOUND, f"patient {self.pid.hex()} is not registered as of the checkpoint at height {height}"
+            )
         return decode(Identity, value, limits.STATE_VALUE_BYTES_MAX).organisation
 
     def _manifests(self) -> "Iterator[Manifest]":
-        """Those of the patient in the home's vault, where an organisation asks."""
+        """Yield the patient's manifests from the home's vault. Yield none when acting as a person."""
 
         if self.connection.wallet_file is None:
             vault = vault_of(self.connection, self.connection.organisation())
@@ -92,7 +94,7 @@ class PatientPapers:
         suspensions: tuple[Path, ...],
         font: Path | None,
     ) -> bytes:
-        """The file of this form; raises InvalidInput."""
+        """Render the log in the given format. Raise InvalidInput for an unusable input file."""
         from p2pledger.audit.balp import audit_bundle
         from p2pledger.audit.csv_table import to_csv
 
@@ -133,7 +135,7 @@ def _addresses(path: Path) -> dict[str, str]:
 
     parts = read_json(read_text(path), f"JSON in {path}")
     if not isinstance(parts, dict) or not all(isinstance(address, str) for address in parts.values()):
-        raise InvalidInput(f"{path} is not a JSON object from names to addresses")
+        raise InvalidInput(f"{path} must contain a JSON object that maps names to addresses")
     return parts
 
 

@@ -1,4 +1,4 @@
-"""What `audit export` writes of a study, a package, or the home's vital signs."""
+"""Build the files of `audit export` for a study, a medicine package or the home's vital signs."""
 
 from pathlib import Path
 
@@ -13,22 +13,22 @@ from p2pledger.vitals.anchors import receipts_since
 
 
 def proofs_of(connection: Connection, study: bytes | None, package: str | None, since_ms: int | None) -> ExtractProofs:
-    """Of the one that is named, or else of the home's gateway."""
+    """Fetch the proofs for the study or package, or for the home's vital signs if neither is given."""
     if study is not None:
         return connection.ask(connection.anybody(), lambda ledger: ask_extract(ledger, "study", study))
-    house = connection.organisation().account
+    account = connection.organisation().account
     if package is not None:
         (unit,) = medicine._units(medicine._names(connection), (package,))
-        return medicine._own_node(connection).ask(house, lambda ledger: ask_extract(ledger, "package", unit))
+        return medicine._own_node(connection).ask(account, lambda ledger: ask_extract(ledger, "package", unit))
     if not connection.home().layout.vitals.is_dir():
-        raise InvalidInput("this home has never taken in vital signs")
+        raise InvalidInput("there is nothing to export: this home has never collected vital signs")
     folder = vitals._folder(connection)
     receipts = receipts_since(folder, since_ms or 0)
-    return connection.ask(house, lambda ledger: ask_extract(ledger, "vitals", folder.gateway, receipts))
+    return connection.ask(account, lambda ledger: ask_extract(ledger, "vitals", folder.gateway, receipts))
 
 
 def write_extract(connection: Connection, file: Path, form: str, proofs: ExtractProofs) -> None:
-    """Verified first."""
+    """Verify the proofs and write the extract to a new file."""
     chain = connection.founding().chain
     found = extract_of(proofs, chain)
     data = found.file if form == "json" else table(COLUMNS, (line.values() for line in found.lines))
@@ -37,4 +37,4 @@ def write_extract(connection: Connection, file: Path, form: str, proofs: Extract
         {"file": file, "about": found.about, "lines": len(found.lines), "height": proofs.values[0].height}
     )
     if form == "json":
-        say(f"check it anywhere: p2pledger verify {file} --genesis {chain.hex()}")
+        say(f"anyone can verify it with: p2pledger verify {file} --genesis {chain.hex()}")

@@ -20,22 +20,31 @@ if TYPE_CHECKING:
 
 @click.group(cls=CommandGroup)
 def emergency() -> None:
-    """Seal, keep, open and anchor emergency summaries."""
+    """Read emergency summaries while the ledger is unreachable.
+
+    A patient encrypts a summary for one organisation ('seal'), which keeps it ('store'). In an emergency, staff decrypt
+    it without the ledger ('open'). The organisation must then log the opening on the chain within a day ('anchor').
+    """
 
 
 @emergency.command("seal")
 @click.argument("summary", type=FILE)
-@click.option("--for", "house", required=True, metavar="ORGANISATION", help="The member that may open it.")
-@click.option("--to", "target", type=FILE, required=True, help="Write the capsule here, for the organisation.")
+@click.option("--for", "recipient", required=True, metavar="ORGANISATION", help="The member that may open the summary.")
+@click.option(
+    "--to", "target", type=FILE, required=True, help="Write the capsule (the encrypted summary) to this file."
+)
 @with_connection
-def seal(connection: Connection, summary: Path, house: str, target: Path) -> None:
-    """As a patient, sign and seal your SUMMARY for one organisation."""
+def seal(connection: Connection, summary: Path, recipient: str, target: Path) -> None:
+    """As a patient, sign your SUMMARY and encrypt it for one organisation.
+
+    Give the resulting capsule to that organisation.
+    """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.cli.records.erase_request import box_of
     from p2pledger.node.home.home import read_bounded, write_new
     from p2pledger.records.emergency import SUMMARY_BYTES_MAX, read_capsule, seal_summary
 
-    patient, member = connection.persona(), connection.member(house)
+    patient, member = connection.persona(), connection.member(recipient)
     try:
         content = read_bounded(summary, SUMMARY_BYTES_MAX)
     except FileNotFoundError as error:
@@ -52,18 +61,18 @@ def seal(connection: Connection, summary: Path, house: str, target: Path) -> Non
 @click.argument("file", type=FILE)
 @with_connection
 def store(connection: Connection, file: Path) -> None:
-    """Keep a patient's capsule FILE in the home, after checking the patient's key on the chain."""
+    """Store a patient's capsule FILE in the home, after checking the patient's key on the chain."""
     from p2pledger.node.home.home import read_bounded
     from p2pledger.records.emergency import SUMMARY_BYTES_MAX
 
-    shelf = _shelf(connection)
+    summaries = _summary_store(connection)
     try:
         data = read_bounded(file, 2 * SUMMARY_BYTES_MAX)
     except FileNotFoundError as error:
         raise InvalidInput(f"{file} does not exist") from error
 
     async def work(ledger: "LedgerClient") -> "EmergencyCapsule":
-        return await shelf.keep(ledger, data)
+        return await summaries.keep(ledger, data)
 
     kept = connection.ask(connection.organisation().account, work)
     connection.session.show({"pid": kept.pid, "made": moment(kept.made_ms), "capsule": kept.hash})
@@ -71,35 +80,39 @@ def store(connection: Connection, file: Path) -> None:
 
 @emergency.command("open")
 @click.argument("pid", type=Hex(16))
-@click.option("--reason", required=True, help="The reason. The patient and the reviewer will read it.")
+@click.option(
+    "--reason", required=True, help="Why you are opening the summary. The patient and the reviewer will read this."
+)
 @with_connection
 def open_(connection: Connection, pid: bytes, reason: str) -> None:
-    """Print a patient's summary without asking the ledger. The opening is recorded first.
+    """Print a patient's summary without contacting the ledger.
 
-    If the ledger can be reached, break the glass instead ('record ask --purpose BTG'). Status 4: an earlier opening
-    has been waiting for its anchor for more than a day.
+    The opening is recorded in the home first. If the ledger is reachable, break the glass instead, with 'record ask
+    --purpose BTG'.
+
+    Exits with status 4 if an earlier opening has not been anchored for more than a day.
     """
     import sys
 
     from p2pledger.cli.common.clock import now_ms
 
-    shown = _shelf(connection).open(pid, connection.persona(), reason, now_ms())
+    shown = _summary_store(connection).open(pid, connection.persona(), reason, now_ms())
     sys.stdout.buffer.write(shown.content)
     sys.stdout.flush()
     say(
-        f"opening {shown.entry.number} is recorded; the summary was made {moment(shown.made_ms)}. "
-        "Put it onto the chain within a day: p2pledger access emergency anchor"
+        f"opening {shown.entry.number} is recorded; the summary was made {moment(shown.made_ms)}. Log the opening on "
+        "the chain within a day: p2pledger access emergency anchor"
     )
 
 
 @emergency.command("anchor")
 @with_connection
 def anchor(connection: Connection) -> None:
-    """Put all new openings onto the chain: into the patients' logs, to be reviewed."""
-    shelf = _shelf(connection)
+    """Log all new openings on the chain, where patients see them and they await review."""
+    summaries = _summary_store(connection)
 
     async def work(ledger: "LedgerClient") -> int:
-        return await shelf.anchor(ledger)
+        return await summaries.anchor(ledger)
 
     connection.session.show({"anchored": connection.ask(connection.organisation().account, work)})
 
@@ -107,12 +120,12 @@ def anchor(connection: Connection) -> None:
 @emergency.command("status")
 @with_connection
 def status(connection: Connection) -> None:
-    """List this organisation's openings, and which of them are not on the chain yet."""
+    """List this organisation's openings, and show which are not on the chain yet."""
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.health.access.emergency import ANCHOR_WITHIN_MS
 
-    shelf, now = _shelf(connection), now_ms()
-    waiting = {opening.number for opening in shelf.unanchored()}
+    summaries, now = _summary_store(connection), now_ms()
+    waiting = {opening.number for opening in summaries.unanchored()}
     rows = [
         {
             "opening": one.number,
@@ -121,18 +134,18 @@ def status(connection: Connection) -> None:
             "anchored": one.number not in waiting,
             "overdue": one.number in waiting and now - one.opened_ms > ANCHOR_WITHIN_MS,
         }
-        for one in shelf.openings()
+        for one in summaries.openings()
     ]
     connection.session.show_all(rows, ["opening", "when", "pid", "anchored", "overdue"])
     say(
-        f"{counted(len(shelf.kept()), 'patient has', 'patients have')} a summary here; "
+        f"{counted(len(summaries.kept()), 'patient has', 'patients have')} a summary here; "
         f"{counted(len(waiting), 'opening is', 'openings are')} not on the chain yet"
     )
 
 
-def _shelf(connection: Connection) -> "EmergencyShelf":
+def _summary_store(connection: Connection) -> "EmergencyShelf":
     from p2pledger.records.emergency import EmergencyShelf
 
-    house = connection.organisation()
+    keys = connection.organisation()
     folder = connection.session.home / "emergency"
-    return EmergencyShelf(folder, connection.founding().chain, house.organisation, house.custodian.box)
+    return EmergencyShelf(folder, connection.founding().chain, keys.organisation, keys.custodian.box)

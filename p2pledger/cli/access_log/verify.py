@@ -1,4 +1,4 @@
-"""`p2pledger verify`: an exported access log, checked offline with nothing but the genesis."""
+"""`p2pledger verify`: verify an exported proof offline, trusting only the genesis."""
 
 import re
 from pathlib import Path
@@ -25,11 +25,19 @@ _FILE_BYTES_MAX = 512 * 1024 * 1024
     "--genesis",
     metavar="HASH|FILE",
     envvar="P2PLEDGER_GENESIS",
-    help="The chain id, or the signed genesis. [default: the home's]",
+    help="The chain id, or the signed genesis file. [default: the home's genesis]",
 )
 @with_session
 def verify(session: CommandContext, file: Path, genesis: str | None) -> None:
-    """Check FILE offline and show what it proves. Status 5 names the step that fails."""
+    """Verify an exported proof offline, and show what it proves.
+
+    FILE comes from 'audit export' or 'audit prove'. If the proof is invalid, the command names the check that failed
+    and exits with status 5.
+
+    \b
+    Example:
+      p2pledger verify log.json --genesis genesis.signed
+    """
     from p2pledger.audit.extracts import COLUMNS, is_extract, verify_extract
     from p2pledger.client.export import chain_in, is_line, verify_export, verify_line
     from p2pledger.node.home.home import read_text
@@ -39,12 +47,12 @@ def verify(session: CommandContext, file: Path, genesis: str | None) -> None:
     if is_extract(data):
         extract = verify_extract(data, chain, known)
         session.show_all(extract.lines, COLUMNS)
-        say(f"verified: this is what chain {chain.hex()} says of {extract.about}")
+        say(f"verified: this is what chain {chain.hex()} records about {extract.about}")
         return
     before = None if known is None else _chain_before(known)
     if before is not None and chain_in(data) == before:
         chain, known = before, None
-        say("this is of the chain before, whose end the genesis names")
+        say("this file comes from the earlier chain that this genesis continues")
     if is_line(data):
         _say_line(session, verify_line(data, chain, known), chain)
         return
@@ -62,7 +70,10 @@ def verify(session: CommandContext, file: Path, genesis: str | None) -> None:
             "denied": len(log.lines) - allowed,
         }
     )
-    say(f"these are all decisions about this patient's records up to height {log.height}. None is missing or changed")
+    say(
+        f"these are all the decisions about this patient's records up to height {log.height}. None is missing or "
+        "altered"
+    )
 
 
 def _say_line(session: CommandContext, line: "LogLine", chain: "ChainId") -> None:
@@ -80,11 +91,11 @@ def _say_line(session: CommandContext, line: "LogLine", chain: "ChainId") -> Non
             "decision": words.decision(line.decision),
         }
     )
-    say(f"this is line {line.sequence} of the patient's access log. It says nothing about other lines")
+    say(f"this is line {line.sequence} of the patient's access log. It proves nothing about the other lines")
 
 
 def _chain_before(known: "Charters") -> "ChainId | None":
-    """From which this one goes on after a lost quorum: all its members have signed the old one's id."""
+    """Return the id of the chain that this one continues after a recovery, if any. All members signed that id."""
     from p2pledger.chain.continuation import NextGenesis
 
     genesis = known.founding.genesis
@@ -92,13 +103,15 @@ def _chain_before(known: "Charters") -> "ChainId | None":
 
 
 def _trusted(session: CommandContext, genesis: str | None) -> "tuple[ChainId, Charters | None]":
-    """What the verifier trusts, and which members a home knows; raises ConfigError where nothing says it."""
+    """Return the chain id to trust and its known epoch configurations. Raise ConfigError if no chain is given."""
     from p2pledger.cli.common.connection import Connection
     from p2pledger.primitives.ids import ChainId
 
     if genesis is not None and re.fullmatch(r"[0-9a-fA-F]{64}", genesis):
         return ChainId(bytes.fromhex(genesis)), None
     if genesis is None and not session.home.is_dir():
-        raise ConfigError("--genesis HASH is needed to verify the file")
+        raise ConfigError(
+            "there is no home to take the genesis from: pass the chain id or the genesis file with --genesis"
+        )
     charters = Connection(session, None if genesis is None else Path(genesis), (), None, None).epochs().charters
     return charters.chain, charters

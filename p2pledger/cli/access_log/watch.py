@@ -1,4 +1,4 @@
-"""`p2pledger audit watch`: what happens to a patient's data, line by line as it happens, from one node or the next."""
+"""`p2pledger audit watch`: stream events about patients' data, switching nodes if one fails."""
 
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, get_args
@@ -26,12 +26,12 @@ _COLUMNS = ["next", "what", "about", "says", "proven"]
     "start",
     type=Place(),
     metavar="HEIGHT:INDEX",
-    help="Where to begin, from `next` of a line. [default: now]",
+    help="The position to start from, as in the 'next' column of an earlier run. [default: now]",
 )
-@click.option("--kinds", default=KINDS, show_default=True, help="Which events.")
-@click.option("--pid", type=Hex(16), help="The patient, for organisations. [default: all]")
+@click.option("--kinds", default=KINDS, show_default=True, help="The kinds of events to print, separated by commas.")
+@click.option("--pid", type=Hex(16), help="Print only this patient's events; for organisations. [default: all]")
 @click.option("--count", type=click.IntRange(1), help="Stop after this many events. [default: never]")
-@click.option("--json", "as_json", is_flag=True, help="One JSON object per line; the same as --output jsonl.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line; the same as --output jsonl.")
 @with_connection
 def watch(
     connection: Connection,
@@ -41,9 +41,14 @@ def watch(
     count: int | None,
     as_json: bool,
 ) -> None:
-    """Print events as they happen. If a node is lost, the next one continues at the same place.
+    """Print events about patients' data as they happen.
 
-    Each line has the next place. Continue there with --from, at any node, and nothing is missed or repeated.
+    If a node fails, the command continues from the same position at the next node. Each line starts with the position
+    of the next event. Pass it to --from to resume later, at any node, without missing or repeating an event.
+
+    \b
+    Example:
+      p2pledger audit watch --kinds break-glass,integrity
     """
     import trio
 
@@ -67,19 +72,19 @@ def watch(
 
 
 def topics_of(text: str) -> "list[Topic]":
-    """The kinds in a list with commas; raises InvalidInput naming the one that there is not."""
+    """Parse a comma-separated list of event kinds. Raise InvalidInput for an unknown one."""
     from p2pledger.health.event_topics import Topic
 
     known: tuple[Topic, ...] = get_args(Topic)
     chosen = [name.strip() for name in text.split(",") if name.strip()]
     for name in chosen:
         if name not in known:
-            raise InvalidInput(f"unknown kind {name!r}; there are {', '.join(known)}")
+            raise InvalidInput(f"unknown event kind {name!r}; choose from {', '.join(known)}")
     return [topic for topic in known if topic in chosen]
 
 
 async def _tip(ledger: "LedgerClient") -> "Cursor":
-    """The place after everything that has happened, as a node says."""
+    """Return the position just after the newest block, according to one node."""
     from p2pledger.network.feed_api import Cursor
     from p2pledger.primitives.ids import Height
 

@@ -29,7 +29,7 @@ CODES = click.argument("codes", nargs=-1, required=True, metavar="CODE...")
 PACK = click.argument("pack", metavar="SSCC")
 
 
-@click.group(cls=CommandGroup)
+@click.group(cls=CommandGroup, epilog="\b\nExample:\n  p2pledger medicine check $CODE")
 def medicine() -> None:
     """Make, ship, check, dispense and recall medicines. CODE is what a scanner types, or (01)…(21)…"""
 

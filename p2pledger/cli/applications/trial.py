@@ -28,7 +28,7 @@ STUDY = click.argument("folder", type=click.Path(exists=True, file_okay=False, p
 PHASES = ("enrolling", "locked", "unblinded", "reported")
 
 
-@click.group(cls=CommandGroup)
+@click.group(cls=CommandGroup, epilog="\b\nExample:\n  p2pledger trial register my-study")
 def trial() -> None:
     """Register studies, commit to their data, and verify reports. STUDY is the folder with study.json."""
 

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from p2pledger.vitals.samples import Sample
 
 
-@click.group(cls=CommandGroup)
+@click.group(cls=CommandGroup, epilog="\b\nExample:\n  p2pledger vitals take monitor.ndjson")
 def vitals() -> None:
     """Take in vital signs, fix them on the chain, file them as records, prove samples."""
 

@@ -1,8 +1,8 @@
-"""From options to a ledger: which chain, which nodes, and in whose name a command asks.
+"""Turn a command's options into a ledger connection: which chain, which nodes, and whose key signs.
 
-The chain and the nodes come from --genesis and --node, or from a member's home. In whose name: with --wallet as the
-person that this wallet is at the organisation --at; else as the organisation whose home it is; else as a stranger,
-who may look at what is public.
+The chain and the nodes come from --genesis and --node, or else from a member's home. With --wallet, a command acts as
+the wallet's owner at the organisation given by --at. Otherwise it acts as the organisation that owns the home. With
+neither, it acts as an unregistered client, which may read only public data.
 """
 
 import functools
@@ -38,20 +38,20 @@ T = TypeVar("T")
 FILE = click.Path(dir_okay=False, path_type=Path)
 NODE_FORM = "HOST:PORT=NODE"
 _TIME_S_MAX = 2.0
-"""For the nodes to say what time it is; else the clock has to do."""
+"""How long to wait for optional information from the nodes, such as the ledger's time, before doing without it."""
 
 
 class NodePlaces(click.types.StringParamType):
-    """--node; in P2PLEDGER_NODES several stand in a row, and members' names may have spaces."""
+    """The type of --node. P2PLEDGER_NODES lists several nodes, and member names may contain spaces."""
 
     def split_envvar_value(self, rv: str) -> list[str]:
-        """A place begins with its address; spaces, commas or both stand before the next one."""
+        """Split at spaces or commas, but only where the next word starts with HOST:PORT=."""
         return re.split(r"[\s,]+(?=[^\s,]+:\d+=)", rv.strip())
 
 
 @dataclass(frozen=True, slots=True)
 class Connection:
-    """What the options of a command say about the ledger."""
+    """The chain, nodes and identity that a command's options select."""
 
     session: CommandContext
     genesis_file: Path | None
@@ -59,15 +59,15 @@ class Connection:
     wallet_file: Path | None
     at: str | None
     _opened: "list[Wallet]" = field(default_factory=list, compare=False, repr=False)
-    """The wallet, once its passphrase was asked for."""
+    """Caches the wallet, so that the passphrase is asked for only once."""
     _epochs: "list[Epochs]" = field(default_factory=list, compare=False, repr=False)
-    """What is known of the chain's members, once it was read."""
+    """Caches what is known about the chain's epochs."""
     _members: "list[Everybody]" = field(default_factory=list, compare=False, repr=False)
 
-    # Which chain, which nodes
+    # The chain and its nodes
 
     def founding(self) -> "Founding":
-        """The genesis in --genesis or in the home; raises ConfigError."""
+        """Load the genesis from --genesis or from the home. Raise ConfigError if it is unusable."""
         from p2pledger.chain.genesis import GENESIS_BYTES_MAX, Founding, parse_genesis
         from p2pledger.node.home.home import Layout, load_founding, read_bounded
         from p2pledger.wallet.chain_recovery import require_consent
@@ -84,28 +84,28 @@ class Connection:
         return founding
 
     def epochs(self) -> "Epochs":
-        """Which members may sign, as this wallet or home has learnt it; a stranger learns it each time."""
+        """Return the known validator sets. A wallet or home remembers them; other clients learn them on each run."""
         from p2pledger.client.epochs import Epochs
         from p2pledger.node.home.home import Layout
 
         if not self._epochs:
             founding = self.founding()
             file = None if self.genesis_file else Layout(self.session.home).passages
-            if self.wallet_file is not None:  # it may be of several chains
+            if self.wallet_file is not None:  # One wallet can be used with several chains.
                 file = self.wallet_file.with_name(f"{self.wallet_file.name}.passages-{founding.chain[:4].hex()}")
             self._epochs.append(Epochs(founding, file))
         return self._epochs[0]
 
     def nodes(self) -> "list[Node]":
-        """The nodes in --node, or the home's own; raises InvalidInput, ConfigError."""
+        """Return the nodes given with --node, or else the home's own node. Raise InvalidInput or ConfigError."""
         if self.node_texts:
             return [node_at(text, self.epochs().charters) for text in self.node_texts]
         if self.genesis_file is not None:
-            raise InvalidInput(f"--genesis needs a node to ask: --node {NODE_FORM}")
+            raise InvalidInput(f"--genesis also needs a node to connect to: add --node {NODE_FORM}")
         return [own_node(self.home())]
 
     def home(self) -> "Home":
-        """The member's home, everything in it checked; raises ConfigError."""
+        """Load and check the member's home. Raise ConfigError if it is missing or unusable."""
         self._home_folder()
         return self.session.load_home()
 
@@ -117,10 +117,10 @@ class Connection:
             )
         return folder
 
-    # In whose name
+    # Members and identities
 
     def card(self, text: str) -> "KeyedMember":
-        """The member of this name or id with its keys; raises InvalidInput that lists the members."""
+        """Look up a member and its keys by name or id. Raise InvalidInput, listing the members, if there is none."""
         from p2pledger.chain.member_names import member_named
 
         cards: Sequence[KeyedMember] = self.founding().genesis.cards
@@ -130,7 +130,7 @@ class Connection:
             return member_named((*cards, *self.members().later), text)
 
     def founders(self) -> "Sequence[NamedMember]":
-        """The members of the genesis, and those that only the chain before had."""
+        """Return the members in the genesis and, after a chain recovery, those that only the old chain had."""
         from p2pledger.chain.continuation import NextGenesis
 
         genesis = self.founding().genesis
@@ -141,7 +141,7 @@ class Connection:
         return (*genesis.cards, *former)
 
     def members(self) -> "Everybody":
-        """All organisations with their names; the nodes are asked for later ones when somebody gets to these."""
+        """Return all organisations. The nodes are asked for members admitted after the genesis only when needed."""
         from p2pledger.client.organisations import Everybody
 
         if not self._members:
@@ -149,9 +149,10 @@ class Connection:
         return self._members[0]
 
     def _later_members(self) -> "list[LaterMember]":
-        """Nobody, where no node says so soon: then ids have to do.
+        """Ask the nodes for the members that were admitted after the genesis.
 
-        In a thread of its own, because rows are also made while a command talks to the nodes.
+        Return none if no node replies in time; callers then show ids instead of names. The request runs in its own
+        thread because this method can be called from inside a running trio loop.
         """
         import secrets
         from concurrent.futures import ThreadPoolExecutor
@@ -171,7 +172,7 @@ class Connection:
         return []
 
     def member(self, text: str) -> "NamedMember":
-        """The organisation of this name or id; raises InvalidInput that lists them."""
+        """Look up an organisation by name or id. Raise InvalidInput, listing the members, if there is none."""
         from p2pledger.chain.member_names import member_named
 
         try:
@@ -180,11 +181,11 @@ class Connection:
             return member_named(self.members(), text)
 
     def organisation_id(self, text: str) -> bytes:
-        """Of anybody by name, or by the id itself; raises InvalidInput that lists the members."""
+        """Return the id that `text` spells out, or else the id of the member with that name."""
         return bytes.fromhex(text) if re.fullmatch(r"[0-9a-fA-F]{32}", text) else self.member(text).organisation
 
     def places(self) -> "Callable[[OpenAs, Wallet], Awaitable[list[bytes]]]":
-        """What finds the organisations where a wallet's owner may be known: that of --at alone, or all."""
+        """Return a function that lists where a wallet's owner may be registered: at --at if given, else anywhere."""
         from p2pledger.wallet.identities import with_later
 
         at = None if self.at is None else self.organisation_id(self.at)
@@ -196,32 +197,35 @@ class Connection:
         return places
 
     def wallet(self) -> "Wallet":
-        """The wallet in --wallet; asks once for its passphrase. Raises InvalidInput, ConfigError."""
+        """Open the wallet in --wallet, asking for its passphrase once. Raise InvalidInput or ConfigError."""
         from p2pledger.wallet.keyring import Wallet
 
         if self.wallet_file is None:
-            raise InvalidInput("only a person can do this: use --wallet FILE and --at ORGANISATION")
+            raise InvalidInput("this command acts as a person: use --wallet FILE and --at ORGANISATION")
         if not self._opened:
             self._opened.append(Wallet.load(self.wallet_file, ask_passphrase))
         return self._opened[0]
 
     def wallet_to_change(self) -> "WalletFile":
-        """The wallet in --wallet with its place and passphrase; raises InvalidInput, ConfigError."""
+        """Open the wallet in --wallet so that it can be saved again. Raise InvalidInput or ConfigError."""
         from p2pledger.wallet.keyring import open_wallet
 
         if self.wallet_file is None:
-            raise InvalidInput("this changes a wallet: use --wallet FILE")
+            raise InvalidInput("this command changes a wallet: specify it with --wallet FILE")
         return open_wallet(self.wallet_file, ask_passphrase)
 
     def persona(self) -> "Persona":
-        """Who the owner of the wallet is at the organisation --at; raises InvalidInput, ConfigError."""
+        """Return the wallet owner's identity at the organisation in --at. Raise InvalidInput or ConfigError."""
         if self.at is None:
             names = ", ".join(repr(member.name) for member in self.founders())
-            raise InvalidInput(f"--wallet needs --at: the owner has another identity at each of {names}")
+            raise InvalidInput(
+                "--wallet needs --at, because the owner has a separate identity at each organisation. Choose one of "
+                f"{names}"
+            )
         return self.wallet().at(self.organisation_id(self.at))
 
     def organisation(self) -> "OrganisationWallet":
-        """The keys of the organisation whose home it is, rotated or not; raises ConfigError."""
+        """Return the current keys of the organisation that owns the home. Raise ConfigError if they are missing."""
         from p2pledger.node.home.home import load_seed
         from p2pledger.wallet.keyring import OrganisationWallet
 
@@ -230,7 +234,7 @@ class Connection:
         return OrganisationWallet.of_seeds(home.card.organisation, load_seed(home.layout.account_present), box.seed)
 
     def signer_of(self, signers: "Sequence[AccountKey]") -> "SigningKey":
-        """As `signer`; the organisation's next key where that one is asked for and the present one is not."""
+        """Like `signer`, but return the organisation's next key if `signers` lists it instead of the current one."""
         from p2pledger.node.home.home import load_seed
         from p2pledger.primitives.crypto import SigningKey
 
@@ -242,23 +246,25 @@ class Connection:
         return coming if coming.public in signers else present
 
     def signer(self) -> "SigningKey":
-        """The person's key where a wallet is named, else the organisation's; raises InvalidInput, ConfigError."""
+        """Return the person's key if there is a wallet, otherwise the organisation's account key."""
         return self.organisation().account if self.wallet_file is None else self.persona().signing
 
     def about(self, pid: bytes | None) -> "tuple[SigningKey, bytes]":
-        """(who asks, about which patient): a wallet's owner asks about itself unless it says otherwise.
+        """Return the key to sign with and the patient's id, which defaults to the wallet's owner.
 
-        Raises InvalidInput where an organisation does not say about whom, ConfigError.
+        Raise InvalidInput if an organisation does not specify the patient.
         """
         if self.wallet_file is not None:
             persona = self.persona()
             return persona.signing, persona.did if pid is None else pid
         if pid is None:
-            raise InvalidInput("name the patient: organisations use --pid HEX, patients --wallet FILE and --at NAME")
+            raise InvalidInput(
+                "specify the patient: organisations use --pid HEX, and patients use --wallet FILE and --at NAME"
+            )
         return self.organisation().account, pid
 
     def anybody(self) -> "SigningKey":
-        """As `signer`, or a stranger's fresh key where there is neither a wallet nor the organisation's keys."""
+        """Like `signer`, but return a throwaway key if there is no wallet and no organisation key."""
         import secrets
 
         from p2pledger.primitives.crypto import SigningKey
@@ -267,10 +273,10 @@ class Connection:
             return SigningKey(secrets.token_bytes(32))
         return self.signer()
 
-    # Asking
+    # Requests
 
     def ask(self, account: "SigningKey", work: "Callable[[LedgerClient], Awaitable[T]]") -> T:
-        """What `work` makes of a client in the name of `account`. Raises Unreachable where no node listens."""
+        """Run `work` with a client that signs as `account`. Raise Unreachable if no node is listening."""
 
         async def alone(open_as: "OpenAs") -> T:
             async with open_as(account) as ledger:
@@ -279,7 +285,10 @@ class Connection:
         return self.ask_as_many(alone)
 
     def time_ms(self, account: "SigningKey") -> int:
-        """What time it is for the ledger: by this clock, or later, as after all members' clocks were ahead (P3)."""
+        """Return the local time, or the ledger's time if that is later.
+
+        Block time never goes back, so the ledger stays ahead for a while after the members' clocks were fast (P3).
+        """
         import trio
 
         async def work(ledger: "LedgerClient") -> int:
@@ -290,7 +299,7 @@ class Connection:
         return self.ask(account, work)
 
     def ask_as_many(self, work: "Callable[[OpenAs], Awaitable[T]]") -> T:
-        """As `ask`, for one who is another at each organisation: `work` opens a client for each of its keys."""
+        """Like `ask`, but let `work` open its own clients. A person has a different key at each organisation."""
         import trio
 
         from p2pledger.cli.common.clock import now_ms
@@ -312,9 +321,15 @@ class Connection:
 
 
 def with_connection(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Give a command the options that say where the ledger is and who asks; its first argument is the Connection."""
+    """Add the options that select the ledger and the identity, and pass a `Connection` as the first argument."""
 
-    @click.option("--genesis", "genesis_file", type=FILE, envvar="P2PLEDGER_GENESIS", help="The signed genesis.")
+    @click.option(
+        "--genesis",
+        "genesis_file",
+        type=FILE,
+        envvar="P2PLEDGER_GENESIS",
+        help="The signed genesis file, for use without a home. [env: P2PLEDGER_GENESIS]",
+    )
     @click.option(
         "--node",
         "node_texts",
@@ -322,11 +337,23 @@ def with_connection(command: Callable[..., Any]) -> Callable[..., Any]:
         type=NodePlaces(),
         metavar=NODE_FORM,
         envvar="P2PLEDGER_NODES",
-        help="A node's client port, and its member's name or id; repeat. [default: the home's own node]",
+        help=(
+            "A node's client address, and its member's name or its node id. Can be repeated. [default: the home's "
+            "own node; env: P2PLEDGER_NODES]"
+        ),
     )
-    @click.option("--wallet", "wallet_file", type=FILE, envvar="P2PLEDGER_WALLET", help="Act as the owner of a wallet.")
     @click.option(
-        "--at", envvar="P2PLEDGER_AT", metavar="ORGANISATION", help="The organisation at which the wallet's owner acts."
+        "--wallet",
+        "wallet_file",
+        type=FILE,
+        envvar="P2PLEDGER_WALLET",
+        help="Act as the owner of this wallet. [env: P2PLEDGER_WALLET]",
+    )
+    @click.option(
+        "--at",
+        envvar="P2PLEDGER_AT",
+        metavar="ORGANISATION",
+        help="With --wallet: the organisation where the owner is registered. [env: P2PLEDGER_AT]",
     )
     @with_session
     @functools.wraps(command)
@@ -345,14 +372,15 @@ def with_connection(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def ask_passphrase(path: Path) -> str:
-    """The passphrase of a sealed key file, from the terminal."""
+    """Prompt for the passphrase of an encrypted key file."""
     return str(click.prompt(f"Passphrase of {path}", hide_input=True, err=True))
 
 
 def node_at(text: str, charters: "Charters", what: str = "node") -> "Node":
-    """A member's node in HOST:PORT=NODE, or `what` else answers with its key; raises InvalidInput.
+    """Parse HOST:PORT=NODE, where NODE is a member's name or a node id. Raise InvalidInput if it is malformed.
 
-    A member may have another machine than at the founding, or have joined later: its node's key names it then.
+    `what` names the service in error messages, since a vault service uses its node's key too. A founder's name resolves
+    to its current node, even if it has changed machines. A member that joined later must be given by node id.
     """
     from p2pledger.chain.member_names import member_named
     from p2pledger.client.links import Node
@@ -361,7 +389,7 @@ def node_at(text: str, charters: "Charters", what: str = "node") -> "Node":
 
     where, separator, who = text.partition("=")
     if not separator:
-        raise InvalidInput(f"{what} {text!r} is not {NODE_FORM}")
+        raise InvalidInput(f"{what} {text!r} does not have the form {NODE_FORM}")
     try:
         address = Address.parse(where)
     except ConfigError as error:
@@ -371,13 +399,15 @@ def node_at(text: str, charters: "Charters", what: str = "node") -> "Node":
     try:
         card = member_named(charters.founding.genesis.cards, who)
     except InvalidInput as error:
-        raise InvalidInput(f"{error}; a member that joined later is reached by the id of its node") from error
+        raise InvalidInput(
+            f"{error}. For a member that joined after the genesis, give its node id instead of its name"
+        ) from error
     seats = (seat.node for seat in charters.newest.validators.members if seat.organisation == card.organisation)
     return Node(address.host, address.port, next(seats, card.node))
 
 
 def own_node(home: "Home") -> "Node":
-    """Where the home's node listens: what it wrote when it started, else what it is told to."""
+    """Return the address of the home's node: the port that it recorded at startup, or else the configured one."""
     import json
 
     from p2pledger.client.links import Node
@@ -388,7 +418,9 @@ def own_node(home: "Home") -> "Node":
     except (OSError, ValueError, KeyError, TypeError):
         port = listen.port
     if port == 0:
-        raise Unreachable(f"the node of {home.layout.root} has not started: nobody knows its port yet")
+        raise Unreachable(
+            f"the node in {home.layout.root} has not started, so its port is not known yet. Run 'p2pledger start'"
+        )
     host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(listen.host, listen.host)  # noqa: S104
     return Node(host, port, home.node, home.card.name)
 
@@ -407,7 +439,7 @@ async def _anybody_listens(nodes: "Sequence[Node]") -> bool:
 
 
 def vault_of(connection: Connection, custodian: "OrganisationWallet") -> "Vault":
-    """The vault of the home, in its folder or bucket."""
+    """Open the home's vault, in its folder or bucket."""
     from p2pledger.custodian.daemon import own_store
     from p2pledger.records.vault import Vault
 
@@ -416,7 +448,7 @@ def vault_of(connection: Connection, custodian: "OrganisationWallet") -> "Vault"
 
 
 def cosigner(connection: Connection, text: str) -> "bytes | NamedMember":
-    """An account key in hexadecimal digits, or the member of this name."""
+    """Parse a cosigner, given as an account key in hexadecimal or as a member's name."""
     if re.fullmatch(r"[0-9a-fA-F]{64}", text):
         return bytes.fromhex(text)
     return connection.member(text)

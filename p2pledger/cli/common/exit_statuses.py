@@ -1,4 +1,4 @@
-"""Exit statuses: what each one means and what to do. docs/running.md has the table; scripts rely on the numbers."""
+"""The exit statuses, with the meaning of each and what to do about it. Scripts rely on the numbers."""
 
 from collections.abc import Mapping
 
@@ -14,14 +14,17 @@ BAD_CONFIG = 78
 INTERRUPTED = 130
 
 ADVICE: Mapping[int, str] = {
-    OK: "Done, or stopped as asked.",
-    FAILURE: "A failure: a full or broken disk, a halted node, a check that found something, a defect. Raise an alarm.",
-    USAGE: "Wrong usage, or input that breaks a rule. Correct the call; the message names the value and the rule.",
-    UNREACHABLE: "No node answers at the address. Check the address, then the node.",
-    REFUSED: "The ledger refuses. Do not repeat the call; look up the code in the message.",
-    UNPROVEN: "A proof does not verify. Distrust the file, or the node that sent it.",
+    OK: "The command succeeded, or was stopped on request.",
+    FAILURE: (
+        "Something failed: a disk is full or broken, a node has halted, a check found a problem, or there is a bug. "
+        "Raise an alarm."
+    ),
+    USAGE: "The usage is wrong or the input is invalid. Correct the command; the message names the value and the rule.",
+    UNREACHABLE: "No node answers at the address. Check the address, and then whether the node is running.",
+    REFUSED: "The ledger refused the request. Retrying will not help; look up the code in the message.",
+    UNPROVEN: "A proof is invalid. Do not trust the file, or the node that sent it.",
     NOT_FOUND: "Not found. Check the id, the organisation and the chain.",
-    TRY_LATER: "Not now: busy, catching up, or without a quorum. Try again later.",
-    BAD_CONFIG: "A key, the genesis, a setting, a store or the home must not be used. Repair it as the message says.",
+    TRY_LATER: "The node is busy or catching up, or the chain has no quorum. Try again later.",
+    BAD_CONFIG: "A key, the genesis, a setting, a store or the home is unusable. Repair it as the message says.",
     INTERRUPTED: "Interrupted from the keyboard.",
 }

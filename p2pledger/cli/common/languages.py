@@ -1,4 +1,4 @@
-"""`--language`: tables for patients in the sentences of their pages. JSON stays as programs know it."""
+"""The `--language` option, which shows tables to patients in the portal's wording. JSON output is not affected."""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
@@ -15,8 +15,10 @@ if TYPE_CHECKING:
 _Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
 
-def language_option(meaning: str = "Tables in plain sentences of this language; JSON does not change.") -> _Decorator:
-    """The option, as the parameter `language`: a code or None."""
+def language_option(
+    meaning: str = "Show tables as plain sentences in this language. JSON output does not change.",
+) -> _Decorator:
+    """Return the decorator for --language. The command receives a language code or None as `language`."""
     return click.option(
         "--language",
         type=click.Choice(LANGUAGES),
@@ -26,7 +28,7 @@ def language_option(meaning: str = "Tables in plain sentences of this language; 
 
 
 def explainer_for(connection: Connection, language: str | None) -> "Explainer | None":
-    """None where no language was asked for, or a program reads the output."""
+    """Return an explainer for the language, or None if no language was chosen or the output is JSON."""
     from p2pledger.audit.sentences import Explainer
     from p2pledger.cli.common.clock import now_ms
 
@@ -38,7 +40,7 @@ def explainer_for(connection: Connection, language: str | None) -> "Explainer | 
 def show_told(
     connection: Connection, language: Language, rows: Sequence[Mapping[str, object]], columns: Sequence[str]
 ) -> None:
-    """A table under translated headings; a column that has none keeps its name."""
+    """Show a table with translated headings. A column without a translation keeps its name."""
     known = language.group("wallet.columns")
     headings = {column: known.get(column, column) for column in columns}
     cells = [{heading: row.get(column) for column, heading in headings.items()} for row in rows]

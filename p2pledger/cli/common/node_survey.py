@@ -1,4 +1,4 @@
-"""Asking all members' nodes that can be reached, for the commands that show the consortium as a whole."""
+"""Query every reachable node, for the commands that show the whole consortium."""
 
 from collections.abc import Awaitable, Callable, Iterator
 from typing import TYPE_CHECKING, Any
@@ -19,9 +19,9 @@ Shown = Callable[["Diagnosis", "LedgerClient | None"], Awaitable[None]]
 
 
 def diagnose(connection: Connection, show: Shown, rounds: int | None = 1, every_s: float = 0.0) -> None:
-    """Ask this home's node, those in --node, and through them all others, and `show` what that comes to.
+    """Query the home's node, those in --node and all nodes that they know, and pass the diagnosis to `show`.
 
-    So many times, or until interrupted, with a pause in between.
+    Do this `rounds` times, or until interrupted if `rounds` is None, pausing for `every_s` in between.
     """
     import trio
 
@@ -33,20 +33,20 @@ def diagnose(connection: Connection, show: Shown, rounds: int | None = 1, every_
     nodes, failure = _nodes(connection, home)
     founding, epochs, account = connection.founding(), connection.epochs(), connection.anybody()
 
-    def judged(visits: "list[Visit]") -> "Diagnosis":
+    def diagnosis_of(visits: "list[Visit]") -> "Diagnosis":
         known = {one.node.key for one in visits}
         silent = [one for one in failure if one.node.key not in known]
-        return Diagnosis([_looked_at(home, one) for one in (*silent, *visits)], founding.names)
+        return Diagnosis([_with_local_cause(home, one) for one in (*silent, *visits)], founding.names)
 
     async def main() -> None:
         if not nodes:
-            await show(judged([]), None)
+            await show(diagnosis_of([]), None)
             return
         async with open_ledger(founding, nodes, account, epochs=epochs) as ledger:
             done = 0
             while True:
                 visits = await visit_all(ledger)
-                await show(judged(visits), ledger)
+                await show(diagnosis_of(visits), ledger)
                 done += 1
                 if done == rounds:
                     return
@@ -56,7 +56,7 @@ def diagnose(connection: Connection, show: Shown, rounds: int | None = 1, every_
 
 
 def _nodes(connection: Connection, home: "Home | None") -> "tuple[list[Node], list[Visit]]":
-    """Whom to ask; and the home's own node where nobody knows its port."""
+    """Return the nodes to query, and a failed visit for the home's own node if its port is not known."""
     from p2pledger.client.links import Node
     from p2pledger.client.node_survey import Visit
 
@@ -69,8 +69,8 @@ def _nodes(connection: Connection, home: "Home | None") -> "tuple[list[Node], li
         return nodes, [Visit(Node("localhost", 0, home.node, home.card.name), failure=str(error))]
 
 
-def _looked_at(home: "Home | None", visit: "Visit") -> "Visit":
-    """With why the node of this home may not run, where it does not answer."""
+def _with_local_cause(home: "Home | None", visit: "Visit") -> "Visit":
+    """If the home's own node did not answer, add the likely cause and remedy to its visit."""
     from dataclasses import replace
 
     from p2pledger.node.monitoring.offline_diagnosis import why_absent
@@ -82,13 +82,13 @@ def _looked_at(home: "Home | None", visit: "Visit") -> "Visit":
 
 
 def show_members(connection: Connection, found: "Diagnosis") -> None:
-    """The consortium at a glance: a row for each member, and what is wrong in a line each."""
+    """Show a row for each member, followed by a line for each problem."""
     from dataclasses import asdict
 
     session, rows = connection.session, list(member_rows(found))
     if session.form != "table":
-        troubles = [asdict(one) for one in found.findings]
-        session.show({"chain": chain_in_short(found), "members": rows, "findings": troubles})
+        findings = [asdict(one) for one in found.findings]
+        session.show({"chain": chain_in_short(found), "members": rows, "findings": findings})
         return
     session.show_all(rows, list(rows[0]) if rows else ["member"])
     click.echo()
@@ -98,12 +98,12 @@ def show_members(connection: Connection, found: "Diagnosis") -> None:
 
 
 def chain_in_short(found: "Diagnosis") -> str:
-    """Whether it moves."""
+    """Summarise whether the chain is making progress. The phrases are JSON values, so they must not change."""
     return "nobody answers" if not found.answers else "moves" if found.moves else "does not move"
 
 
 def member_rows(found: "Diagnosis") -> Iterator[dict[str, Any]]:
-    """One for each member; what is not known is None, as whether one answers that was not asked."""
+    """Yield a row for each member. Unknown values are None, such as `answers` for a node that was not queried."""
     answers = {name: (status, condition) for name, status, condition in found.answers}
     silent = {found.name(one.node) for one in found.visits if one.status is None}
     for name in sorted({*found.names.values(), *answers, *silent}):

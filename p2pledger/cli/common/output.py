@@ -1,6 +1,6 @@
-"""How commands speak: data on stdout in the form that was asked for, everything else on stderr.
+"""Command output: data goes to stdout in the requested format, and all messages go to stderr.
 
-A command gets a `CommandContext` and hands it rows; it never prints by itself.
+A command passes its rows to a `CommandContext` instead of formatting them itself.
 """
 
 import functools
@@ -22,52 +22,55 @@ if TYPE_CHECKING:
     from p2pledger.records.vault import Progress
 
 FORMS = ("table", "json", "jsonl")
-HOME = click.option("--home", "home_flag", metavar="DIR", help="The member's home. [env: P2PLEDGER_HOME]")
+HOME = click.option("--home", "home_flag", metavar="DIR", help="The node's home directory. [env: P2PLEDGER_HOME]")
 ORGANISATION_KEYS = click.option(
     "--organisation-keys",
     "organisation_keys_flag",
     metavar="DIR",
-    help="Folder of account.key and box.key. [default: in the home; env: P2PLEDGER_ORGANISATION_KEYS]",
+    help=(
+        "Folder with the organisation's account.key and box.key. [default: in the home; env: "
+        "P2PLEDGER_ORGANISATION_KEYS]"
+    ),
 )
 
 
 @dataclass(frozen=True, slots=True)
 class CommandContext:
-    """What every command needs to know: where the member's home is and how to show data."""
+    """The options that every command shares: where the home is and how to format data."""
 
     home_flag: str | None
     form: str
     organisation_keys_flag: str | None = None
     ledger_ms: int = 0
-    """--ledger-time."""
+    """The value of --ledger-time, or 0."""
 
     @property
     def home(self) -> Path:
-        """--home > P2PLEDGER_HOME > XDG data folder."""
+        """The home directory: --home, else P2PLEDGER_HOME, else the XDG data folder."""
         from p2pledger.node.home.home import home_path
 
         return home_path(self.home_flag, os.environ)
 
     @property
     def organisation_keys(self) -> Path | None:
-        """--organisation-keys > P2PLEDGER_ORGANISATION_KEYS; None: they lie in the home."""
+        """The folder in --organisation-keys or P2PLEDGER_ORGANISATION_KEYS, or None if the keys are in the home."""
         folder = self.organisation_keys_flag or os.environ.get("P2PLEDGER_ORGANISATION_KEYS")
         return Path(folder) if folder else None
 
     def layout(self) -> "Layout":
-        """Where things lie in the home; raises ConfigError where there is none."""
+        """Return the paths inside the home. Raise ConfigError if there is no home."""
         from p2pledger.node.home.home import Layout, existing_home
 
         return Layout(existing_home(self.home), self.organisation_keys)
 
     def load_home(self) -> "Home":
-        """The home, everything in it checked; raises ConfigError."""
+        """Load and check the home. Raise ConfigError if it is missing or unusable."""
         from p2pledger.node.home.home import Home
 
         return Home.load(self.home, os.environ, organisation_keys=self.organisation_keys)
 
     def show(self, record: Mapping[str, Any]) -> None:
-        """One record."""
+        """Print one record."""
         if self.form == "table":
             width = max((len(key) for key in record), default=0)
             for key, value in record.items():
@@ -76,7 +79,7 @@ class CommandContext:
             click.echo(_json(record, indent=2 if self.form == "json" else None))
 
     def show_all(self, rows: Sequence[Mapping[str, Any]], columns: Sequence[str]) -> None:
-        """Many records with the same columns; `json` is one list, `jsonl` one object per line."""
+        """Print records with the same columns: as a table, as one JSON list, or as one JSON object per line."""
         if self.form == "table":
             _table(rows, columns)
         elif self.form == "json":
@@ -86,7 +89,7 @@ class CommandContext:
                 click.echo(_json(row, indent=None))
 
     def show_line(self, row: Mapping[str, Any], columns: Sequence[str]) -> None:
-        """One row of which nobody knows how many follow: written at once, `json` as `jsonl`."""
+        """Print and flush one row of an open-ended stream. The `json` format is treated as `jsonl`."""
         if self.form == "table":
             click.echo("  ".join(_cell(row.get(column)) for column in columns))
         else:
@@ -95,19 +98,19 @@ class CommandContext:
 
 
 def say(message: str) -> None:
-    """A message for the person at the terminal, on stderr."""
+    """Print a message for the user to stderr."""
     click.echo(message, err=True)
 
 
 def with_session(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Give a command the options --home, --organisation-keys and --output and, as its first argument, their Session.
+    """Add --home, --organisation-keys and --output, and pass a `CommandContext` as the first argument.
 
-    They may also stand before the noun: `p2pledger --output json status`.
+    The options may also come before the command, as in `p2pledger --output json status`.
     """
 
     @HOME
     @ORGANISATION_KEYS
-    @click.option("--output", "form", type=click.Choice(FORMS), help="Form of the data on stdout. [default: table]")
+    @click.option("--output", "form", type=click.Choice(FORMS), help="Output format. [default: table]")
     @click.pass_context
     @functools.wraps(command)
     def wrapped(
@@ -120,8 +123,8 @@ def with_session(command: Callable[..., Any]) -> Callable[..., Any]:
         **options: Any,
     ) -> Any:
         outer = context.find_object(CommandContext) or CommandContext(None, "table")
-        office = organisation_keys_flag or outer.organisation_keys_flag
-        return command(CommandContext(home_flag or outer.home_flag, form or outer.form, office), *args, **options)
+        keys_folder = organisation_keys_flag or outer.organisation_keys_flag
+        return command(CommandContext(home_flag or outer.home_flag, form or outer.form, keys_folder), *args, **options)
 
     return wrapped
 
@@ -137,7 +140,7 @@ def _plain(value: Any) -> Any:
 
 
 def _cell(value: Any) -> str:
-    """A value on one line of a terminal: no control character of a name reaches it."""
+    """Format a value for one table cell, escaping control characters so that they cannot reach the terminal."""
     match value:
         case None:
             return "-"
@@ -177,7 +180,7 @@ def _coloured(cells: Sequence[Sequence[str]], columns: Sequence[str]) -> None:
 
 @contextmanager
 def progress_bar(title: str) -> "Iterator[Progress]":
-    """A bar on stderr while something long goes on; nothing where nobody watches."""
+    """Show a progress bar on stderr during a long task, if stderr is a terminal."""
     from p2pledger.records.vault import silent
 
     if not sys.stderr.isatty():

@@ -1,4 +1,4 @@
-"""The options that say which part of a chart is meant, beside compartments; for consents and for requests alike."""
+"""The options that narrow a consent or an access request to part of a chart, in addition to compartments."""
 
 import functools
 from collections.abc import Callable
@@ -10,16 +10,29 @@ from p2pledger.cli.common.values import Hex, MonthsValue
 
 
 def scope_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Give a command these options; it gets them as one `Scope`, named `scope`."""
+    """Add the scope options, and pass them to the command as one `Scope` named `scope`."""
 
     @click.option(
-        "--class", "classes", type=Hex(16), multiple=True, metavar="HANDLE", help="Records of this class; repeat."
+        "--class",
+        "classes",
+        type=Hex(16),
+        multiple=True,
+        metavar="HANDLE",
+        help="Only records of this class. Can be repeated.",
     )
     @click.option(
-        "--months", type=MonthsValue(), metavar="FROM..TO", help="Records of these months, like 2022-01..2022-12."
+        "--months",
+        type=MonthsValue(),
+        metavar="FROM..TO",
+        help="Only records from these months, such as 2022-01..2022-12.",
     )
     @click.option(
-        "--author", "authors", type=Hex(16), multiple=True, metavar="HANDLE", help="Records of this author; repeat."
+        "--author",
+        "authors",
+        type=Hex(16),
+        multiple=True,
+        metavar="HANDLE",
+        help="Only records by this author. Can be repeated.",
     )
     @click.option(
         "--encounter",
@@ -27,7 +40,7 @@ def scope_options(command: Callable[..., Any]) -> Callable[..., Any]:
         type=Hex(16),
         multiple=True,
         metavar="HANDLE",
-        help="Records of this encounter; repeat.",
+        help="Only records from this encounter. Can be repeated.",
     )
     @functools.wraps(command)
     def wrapped(

@@ -1,4 +1,4 @@
-"""What people type, as values: ids, instants, spans of time, readers, compartments."""
+"""Parameter types that parse what users type: ids, times, durations, labels and compartments."""
 
 import re
 from datetime import datetime, timedelta
@@ -33,7 +33,7 @@ ACTOR_KINDS = ("person", "organisation", "role", "group")
 
 
 class Hex(click.ParamType[bytes]):
-    """So many bytes as hexadecimal digits; with several lengths, any of them."""
+    """Bytes written in hexadecimal, with any one of the given lengths in bytes."""
 
     name = "hex"
 
@@ -50,9 +50,9 @@ class Hex(click.ParamType[bytes]):
 
 
 class LabelValue(click.ParamType[bytes | str]):
-    """A label by its handle, or by its code like PSY, which a names file translates."""
+    """A label, given by its handle or by a code such as PSY. A names file translates codes to handles."""
 
-    name = "hex"  # what programs that read our interface know it as
+    name = "hex"  # The released type name, which programs that inspect our options rely on.
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> bytes | str:
         from p2pledger.fhir.sensitivity import SENSITIVE
@@ -61,12 +61,16 @@ class LabelValue(click.ParamType[bytes | str]):
             return Hex(16).convert(value, param, ctx)
         code = str(value).upper()
         if code not in ("R", *SENSITIVE):
-            self.fail(f"{value!r} is no handle, and none of R, {', '.join(sorted(SENSITIVE))}", param, ctx)
+            self.fail(
+                f"{value!r} is neither a label handle nor one of the codes R, {', '.join(sorted(SENSITIVE))}",
+                param,
+                ctx,
+            )
         return code
 
 
 class Span(click.ParamType[int]):
-    """A span of time like 30m, 24h, 7d, 1y or "2 weeks", in milliseconds; a month is 30 days, a year 365."""
+    """A duration such as 30m, 24h, 7d, 1y or "2 weeks", in milliseconds. A month is 30 days and a year is 365."""
 
     name = "span"
 
@@ -77,35 +81,35 @@ class Span(click.ParamType[int]):
         units = [_UNITS_MS.get(unit.lower().removesuffix("s" if len(unit) > 2 else ""), 0) for _, unit in parts]
         milliseconds = sum(int(count) * unit for (count, _), unit in zip(parts, units, strict=True))
         if not all(units) or not 0 < milliseconds <= _SPAN_MS_MAX:
-            self.fail(f"{value!r} is not a span of time like 90s, 30m, 24h, 7d, 2 weeks, 6 months or 1y", param, ctx)
+            self.fail(f"{value!r} is not a duration such as 90s, 30m, 24h, 7d, 2 weeks, 6 months or 1y", param, ctx)
         return milliseconds
 
 
 class Instant(click.ParamType[int]):
-    """A point in time with its zone, like 2026-11-22T08:00:00Z, or a day by this machine's clock, in milliseconds."""
+    """A time with its zone, such as 2026-11-22T08:00:00Z, or a day in local time, in milliseconds since 1970."""
 
     name = "instant"
 
     def __init__(self, is_end: bool = False) -> None:
-        """`is_end`: a day counts to its end."""
+        """If `is_end` is true, a plain date means the end of that day rather than its start."""
         self._days = timedelta(days=int(is_end))
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         if isinstance(value, int):
             return value
         try:
-            found = datetime.fromisoformat(value.replace(" UTC", "Z"))  # as `moment` has it
+            found = datetime.fromisoformat(value.replace(" UTC", "Z"))  # Accept the format that `moment` prints.
             if re.fullmatch(r"\d{4}-\d\d-\d\d", value):
                 found = (found + self._days).astimezone()
         except (ValueError, OverflowError):
-            self.fail(f"{value!r} is not a day like 2027-01-31 or a time like 2026-11-22T08:00:00Z", param, ctx)
+            self.fail(f"{value!r} is not a date such as 2027-01-31 or a time such as 2026-11-22T08:00:00Z", param, ctx)
         if found.tzinfo is None:
             self.fail(f"{value!r} has no time zone; end it with Z or an offset like +02:00", param, ctx)
         return int(found.timestamp() * 1000)
 
 
 class Place(click.ParamType["Cursor"]):
-    """HEIGHT:INDEX, a place in the chain."""
+    """A position in the chain, written as HEIGHT:INDEX."""
 
     name = "place"
 
@@ -117,12 +121,12 @@ class Place(click.ParamType["Cursor"]):
             return value
         match = re.fullmatch(r"([0-9]{1,18}):([0-9]{1,9})", value)
         if match is None:
-            self.fail(f"{value!r} is not a place like 120:0, a height and the number of a transaction", param, ctx)
+            self.fail(f"{value!r} is not a position such as 120:0 (a block height and a transaction index)", param, ctx)
         return Cursor(Height(int(match[1])), int(match[2]))
 
 
 class RecordName(click.ParamType[bytes]):
-    """A record as BATCH/INDEX or by its handle; the handle."""
+    """A record, given as BATCH/INDEX or by its handle, and converted to the handle."""
 
     name = "record"
 
@@ -138,7 +142,7 @@ class RecordName(click.ParamType[bytes]):
 
 
 class MonthsValue(click.ParamType[tuple[int, int]]):
-    """Months like 2022-01..2022-12, both included, a single one, or a year."""
+    """An inclusive range of months such as 2022-01..2022-12, a single month, or a year."""
 
     name = "months"
 
@@ -149,7 +153,9 @@ class MonthsValue(click.ParamType[tuple[int, int]]):
         found = [re.fullmatch(r"((?:19|2\d)\d\d)(?:-(0[1-9]|1[0-2]))?", part) for part in parts]
         first, last = found[0], found[-1]
         if len(parts) > 2 or first is None or last is None:
-            self.fail(f"{value!r} is not a year, a month like 2022-03 or a range like 2022-01..2022-12", param, ctx)
+            self.fail(
+                f"{value!r} is not a year, a month such as 2022-03 or a range such as 2022-01..2022-12", param, ctx
+            )
         months = int(first[1] + (first[2] or "01")), int(last[1] + (last[2] or "12"))
         if months[0] > months[1]:
             self.fail(f"{value!r} ends before it begins", param, ctx)
@@ -157,7 +163,7 @@ class MonthsValue(click.ParamType[tuple[int, int]]):
 
 
 class CompartmentValue(click.ParamType["Compartment"]):
-    """HANDLE or HANDLE=NAME, as `record list` shows them."""
+    """A compartment, written as HANDLE or HANDLE=NAME. `record list` shows both."""
 
     name = "compartment"
 
@@ -171,10 +177,12 @@ class CompartmentValue(click.ParamType["Compartment"]):
 
 
 def ref_of(text: str) -> "RecordRef":
-    """The record in BATCH/INDEX; raises InvalidInput."""
+    """Parse BATCH/INDEX. Raise InvalidInput if the text has another form."""
     from p2pledger.health.records.commitments import RecordRef
 
     match = _REF.fullmatch(text)
     if match is None:
-        raise InvalidInput(f"record {text!r} is not BATCH/INDEX, as 'record list BATCH' shows it")
+        raise InvalidInput(
+            f"record {text!r} does not have the form BATCH/INDEX. 'record list BATCH' shows the records of a batch"
+        )
     return RecordRef(bytes.fromhex(match[1]), int(match[2]))

@@ -1,4 +1,4 @@
-"""`p2pledger consent`: who may see what, what for and until when, as the patient says."""
+"""`p2pledger consent`: a patient decides who may read which records, for what purpose and until when."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -41,29 +41,42 @@ consent.add_command(deceased)
 
 
 @consent.command("grant")
-@click.option("--pid", type=Hex(16), help="The patient; must be the wallet's owner unless --as is given.")
-@click.option("--actor", required=True, metavar="KIND:NAME", help=f"The reader; KIND is {', '.join(ACTOR_KINDS)}.")
-@click.option("--purpose", "purposes", multiple=True, required=True, help="What for, like treatment or TREAT; repeat.")
+@click.option("--pid", type=Hex(16), help="The patient's id; needed only with --as. [default: the wallet's owner]")
+@click.option(
+    "--actor", required=True, metavar="KIND:NAME", help=f"Who may read. KIND is one of {', '.join(ACTOR_KINDS)}."
+)
+@click.option(
+    "--purpose",
+    "purposes",
+    multiple=True,
+    required=True,
+    help="A permitted purpose of use, such as treatment or TREAT. Can be repeated.",
+)
 @click.option(
     "--compartment",
     "compartments",
     type=CompartmentValue(),
     multiple=True,
     metavar="HANDLE[=NAME]",
-    help="A part of the chart; repeat.",
+    help="A compartment (part) of the chart that the consent covers. Can be repeated.",
 )
-@click.option("--everything", is_flag=True, help="The whole chart.")
-@click.option("--for", "span_ms", type=Span(), help="How long, like 24h or 1y.")
+@click.option("--everything", is_flag=True, help="Cover the whole chart.")
+@click.option("--for", "span_ms", type=Span(), help="How long the consent lasts, such as 24h or 1y.")
 @click.option(
     "--until",
     "until_ms",
     type=Instant(is_end=True),
-    help="The last day, like 2027-01-31, or the end as a time, like 2026-11-22T08:00:00Z.",
+    help="The last day, such as 2027-01-31, or the exact end, such as 2026-11-22T08:00:00Z.",
 )
-@click.option("--from", "from_ms", type=Instant(), help="The start. [default: now]")
+@click.option("--from", "from_ms", type=Instant(), help="When the consent starts. [default: now]")
 @scope_options
 @click.option(
-    "--record", "records", type=RecordName(), multiple=True, metavar="BATCH/INDEX", help="This record; repeat."
+    "--record",
+    "records",
+    type=RecordName(),
+    multiple=True,
+    metavar="BATCH/INDEX",
+    help="Only this record. Can be repeated.",
 )
 @click.option(
     "--label",
@@ -71,24 +84,34 @@ consent.add_command(deceased)
     type=LabelValue(),
     metavar="CODE|HEX",
     multiple=True,
-    help="Also sensitive records with this label, and no others; repeat.",
+    help="Of the sensitive records, cover only those with these labels. Can be repeated.",
 )
-@click.option("--nothing-sensitive", is_flag=True, help="No records with sensitive labels.")
+@click.option("--nothing-sensitive", is_flag=True, help="Exclude all records with sensitivity labels.")
 @click.option(
     "--except-label",
     "denied",
     type=LabelValue(),
     metavar="CODE|HEX",
     multiple=True,
-    help="No records with this label; repeat.",
+    help="Exclude records with this label. Can be repeated.",
 )
-@click.option("--names", "names_file", type=FILE, help="For labels by code, like PSY: the file from 'consent names'.")
 @click.option(
-    "--as", "capacity", type=click.Choice(CAPACITIES), help="Consent for --pid, as the patient's proxy or guardian."
+    "--names",
+    "names_file",
+    type=FILE,
+    help="The file from 'consent names'. Required for labels given as codes, such as PSY.",
 )
-@click.option("--max-uses", type=click.IntRange(0), default=0, help="How many accesses; 0: any number.")
-@click.option("--never-break-glass", is_flag=True, help="Nobody may break the glass, even in an emergency.")
-@click.option("--to", "target", type=FILE, help="Write the consent card here. [default: stdout]")
+@click.option(
+    "--as",
+    "capacity",
+    type=click.Choice(CAPACITIES),
+    help="Consent on behalf of the patient in --pid, in this capacity.",
+)
+@click.option(
+    "--max-uses", type=click.IntRange(0), default=0, help="Maximum number of accesses. [default: 0, meaning no limit]"
+)
+@click.option("--never-break-glass", is_flag=True, help="Forbid emergency access (breaking the glass).")
+@click.option("--to", "target", type=FILE, help="Write the consent card to this file. [default: stdout]")
 @with_connection
 def grant(
     connection: Connection,
@@ -113,7 +136,14 @@ def grant(
 ) -> None:
     """Grant a consent as the wallet's owner, or for somebody else with --as.
 
-    Prints the consent card, which the reader needs to ask.
+    Give either --compartment or --everything, and either --for or --until. The command prints a consent card, which the
+    reader needs in order to request access.
+
+    \b
+    Example:
+      p2pledger consent grant --wallet alice.wallet --at "City Hospital" \\
+          --actor role:physician --purpose treatment --everything --for 30d \\
+          --to consent.card
     """
     from p2pledger.wallet.consents import grant_consent
 
@@ -124,10 +154,11 @@ def grant(
     if labels and nothing_sensitive:
         raise InvalidInput("use either --label or --nothing-sensitive")
     owner = connection.persona()
-    patient = _granting(owner, pid, capacity, connection.at)
+    patient = _grantor(owner, pid, capacity, connection.at)
     kind, reader = _reader(connection, actor)
     now = connection.time_ms(owner.signing)
-    # It stands from its block on anyway; our clock may be as far ahead of the chain's as the consortium tolerates.
+    # Backdate the start, because our clock may be ahead of the chain's by up to the tolerated drift. The consent cannot
+    # take effect before its block anyway.
     start = now - connection.founding().parameters.drift_ms if from_ms is None else from_ms
     end = until_ms if span_ms is None else span_ms + (now if from_ms is None else from_ms)
     assert end is not None, "one of the two was given"
@@ -149,13 +180,13 @@ def grant(
         max_uses=max_uses,
         btg="never" if never_break_glass else "policy",
     )
-    height = _granted(connection, owner, operation, card, target)
+    height = _submit_grant(connection, owner, operation, card, target)
     say(f"consent {card.consent_id.hex()} is in force since height {height}, proven")
     say(f"it ends {moment(end)}. Keep the card, and give the reader a copy")
 
 
 def _labels(given: tuple[bytes | str, ...], names_file: Path | None, *, is_denied: bool) -> tuple[bytes, ...]:
-    """Their handles. A code reaches as far as in a FHIR Consent; a handle means itself alone."""
+    """Return the handles of the labels. A code expands as it does in a FHIR Consent; a handle means only itself."""
     from p2pledger.fhir.sensitivity import LABELS, excluded, within
     from p2pledger.node.home.home import read_text
     from p2pledger.records.consent_names import NAMES_CHARACTERS_MAX, Names
@@ -166,21 +197,25 @@ def _labels(given: tuple[bytes | str, ...], names_file: Path | None, *, is_denie
     if not codes:
         if len(handles) == 1 and not is_denied:
             say(
-                "warning: a record opens only if all its labels are named, and most have several: use codes and --names"
+                "warning: a record is covered only if the consent lists all its labels, and most sensitive records "
+                "have several. Give labels as codes, with --names"
             )
         return tuple(sorted(handles))
     if names_file is None:
-        raise InvalidInput(f"{option} with a code needs --names FILE, which the custodian makes with 'consent names'")
+        raise InvalidInput(f"{option} with a code needs --names FILE, which the custodian creates with 'consent names'")
     known = Names.load(read_text(names_file, NAMES_CHARACTERS_MAX))
     if not is_denied and "R" not in codes and "label/r" not in known.handles:
-        say("warning: these names are of rules 1, under which only R opens sensitive records")
+        say(
+            "warning: this names file was made under protocol version 1, where only the label R covers sensitive "
+            "records"
+        )
     return tuple(sorted({*handles, *known.labels(sorted(codes), option, is_denied=is_denied)}))
 
 
-def _granted(
+def _submit_grant(
     connection: Connection, owner: "Persona", operation: "ConsentGrant", card: "ConsentCard", target: Path | None
 ) -> int:
-    """The height of the grant. The card is written first: without it a consent is useless."""
+    """Submit the grant and return its height. The card is written first, because the consent is useless without it."""
     from p2pledger.node.home.home import write_new
 
     if target is not None:
@@ -193,7 +228,7 @@ def _granted(
         receipt = connection.ask(owner.signing, work)
     except (Refused, Rejected):
         if target is not None:
-            target.unlink()  # the chain does not have this consent and never will
+            target.unlink()  # The grant was refused, so the card will never be valid.
         raise
     if target is None:
         click.echo(card.dump(), nl=False)
@@ -202,10 +237,20 @@ def _granted(
 
 @consent.command("revoke")
 @click.argument("consent_id", type=Hex(16), metavar="CONSENT")
-@click.option("--reason", type=click.Choice(REASONS), default="withdrawn", show_default=True)
+@click.option(
+    "--reason", type=click.Choice(REASONS), default="withdrawn", show_default=True, help="Why the consent is revoked."
+)
 @with_connection
 def revoke(connection: Connection, consent_id: bytes, reason: Any) -> None:
-    """Revoke CONSENT. From its block on nobody can use it."""
+    """Revoke the consent with id CONSENT.
+
+    Nobody can use the consent once the revocation is committed. 'consent show' lists the ids.
+
+    \b
+    Example:
+      p2pledger consent revoke $CONSENT --wallet alice.wallet \\
+          --at "City Hospital"
+    """
     from p2pledger.cli.governance.tx import show_receipt
     from p2pledger.wallet.consents import revoke_consent
 
@@ -217,10 +262,18 @@ def revoke(connection: Connection, consent_id: bytes, reason: Any) -> None:
 
 @consent.command("show")
 @click.argument("cards", nargs=-1, type=FILE)
-@click.option("--pid", type=Hex(16), help="The patient, for organisations. [default: the wallet's owner]")
+@click.option("--pid", type=Hex(16), help="The patient's id; required for organisations. [default: the wallet's owner]")
 @with_connection
 def show(connection: Connection, cards: tuple[Path, ...], pid: bytes | None) -> None:
-    """Show who may see what until when. Consent CARDS add the names, which the chain does not have."""
+    """List a patient's consents: who may read what, and until when.
+
+    The chain does not store readers' names. To see them, pass the consent CARDS.
+
+    \b
+    Example:
+      p2pledger consent show consent.card --wallet alice.wallet \\
+          --at "City Hospital"
+    """
     asking, patient = connection.about(pid)
     opened = {card.consent_id: card for card in (read_card(path) for path in cards)}
 
@@ -233,26 +286,29 @@ def show(connection: Connection, cards: tuple[Path, ...], pid: bytes | None) -> 
     closed = sum(one.terms.consent_id not in opened for one in found)
     if closed:
         say(
-            f"{closed} of {counted(len(found), 'consent has', 'consents have')} no card here, "
-            "so readers' names are missing"
+            f"{closed} of {counted(len(found), 'consent has', 'consents have')} no card here, so readers' names are "
+            "missing. Pass the consent cards as arguments to see them"
         )
 
 
 def read_card(path: Path) -> "ConsentCard":
-    """The consent card in a file; raises InvalidInput."""
+    """Read a consent card from a file. Raise InvalidInput if it is malformed."""
     from p2pledger.node.home.home import read_text
     from p2pledger.wallet.consents import CARD_CHARACTERS_MAX, ConsentCard
 
     return ConsentCard.load(read_text(path, CARD_CHARACTERS_MAX))
 
 
-def _granting(owner: "Persona", pid: bytes | None, capacity: str | None, at: str | None) -> "Persona | Represented":
-    """Whose consent it is: the owner's, or with a capacity that of --pid, whose custodian is at --at."""
+def _grantor(owner: "Persona", pid: bytes | None, capacity: str | None, at: str | None) -> "Persona | Represented":
+    """Return the patient who consents: the wallet's owner, or with --as the patient in --pid."""
     from p2pledger.wallet.consents import Represented
 
     if capacity is None:
         if pid not in (None, owner.did):
-            raise InvalidInput(f"the wallet's owner is {owner.did.hex()} at {at}, not the given --pid")
+            raise InvalidInput(
+                f"--pid does not match the wallet's owner, who is {owner.did.hex()} at {at}. To consent for somebody "
+                "else, add --as"
+            )
         return owner
     if pid is None:
         raise InvalidInput(f"--as {capacity} needs the patient: --pid HEX")
@@ -300,7 +356,7 @@ def _purposes(texts: tuple[str, ...]) -> Any:
 
 
 def purpose_of(text: str) -> Any:
-    """A PurposeOfUse code in any case, or its words, like "treatment"; raises InvalidInput."""
+    """Parse a purpose, given as a PurposeOfUse code in any case or in words such as "treatment"."""
     from typing import get_args
 
     from p2pledger.audit.words import PURPOSES
@@ -310,13 +366,13 @@ def purpose_of(text: str) -> Any:
     code = in_words.get(text.strip().lower(), text.strip().upper())
     if code not in get_args(Purpose):
         raise InvalidInput(
-            f"purpose {text!r} is neither a PurposeOfUse code, like TREAT, nor one of {', '.join(in_words)}"
+            f"purpose {text!r} is neither a PurposeOfUse code, such as TREAT, nor one of {', '.join(in_words)}"
         )
     return code
 
 
 def _reader(connection: Connection, text: str) -> tuple[Any, bytes]:
-    """(kind, handle) of `person:HEX`, `organisation:NAME`, `role:physician` or `group:HEX`; raises InvalidInput."""
+    """Parse `person:HEX`, `organisation:NAME`, `role:physician` or `group:HEX` into a kind and a handle."""
     from p2pledger.cli.identities.identity import ROLES
     from p2pledger.health.consent.contracts import role_handle
 
@@ -331,4 +387,6 @@ def _reader(connection: Connection, text: str) -> tuple[Any, bytes]:
         case "person" | "group":
             return kind, Hex(16).convert(name, None, None)
         case _:
-            raise InvalidInput(f"actor {text!r} is not KIND:NAME with KIND one of {', '.join(ACTOR_KINDS)}")
+            raise InvalidInput(
+                f"actor {text!r} does not have the form KIND:NAME, where KIND is one of {', '.join(ACTOR_KINDS)}"
+            )

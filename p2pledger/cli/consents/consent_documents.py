@@ -1,4 +1,4 @@
-"""`p2pledger consent import` and `names`: a FHIR Consent enters the chain as it stands, or is refused by element."""
+"""`p2pledger consent import` and `consent names`: grant a FHIR Consent exactly as written, or refuse it."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -23,15 +23,17 @@ if TYPE_CHECKING:
 @click.command("import")
 @click.argument("file", type=FILE)
 @click.option(
-    "--names", "names_file", type=FILE, help="The names file, which the custodian makes with 'consent names'."
+    "--names", "names_file", type=FILE, help="The names file, which the custodian creates with 'consent names'."
 )
-@click.option("--patient", required=True, metavar="Patient/ID", help="The patient, as the document says it.")
-@click.option("--pid", type=Hex(16), help="The patient, for proxies. [default: the wallet's owner]")
+@click.option(
+    "--patient", required=True, metavar="Patient/ID", help="The patient's reference, as it appears in the document."
+)
+@click.option("--pid", type=Hex(16), help="The patient's id, if you act as a proxy. [default: the wallet's owner]")
 @click.option("--guardian", is_flag=True, help="With --pid: consent as the patient's guardian.")
 @click.option(
-    "--to", "folder", type=click.Path(file_okay=False, path_type=Path), help="Write the consent cards into this folder."
+    "--to", "folder", type=click.Path(file_okay=False, path_type=Path), help="Write the consent cards to this folder."
 )
-@click.option("--keep", is_flag=True, help="Leave earlier consents in force that this one contradicts.")
+@click.option("--keep", is_flag=True, help="Keep earlier consents in force even if this one contradicts them.")
 @with_connection
 def import_(
     connection: Connection,
@@ -43,10 +45,12 @@ def import_(
     folder: Path | None,
     keep: bool,
 ) -> None:
-    """Grant what the FHIR R4 Consent (IHE PCF) in FILE says. Status 4 names an element that cannot be enforced.
+    """Grant the consent described by the FHIR R4 Consent (IHE PCF) in FILE.
 
-    It ends an earlier version of the same Consent, and consents that it contradicts. One that is inactive, rejected or
-    entered in error ends what was granted from it.
+    If an element cannot be enforced, the command names it and exits with status 4.
+
+    The import revokes earlier versions of the same Consent, and any consents that it contradicts. Importing a Consent
+    whose status is inactive, rejected or entered-in-error revokes what was granted from it.
     """
     from p2pledger.fhir.pcf import BYTES_MAX, read_ended
     from p2pledger.node.home.home import read_text
@@ -57,18 +61,21 @@ def import_(
     whose = ConsentingPatient(patient, owner.did if pid is None else pid, owner.organisation)
     ended = read_ended(data)
     if ended is not None:
-        _end(connection, whose, ended)
+        _revoke_imported(connection, whose, ended)
         return
-    made = _made(connection, data, whose, names_file, is_guardian=guardian)
+    made = _grant_from_document(connection, data, whose, names_file, is_guardian=guardian)
     operation = made.operation
     if (operation.capacity == "patient") != (pid is None):
-        raise InvalidInput(f"the document is performed by the {operation.capacity}: --pid is for proxies and guardians")
+        raise InvalidInput(
+            f"the document's performer is the {operation.capacity}: use --pid if you are a proxy or guardian, and "
+            "omit it if you are the patient"
+        )
     for sentence in made.unopened:
         say(f"warning: {sentence}")
     if operation.btg == "never":
-        say("warning: while it holds, nobody may break the glass, not even in an emergency")
-    cards = _written(made, folder)
-    receipt = _granted(connection, made, cards, is_kept=keep)
+        say("warning: while this consent is in force, nobody may break the glass, not even in an emergency")
+    cards = _write_cards(made, folder)
+    receipt = _submit_grant(connection, made, cards, is_kept=keep)
     connection.session.show(
         {
             "consent": operation.consent_id,
@@ -83,11 +90,11 @@ def import_(
         }
     )
     if folder is None:
-        say("no consent card was written; readers need one. Use --to FOLDER")
+        say("no consent card was written, but readers need one. Use --to FOLDER to write the cards")
 
 
 def end_of(connection: Connection, terms: "ConsentGrant") -> str:
-    """People read how long a consent without an end holds; programs get `never`, as ever."""
+    """Format the end of a consent. In a table, an open-ended consent is described in words; JSON has `never`."""
     from p2pledger.fhir.pcf import FOREVER_MS
 
     if connection.session.form != "table" or terms.valid_to_ms < FOREVER_MS:
@@ -95,7 +102,7 @@ def end_of(connection: Connection, terms: "ConsentGrant") -> str:
     return "it is taken back" if connection.wallet_file is None else "you take it back"
 
 
-def _made(
+def _grant_from_document(
     connection: Connection, data: bytes, whose: "ConsentingPatient", names_file: Path | None, *, is_guardian: bool
 ) -> "Granted":
     from p2pledger.node.home.home import read_text
@@ -107,8 +114,8 @@ def _made(
     return grant_of_document(data, whose, names, policy, is_guardian=is_guardian, secret=secret)
 
 
-def _written(made: "Granted", folder: Path | None) -> list[Path]:
-    """The cards' files. They come first, since without its card a consent is useless."""
+def _write_cards(made: "Granted", folder: Path | None) -> list[Path]:
+    """Write the consent cards and return their paths. Do this first: a consent is useless without its card."""
     from p2pledger.node.home.home import write_new
     from p2pledger.storage.files import make_folder
 
@@ -117,14 +124,14 @@ def _written(made: "Granted", folder: Path | None) -> list[Path]:
     try:
         make_folder(folder)
     except OSError as error:
-        raise InvalidInput(f"{folder} cannot be made: {error.strerror}") from error
+        raise InvalidInput(f"cannot create {folder}: {error.strerror}") from error
     paths = [folder / f"{made.operation.consent_id.hex()}-{number}.card" for number in range(len(made.cards))]
     for path, card in zip(paths, made.cards, strict=True):
         write_new(path, card.dump().encode(), 0o600)
     return paths
 
 
-def _granted(connection: Connection, made: "Granted", cards: list[Path], *, is_kept: bool) -> "Receipt":
+def _submit_grant(connection: Connection, made: "Granted", cards: list[Path], *, is_kept: bool) -> "Receipt":
     async def work(ledger: "LedgerClient") -> "Receipt":
         return await submit_after(ledger, connection, made.operation, made.name, is_kept=is_kept)
 
@@ -132,11 +139,11 @@ def _granted(connection: Connection, made: "Granted", cards: list[Path], *, is_k
         return connection.ask(connection.persona().signing, work)
     except (Refused, Rejected):
         for path in cards:
-            path.unlink()  # the chain does not have this consent and never will
+            path.unlink()  # The grant was refused, so the card will never be valid.
         raise
 
 
-def _end(connection: Connection, whose: "ConsentingPatient", ended: "EndedConsent") -> None:
+def _revoke_imported(connection: Connection, whose: "ConsentingPatient", ended: "EndedConsent") -> None:
     if ended.patient != whose.reference:
         raise InvalidInput(f"the consent is about {ended.patient}, not about {whose.reference}")
 
@@ -146,8 +153,8 @@ def _end(connection: Connection, whose: "ConsentingPatient", ended: "EndedConsen
     done = connection.ask(connection.persona().signing, work)
     if done is None:
         raise InvalidInput(
-            f"Consent.status: it has ended, and no consent in force was imported from {ended.name} with this wallet; "
-            "find it with 'wallet consents' and end it with 'wallet revoke'"
+            f"Consent.status says that the consent has ended, but no consent in force was imported from {ended.name} "
+            "with this wallet. Find it with 'wallet consents' and revoke it with 'wallet revoke'"
         )
     found, receipt = done
     ids = [one.terms.consent_id for one in found]
@@ -155,13 +162,14 @@ def _end(connection: Connection, whose: "ConsentingPatient", ended: "EndedConsen
 
 
 @click.command("names")
-@click.option("--pid", required=True, type=Hex(16), help="The patient.")
-@click.option("--to", "target", type=FILE, help="Write the names here. [default: stdout]")
+@click.option("--pid", required=True, type=Hex(16), help="The patient's id.")
+@click.option("--to", "target", type=FILE, help="Write the names to this file. [default: stdout]")
 @with_connection
 def names(connection: Connection, pid: bytes, target: Path | None) -> None:
-    """As the custodian, write a patient's names file: what labels, classes and records are called on the chain.
+    """As the custodian, write a patient's names file.
 
-    Add the actors to the file yourself: "actors": {"Practitioner/7": "<did>"}.
+    The file maps labels, classes and records to their handles on the chain. 'consent grant' and 'consent import' read
+    it with --names. Add the actors yourself, as in "actors": {"Practitioner/7": "<did>"}.
     """
     from p2pledger.custodian.daemon import own_store
     from p2pledger.health.records.versions import RecordSupersede

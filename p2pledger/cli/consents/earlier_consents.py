@@ -1,4 +1,4 @@
-"""What a new consent does to earlier ones, told before it is signed; and new records to the consents there are."""
+"""Tell the user how a new consent affects earlier ones, and how new records affect existing consents."""
 
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
@@ -16,36 +16,42 @@ if TYPE_CHECKING:
 
 
 _BOTH_HOLD = (
-    "contradicts the new one and goes on: whoever shows a card is judged by its consent alone; for others, what denies "
-    "counts"
+    "contradicts the new one and stays in force. A request with a consent card is decided by that consent alone; for "
+    "other requests, a denial wins"
 )
-_OPEN_ANYWAY = "denies part of this; whoever shows the new card is let in all the same"
+_OPEN_ANYWAY = "denies part of the new one, but a reader who presents the new consent card is allowed anyway"
 _OPENS_MORE = (
-    "permits what this one leaves out, and goes on. If it is for the same reader, end it with 'consent revoke'"
+    "permits what the new one leaves out, and stays in force. If it is for the same reader, revoke it with 'consent "
+    "revoke'"
 )
 
 
 async def submit_after(
     ledger: "LedgerClient", connection: Connection, new: "ConsentGrant", name: str | None, *, is_kept: bool
 ) -> "Receipt":
-    """Grant a consent, and end with it what it replaces and contradicts; of a FHIR Consent `name` is what it is called.
+    """Grant a consent, and revoke the consents that it replaces or contradicts.
 
-    With `is_kept`, what it contradicts goes on.
+    `name` identifies the FHIR Consent that it was imported from, if any. With `is_kept`, contradicted consents stay in
+    force.
     """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.primitives.limits import OPERATIONS_MAX
     from p2pledger.wallet.consent_replacement import contradicted, overruled, versions_of, wider
     from p2pledger.wallet.consents import revoke_consent
 
-    held = await _held(ledger, new.pid)
+    held = await _existing_consents(ledger, new.pid)
     older = [] if name is None else versions_of(name, _secrets(connection), held, now_ms())
     against = [one for one in contradicted(new, held, now_ms()) if one not in older]
     later = [one for one in older if one.terms.valid_from_ms > new.valid_from_ms]
-    _tell(connection, "an earlier version, ends", [one for one in older if one not in later])
-    _tell(connection, "ends, though it is the later version by its date: make sure that this file is the newest", later)
-    _tell(connection, _BOTH_HOLD if is_kept else "ends: the new one counts", against)
-    _tell(connection, _OPEN_ANYWAY, overruled(new, held, now_ms()))
-    _tell(connection, _OPENS_MORE, [one for one in wider(new, held, now_ms()) if one not in older])
+    _report(connection, "is an earlier version and will be revoked", [one for one in older if one not in later])
+    _report(
+        connection,
+        "will be revoked, although by its date it is the later version. Make sure that this file is the newest",
+        later,
+    )
+    _report(connection, _BOTH_HOLD if is_kept else "contradicts the new one and will be revoked", against)
+    _report(connection, _OPEN_ANYWAY, overruled(new, held, now_ms()))
+    _report(connection, _OPENS_MORE, [one for one in wider(new, held, now_ms()) if one not in older])
     ended = [revoke_consent(one.terms.consent_id, "superseded") for one in older + ([] if is_kept else against)]
     while len(ended) >= OPERATIONS_MAX:
         await ledger.submit(*ended[:OPERATIONS_MAX])
@@ -56,19 +62,19 @@ async def submit_after(
 async def end_versions(
     ledger: "LedgerClient", connection: Connection, pid: bytes, name: str, reason: "RevokeReason"
 ) -> "tuple[list[Consent], Receipt] | None":
-    """End all consents that were made from the FHIR Consent of this name; None where there is none."""
+    """Revoke all consents that were imported from the named FHIR Consent. Return None if there are none."""
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.wallet.consent_replacement import versions_of
     from p2pledger.wallet.consents import revoke_consent
 
-    found = versions_of(name, _secrets(connection), await _held(ledger, pid), now_ms())
+    found = versions_of(name, _secrets(connection), await _existing_consents(ledger, pid), now_ms())
     if not found:
         return None
     return found, await ledger.submit(*(revoke_consent(one.terms.consent_id, reason) for one in found))
 
 
 def tell_outgrown(connection: Connection, vault: "Vault", patients: "Iterable[bytes]") -> None:
-    """As the custodian, say which consents name records of which there are newer copies than they know."""
+    """As the custodian, warn about consents that name records of which there are now newer copies."""
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.custodian.ingest.exclusions import names_records, outgrown
 
@@ -80,16 +86,19 @@ def tell_outgrown(connection: Connection, vault: "Vault", patients: "Iterable[by
             continue
         for consent in outgrown(held, list(vault.chart(pid)), now_ms()):
             say(
-                f"warning: consent {consent.hex()} names records that have newer copies now, and does not reach those: "
-                "write the names anew with 'consent names', and have the patient import the consent again"
+                f"warning: consent {consent.hex()} names records that now have newer copies, and does not cover those "
+                "copies. Run 'consent names' again, and ask the patient to import the consent again"
             )
 
 
-async def _held(ledger: "LedgerClient", pid: bytes) -> "list[Consent]":
+async def _existing_consents(ledger: "LedgerClient", pid: bytes) -> "list[Consent]":
     try:
         return await ledger.consents(pid)
     except Rejected:
-        say("this node shows you no earlier consents: ask the patient or the custodian whether one contradicts this")
+        say(
+            "this node does not let you see the earlier consents. Ask the patient or the custodian whether one of "
+            "them contradicts this one"
+        )
         return []
 
 
@@ -97,7 +106,7 @@ def _secrets(connection: Connection) -> tuple[bytes, ...]:
     return connection.wallet().box_secrets(connection.persona().organisation)
 
 
-def _tell(connection: Connection, what: str, consents: "Sequence[Consent]") -> None:
+def _report(connection: Connection, what: str, consents: "Sequence[Consent]") -> None:
     from p2pledger.audit import words
     from p2pledger.cli.common.clock import now_ms
 

@@ -1,4 +1,4 @@
-"""`p2pledger chain block`: committed blocks, as a node shows them."""
+"""`p2pledger chain block`: show committed blocks."""
 
 from collections.abc import AsyncGenerator
 from typing import TYPE_CHECKING, Any
@@ -26,7 +26,10 @@ def block() -> None:
 @click.argument("height", type=click.IntRange(min=0))
 @with_connection
 def get(connection: Connection, height: int) -> None:
-    """Show the block at HEIGHT, 0 for the newest, with the receipts of its transactions."""
+    """Show the block at HEIGHT and the receipts of its transactions.
+
+    Use height 0 for the newest block.
+    """
     from p2pledger.cli.governance.tx import receipt_row
 
     async def work(ledger: "LedgerClient") -> "BlockReply":
@@ -55,11 +58,18 @@ def get(connection: Connection, height: int) -> None:
 
 
 @block.command("tail")
-@click.option("-n", "count", type=click.IntRange(1, 1000), default=10, show_default=True, help="How many.")
-@click.option("--follow", "-f", is_flag=True, help="Also print each new block, until interrupted.")
+@click.option(
+    "-n", "count", type=click.IntRange(1, 1000), default=10, show_default=True, help="Number of blocks to show."
+)
+@click.option("--follow", "-f", is_flag=True, help="Keep printing new blocks until interrupted.")
 @with_connection
 def tail(connection: Connection, count: int, follow: bool) -> None:
-    """Show the newest blocks, oldest first."""
+    """Show the most recent blocks, oldest first.
+
+    \b
+    Example:
+      p2pledger chain block tail -n 5 --follow
+    """
 
     async def work(ledger: "LedgerClient") -> None:
         tip = await ledger.block(0)
@@ -77,7 +87,7 @@ def tail(connection: Connection, count: int, follow: bool) -> None:
 
 
 async def blocks_after(ledger: "LedgerClient", height: int) -> "AsyncGenerator[BlockReply]":
-    """Every block above `height`, each once and in order, as they come."""
+    """Yield every block above `height` once and in order, waiting for new ones."""
     import trio
 
     while True:
@@ -105,7 +115,7 @@ def _row(found: "BlockReply") -> dict[str, Any]:
 
 
 def _line(session: CommandContext, found: "BlockReply") -> None:
-    """One line, seen at once also by a program that reads them."""
+    """Print one block on one line, so that a program can process it immediately."""
     row = _row(found)
     if session.form == "table":
         click.echo(f"{row['height']:>8}  {row['time']}  {row['transactions']:>5} tx  {row['hash'].hex()}")

@@ -1,4 +1,4 @@
-"""`p2pledger chain recover`: the way back after a lost quorum, by papers as the genesis was founded."""
+"""`p2pledger chain recover`: found a new chain after a quorum is lost, by exchanging files as for a genesis."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -23,48 +23,75 @@ if TYPE_CHECKING:
     from p2pledger.primitives.ids import ChainId
 
 PROOF_BYTES_MAX = 256 * 1024 * 1024
-"""An exported log may be long."""
+"""Large, because a proof can be a long exported log."""
 _INHERITANCE = click.option(
-    "--inheritance", "file", type=FILE, default="inheritance", show_default=True, help="The old chain's last state."
+    "--inheritance",
+    "file",
+    type=FILE,
+    default="inheritance",
+    show_default=True,
+    help="The state handover file, which holds the old chain's final state.",
 )
 
 
 @click.group(cls=CommandGroup)
 def recover() -> None:
-    """Found a chain that goes on from one whose quorum is lost for good."""
+    """Continue on a new chain after the quorum is permanently lost.
+
+    Each surviving member runs 'close' and 'card'. One of them runs 'assemble'. Every member of the new chain runs
+    'sign', and 'genesis combine' joins the signatures. During the waiting period anyone can challenge the result with
+    'check'. On the start date, every member runs 'install'.
+    """
 
 
 @recover.command("close")
-@click.option("--to", "target", type=FILE, default="closing.json", show_default=True)
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option(
+    "--to",
+    "target",
+    type=FILE,
+    default="closing.json",
+    show_default=True,
+    help="Write the closing statement to this file.",
+)
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @with_session
 def close(session: CommandContext, target: Path, yes: bool) -> None:
-    """Close this stopped member's part in the old chain for good, and write its last words for the others."""
+    """Permanently stop this validator from voting on the old chain.
+
+    Write a signed closing statement for the other members. Stop the node first. This cannot be undone.
+    """
     from p2pledger.node.chain_recovery.closing_statement import close as close_home
     from p2pledger.node.chain_recovery.closing_statement import closing_to_json
     from p2pledger.node.home.home import write_new
 
     home = session.load_home()
     if target.exists():
-        raise InvalidInput(f"{target} already exists and is not overwritten")
+        raise InvalidInput(f"{target} already exists and will not be overwritten")
     say(
-        f"the node of {home.card.name!r} will never run again on chain {home.founding.chain.hex()}. Nothing undoes that"
+        f"the node of {home.card.name!r} will never run on chain {home.founding.chain.hex()} again. This cannot be "
+        "undone"
     )
-    if not yes and not click.confirm("Are so many members lost for good that no quorum is left?", err=True):
-        raise InvalidInput("nothing was closed")
+    if not yes and not click.confirm("Are so many members permanently lost that no quorum is left?", err=True):
+        raise InvalidInput("cancelled; nothing was closed")
     paper = close_home(home)
     write_new(target, closing_to_json(paper).encode())
     session.show({"member": paper.member, "chain": paper.chain, "highest block": paper.closing.claim.height})
     say(
-        f"written to {target}. Next: all who have closed give these papers to one of them, for 'chain recover assemble'"
+        f"written to {target}. Next: all members that have closed send their statements to one of them, who runs "
+        "'chain recover assemble'"
     )
 
 
 @recover.command("card")
-@click.option("--to", "target", type=FILE, default="card.json", show_default=True)
+@click.option(
+    "--to", "target", type=FILE, default="card.json", show_default=True, help="Write the member card to this file."
+)
 @with_session
 def card(session: CommandContext, target: Path) -> None:
-    """Write this member's card for the new chain, with its present keys. New members have theirs from 'node init'."""
+    """Write this member's card for the new chain, with its current keys.
+
+    A new member gets its card from 'node init' instead.
+    """
     from p2pledger.node.chain_recovery.new_chain import member_card
     from p2pledger.node.genesis.ceremony import card_to_json
     from p2pledger.node.home.home import write_new
@@ -77,9 +104,24 @@ def card(session: CommandContext, target: Path) -> None:
 @recover.command("assemble")
 @click.argument("papers", nargs=-1, required=True, type=FILE)
 @click.option("--name", required=True, help="Public name of the consortium.")
-@click.option("--days", type=click.IntRange(8, 365), default=14, show_default=True, help="The new chain begins then.")
-@click.option("--param", "parameters", multiple=True, metavar="KEY=VALUE", help="A parameter that is to change.")
-@click.option("--to", "target", type=FILE, default="genesis.unsigned", show_default=True)
+@click.option(
+    "--days",
+    type=click.IntRange(8, 365),
+    default=14,
+    show_default=True,
+    help="Number of days until the new chain starts.",
+)
+@click.option(
+    "--param", "parameters", multiple=True, metavar="KEY=VALUE", help="A chain parameter to change. Can be repeated."
+)
+@click.option(
+    "--to",
+    "target",
+    type=FILE,
+    default="genesis.unsigned",
+    show_default=True,
+    help="Write the unsigned genesis to this file.",
+)
 @_INHERITANCE
 @with_session
 def assemble(
@@ -91,9 +133,10 @@ def assemble(
     target: Path,
     file: Path,
 ) -> None:
-    """Make the unsigned genesis from PAPERS: all closings, the cards of all new members, and what showed one void.
+    """Create the unsigned genesis of the new chain.
 
-    Run it in the home of a member that has closed with the highest block.
+    PAPERS are all the closing statements, the member cards of everyone on the new chain, and any proofs that voided an
+    earlier attempt. Run this in the home of a member that closed with the highest block.
     """
     from p2pledger.cli.common.clock import machine_ms
     from p2pledger.cli.governance.genesis_options import parse_pairs
@@ -102,25 +145,29 @@ def assemble(
     from p2pledger.primitives.codec import encode
 
     home = session.load_home()
-    closings, cards, shown = _sorted(papers, home.founding.chain)
+    closings, cards, shown = _read_by_kind(papers, home.founding.chain)
     begins_ms = machine_ms() + days * 86_400_000
     prepared = prepare(home, closings, cards, name, begins_ms, parse_pairs(parameters), shown)
     prepared.write_inheritance(file)
     write_new(target, encode(prepared.genesis))
     _show(session, prepared.genesis, shut_in(prepared.end.rows))
-    say(f"written to {target} and {file}. Next: each new member gets both and runs 'chain recover sign'")
+    say(
+        f"written to {target} and {file}. Next: send both files to each member of the new chain, who runs 'chain "
+        "recover sign'"
+    )
 
 
 @recover.command("sign")
 @click.argument("genesis", type=FILE)
 @_INHERITANCE
-@click.option("--to", "target", type=FILE, help="Also write the signature here.")
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--to", "target", type=FILE, help="Also write the signature to this file.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @with_session
 def sign(session: CommandContext, genesis: Path, file: Path, target: Path | None, yes: bool) -> None:
-    """Execute the old chain to its end, show what would be lost, and sign the new GENESIS.
+    """Check the old chain, show what would be lost, and sign the new GENESIS.
 
-    'genesis combine' joins the signatures of all new members. Then publish the result.
+    If this home has the old chain, the command first executes it to its last block. Afterwards, join all members'
+    signatures with 'genesis combine' and publish the result.
     """
     from p2pledger.cli.common.clock import machine_ms
     from p2pledger.node.chain_recovery import state_handover
@@ -134,8 +181,8 @@ def sign(session: CommandContext, genesis: Path, file: Path, target: Path | None
     signature = sign_refounding(session.home, made, file, machine_ms(), session.organisation_keys)
     for line in lines_about(made, shut_in(rows), session.layout().genesis.exists()):
         say(line)
-    if not yes and not click.confirm("Sign it?", err=True):
-        raise InvalidInput("nothing was signed")
+    if not yes and not click.confirm("Sign the new genesis?", err=True):
+        raise InvalidInput("cancelled; nothing was signed")
     text = signature_to_json(signature, next(card.name for card in made.cards if card.account == signature.account))
     if target is not None:
         write_new(target, text.encode())
@@ -146,7 +193,7 @@ def sign(session: CommandContext, genesis: Path, file: Path, target: Path | None
 @click.argument("genesis", type=FILE)
 @with_session
 def show(session: CommandContext, genesis: Path) -> None:
-    """Show who has closed the old chain, who is missing, and who founds the new one."""
+    """Show who has closed the old chain, who is missing, and who is founding the new one."""
     _show(session, read_next(genesis), None)
 
 
@@ -155,9 +202,9 @@ def show(session: CommandContext, genesis: Path) -> None:
 @_INHERITANCE
 @with_session
 def install(session: CommandContext, genesis: Path, file: Path) -> None:
-    """Install the signed GENESIS into this home on the day when the new chain begins.
+    """Install the signed GENESIS in this home, on the day that the new chain starts.
 
-    What the home had of the old chain stays beside it.
+    The home keeps its data from the old chain alongside the new one.
     """
     from p2pledger.chain.continuation import SignedNextGenesis
     from p2pledger.chain.genesis import GENESIS_BYTES_MAX, parse_genesis
@@ -167,10 +214,10 @@ def install(session: CommandContext, genesis: Path, file: Path) -> None:
 
     signed = parse_genesis(read_bounded(genesis, GENESIS_BYTES_MAX))
     if not isinstance(signed, SignedNextGenesis):
-        raise InvalidInput(f"{genesis} goes on from no other chain: 'genesis install' takes it")
+        raise InvalidInput(f"{genesis} does not continue another chain. Install it with 'genesis install'")
     founding = install_refounding(session.home, signed, file, machine_ms(), session.organisation_keys)
     session.show({"chain": founding.chain, "first block": founding.header.height + 1})
-    say("installed. Remove lost members from p2p.peers in config.toml, add new ones, and start the node")
+    say("installed. Next: in config.toml, remove lost members from p2p.peers and add new ones. Then start the node")
 
 
 @recover.command("check")
@@ -178,10 +225,10 @@ def install(session: CommandContext, genesis: Path, file: Path) -> None:
 @click.argument("proofs", nargs=-1, required=True, type=FILE)
 @with_session
 def check(session: CommandContext, genesis: Path, proofs: tuple[Path, ...]) -> None:
-    """Look whether PROOFS show that the old chain went further: then GENESIS is void, and is to be made again.
+    """Check whether PROOFS show that the old chain went further than GENESIS says.
 
-    A proof is an exported access log, a line of one, or the closing of a member that was thought to be lost. Status 1:
-    void.
+    If so, the genesis is void and must be assembled again, and the command exits with status 1. A proof is an exported
+    access log, one line of a log, or the closing statement of a member that was thought to be lost.
     """
     from p2pledger.consensus.chain_recovery import rival_tip
 
@@ -197,12 +244,12 @@ def check(session: CommandContext, genesis: Path, proofs: tuple[Path, ...]) -> N
             )
     session.show({"last block": continued.tip.height, "void": bool(rivals), "rivals": rivals})
     if rivals:
-        say("this genesis is void: make it again with 'chain recover assemble', and add the proof to its papers")
+        say("this genesis is void. Run 'chain recover assemble' again, and include the proof in its input files")
         click.get_current_context().exit(FAILURE)
 
 
 def _certified_in(path: Path, continued: "Continuation") -> "tuple[Certificate, ValidatorSet]":
-    """What a closing or an export shows of the old chain, and who had to sign that; raises InvalidInput, ProofError."""
+    """Return the commit certificate in a closing statement or export, and the validator set that had to sign it."""
     from p2pledger.client.export import commit_in
     from p2pledger.consensus.chain_recovery import voters_of
     from p2pledger.node.chain_recovery.closing_statement import FORMAT, closing_from_json
@@ -216,18 +263,18 @@ def _certified_in(path: Path, continued: "Continuation") -> "tuple[Certificate, 
 
 
 def read_next(path: Path) -> "NextGenesis":
-    """A genesis that goes on from another chain, signed or not; raises InvalidInput."""
+    """Read a signed or unsigned genesis that continues another chain. Raise InvalidInput for any other file."""
     from p2pledger.chain.continuation import NextGenesis
     from p2pledger.cli.governance.genesis import read_any
 
     made, _ = read_any(path)
     if not isinstance(made, NextGenesis):
-        raise InvalidInput(f"{path} goes on from no other chain")
+        raise InvalidInput(f"{path} does not continue another chain")
     made.check()
     return made
 
 
-def _sorted(
+def _read_by_kind(
     papers: tuple[Path, ...], chain: "ChainId"
 ) -> "tuple[list[ClosingPaper], list[SignedCard], list[Certificate]]":
     from p2pledger.client.export import commit_in
@@ -269,14 +316,17 @@ def _lost(shut: "Shut") -> dict[str, Any]:
 
 
 def lines_about(made: "NextGenesis", shut: "Shut", has_executed: bool) -> list[str]:
-    """What everybody should know before signing; `has_executed`: the old ledger is in this home."""
+    """Return what a member should know before signing. `has_executed` is true if this home has the old ledger."""
     continued = made.continues
     return [
-        f"the old chain has ended with block {continued.tip.height}; "
-        + ("this member's own execution agrees" if has_executed else "those who have closed vouch for its state"),
+        f"the old chain ended with block {continued.tip.height}; "
+        + (
+            "this member's own execution agrees" if has_executed else "the members that have closed vouch for its state"
+        ),
         f"missing: {', '.join(member.name for member in continued.missing) or 'nobody'}",
-        f"{counted(shut.records, 'record')} in {counted(shut.batches, 'batch', 'batches')} "
-        f"and {counted(shut.joint_keys, 'joint key')} lose their last shares: "
-        "they open for nobody until their custodians run 'record reseal --all'",
-        f"it begins at {moment(made.created_ms)}, unless somebody shows a later block of the old chain",
+        f"{counted(shut.records, 'record')} in {counted(shut.batches, 'batch', 'batches')} and "
+        f"{counted(shut.joint_keys, 'threshold key')} lose their last key shares. No reader can decrypt these records "
+        "until their custodians run 'record reseal --all'",
+        f"the new chain starts at {moment(made.created_ms)}, unless somebody proves that the old chain has a later "
+        "block",
     ]

@@ -1,4 +1,4 @@
-"""`p2pledger genesis create-local`: everybody's home at once, for demonstrations."""
+"""`p2pledger genesis create-local`: create every member's home on one machine, for demonstrations."""
 
 from pathlib import Path
 
@@ -13,14 +13,30 @@ from p2pledger.primitives.errors import InvalidInput
 @click.command("create-local")
 @click.argument("folder", type=click.Path(file_okay=False, path_type=Path))
 @click.option(
-    "--profile", type=click.Choice(PROFILES), default="full", show_default=True, help="What the consortium begins with."
+    "--profile",
+    type=click.Choice(PROFILES),
+    default="full",
+    show_default=True,
+    help="The use case to set the consortium up for.",
 )
-@click.option("--members", type=click.IntRange(1, 50), default=4, show_default=True, help="How many.")
-@click.option("--member", "named", multiple=True, metavar="NAME[:KIND]", help="A member's name; repeat.")
-@click.option("--name", default="Demo consortium", show_default=True, help="Public name of the consortium.")
-@click.option("--base-port", type=int, default=7420, show_default=True, help="First port; 0: any free ports.")
+@click.option("--members", type=click.IntRange(1, 50), default=4, show_default=True, help="Number of members.")
 @click.option(
-    "--param", "parameters", multiple=True, metavar="KEY=VALUE", help="A parameter that all members must agree on."
+    "--member",
+    "named",
+    multiple=True,
+    metavar="NAME[:KIND]",
+    help="A member's name and kind, instead of the default members. Can be repeated.",
+)
+@click.option("--name", default="Demo consortium", show_default=True, help="Public name of the consortium.")
+@click.option(
+    "--base-port", type=int, default=7420, show_default=True, help="The first port to use, or 0 for any free ports."
+)
+@click.option(
+    "--param",
+    "parameters",
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="A chain parameter, which is the same for all members. Can be repeated.",
 )
 @RULES
 @with_session
@@ -35,18 +51,24 @@ def create_local(
     parameters: tuple[str, ...],
     rules: int,
 ) -> None:
-    """DEMO ONLY: make all members' homes in FOLDER. This machine then sees every key.
+    """Create all homes of a demo consortium in FOLDER.
 
-    Without names: two hospitals, an insurer and an agency, then further hospitals. `audit`, `trial` and `drug` begin
-    without sealed records: no vault, no joint key. To found a real consortium each member runs `node init` on its own
-    machine; see docs/running.md.
+    DEMO ONLY: this machine sees every member's keys. To found a real consortium, each member runs 'node init' on its
+    own machine.
+
+    The default members are two hospitals, an insurer and an agency, followed by more hospitals. The profiles audit,
+    trial and drug start without encrypted records, so they have no vault and no threshold key.
+
+    \b
+    Example:
+      p2pledger genesis create-local /tmp/net --members 4
     """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.node.genesis.ceremony import create_consortium, default_members
 
     chosen = BY_NAME[profile]
     if rules < chosen.rules_min:
-        raise InvalidInput(f"profile {profile} needs rules {chosen.rules_min}, not {rules}; leave out --rules")
+        raise InvalidInput(f"profile {profile} needs protocol version {chosen.rules_min}, not {rules}; omit --rules")
     made = create_consortium(
         folder,
         [_named(text) for text in named]

@@ -1,6 +1,7 @@
-"""`p2pledger genesis`: from cards to a genesis that everybody signed.
+"""`p2pledger genesis`: turn the members' cards into a genesis that all of them have signed.
 
-The genesis travels as its canonical bytes, because those are what is signed; `show` is for reading.
+The genesis is passed around in its canonical binary encoding, because that is what gets signed. `genesis show` displays
+it.
 """
 
 from contextlib import suppress
@@ -24,22 +25,42 @@ FILE = click.Path(dir_okay=False, path_type=Path)
 
 @click.group(cls=CommandGroup, commands=[create_local])
 def genesis() -> None:
-    """Assemble, sign, combine, show and install the genesis."""
+    """Found a consortium: assemble, sign and install its genesis.
+
+    Each member runs 'node init' and sends its card to one member, who runs 'assemble'. Every member checks the result
+    with 'show' and runs 'sign'. One member runs 'combine', and every member runs 'install'.
+    """
 
 
 @genesis.command("assemble")
 @click.argument("cards", nargs=-1, required=True, type=FILE)
 @click.option("--name", required=True, help="Public name of the consortium.")
 @click.option(
-    "--param", "parameters", multiple=True, metavar="KEY=VALUE", help="A parameter that all members must agree on."
+    "--param",
+    "parameters",
+    multiple=True,
+    metavar="KEY=VALUE",
+    help="A chain parameter, which is the same for all members. Can be repeated.",
 )
 @RULES
-@click.option("--to", "target", type=FILE, default="genesis.unsigned", show_default=True)
+@click.option(
+    "--to",
+    "target",
+    type=FILE,
+    default="genesis.unsigned",
+    show_default=True,
+    help="Write the unsigned genesis to this file.",
+)
 @with_session
 def assemble(
     session: CommandContext, cards: tuple[Path, ...], name: str, parameters: tuple[str, ...], rules: int, target: Path
 ) -> None:
-    """Make the unsigned genesis from the members' CARDS."""
+    """Create the unsigned genesis from the members' CARDS.
+
+    \b
+    Example:
+      p2pledger genesis assemble cards/*.json --name "Valley Health"
+    """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.node.genesis.ceremony import assemble_genesis, card_from_json
     from p2pledger.node.home.home import read_text, write_new
@@ -53,10 +74,15 @@ def assemble(
 
 @genesis.command("sign")
 @click.argument("file", type=FILE)
-@click.option("--to", "target", type=FILE, help="Also write the signature here.")
+@click.option("--to", "target", type=FILE, help="Also write the signature to this file.")
 @with_session
 def sign(session: CommandContext, file: Path, target: Path | None) -> None:
-    """Sign the genesis in FILE with this home's account key and print the signature."""
+    """Sign the genesis in FILE with this home's account key, and print the signature.
+
+    \b
+    Example:
+      p2pledger genesis sign genesis.unsigned --to city.signature
+    """
     from p2pledger.node.genesis.ceremony import sign_as_member, signature_to_json
     from p2pledger.node.home.home import write_new
 
@@ -73,10 +99,22 @@ def sign(session: CommandContext, file: Path, target: Path | None) -> None:
 @genesis.command("combine")
 @click.argument("file", type=FILE)
 @click.argument("signatures", nargs=-1, required=True, type=FILE)
-@click.option("--to", "target", type=FILE, default="genesis.signed", show_default=True)
+@click.option(
+    "--to",
+    "target",
+    type=FILE,
+    default="genesis.signed",
+    show_default=True,
+    help="Write the signed genesis to this file.",
+)
 @with_session
 def combine(session: CommandContext, file: Path, signatures: tuple[Path, ...], target: Path) -> None:
-    """Join the genesis in FILE and all members' SIGNATURES."""
+    """Combine the genesis in FILE with all members' SIGNATURES.
+
+    \b
+    Example:
+      p2pledger genesis combine genesis.unsigned *.signature
+    """
     from p2pledger.node.genesis.ceremony import combine_signatures, signature_from_json
     from p2pledger.node.home.home import read_text, write_new
 
@@ -87,7 +125,7 @@ def combine(session: CommandContext, file: Path, signatures: tuple[Path, ...], t
     first = is_first(made)
     say(
         f"written to {target}. Next: "
-        + ("each member runs 'genesis install'" if first else "publish it until it begins")
+        + ("each member runs 'genesis install'" if first else "publish it, and wait until the new chain starts")
     )
 
 
@@ -123,16 +161,23 @@ def show(session: CommandContext, file: Path | None) -> None:
 @click.argument("file", type=FILE)
 @with_session
 def install(session: CommandContext, file: Path) -> None:
-    """Install the signed genesis in FILE into this home."""
+    """Install the signed genesis FILE into this home.
+
+    \b
+    Example:
+      p2pledger genesis install genesis.signed
+    """
     from p2pledger.node.genesis.ceremony import install_genesis
 
     made, is_signed = read_any(file)
     if not is_signed:
-        raise InvalidInput(f"{file} is not signed. 'genesis combine' adds the members' signatures")
+        raise InvalidInput(f"{file} is not signed. Add the members' signatures with 'genesis combine'")
     _check_is_first(made, "install")
     founding = install_genesis(session.home, parse_genesis(_read(file)))
     session.show(_summary(session, made))
-    say(f"installed; {founding.tolerated_faults} of {counted(founding.validators.n, 'member')} may fail or lie")
+    say(
+        f"installed; {founding.tolerated_faults} of {counted(founding.validators.n, 'member')} may fail or be Byzantine"
+    )
 
 
 def _read(path: Path) -> bytes:
@@ -147,12 +192,12 @@ def _read(path: Path) -> bytes:
 def _read_unsigned(path: Path) -> Genesis:
     made, is_signed = read_any(path)
     if is_signed:
-        raise InvalidInput(f"{path} is already signed by everybody")
+        raise InvalidInput(f"{path} is already signed by all members")
     return made
 
 
 def read_any(path: Path) -> tuple[Genesis, bool]:
-    """The genesis in a file and whether all members signed it; raises InvalidInput."""
+    """Return the genesis in a file and whether it is signed. Raise InvalidInput if the file is not a genesis."""
     from p2pledger.chain.continuation import NextGenesis
 
     data = _read(path)
@@ -164,16 +209,16 @@ def read_any(path: Path) -> tuple[Genesis, bool]:
 
 
 def is_first(made: Genesis) -> bool:
-    """Whether its chain goes on from no other."""
+    """Return whether the genesis starts a new chain rather than continuing an old one."""
     from p2pledger.chain.continuation import NextGenesis
 
     return not isinstance(made, NextGenesis)
 
 
 def _check_is_first(made: Genesis, command: str) -> None:
-    """Raises InvalidInput for a genesis that takes more than others do."""
+    """Raise InvalidInput for a genesis from a chain recovery, which needs the extra checks of `chain recover`."""
     if not is_first(made):
-        raise InvalidInput(f"this genesis goes on from another chain: use 'p2pledger chain recover {command}'")
+        raise InvalidInput(f"this genesis continues another chain: use 'p2pledger chain recover {command}'")
 
 
 def _summary(session: CommandContext, made: Genesis) -> dict[str, Any]:

@@ -10,16 +10,16 @@ RULES = click.option(
     type=click.IntRange(1, PROTOCOL_VERSION),
     default=PROTOCOL_VERSION,
     show_default=True,
-    help="The rules that the chain begins with. Nodes and clients of release 0.1.0 need 1.",
+    help="The protocol version that the chain starts with. Nodes and clients of release 0.1.0 need version 1.",
 )
 
 
 def parse_pairs(given: tuple[str, ...]) -> dict[str, str]:
-    """KEY=VALUE texts as a mapping; raises InvalidInput."""
+    """Parse KEY=VALUE arguments. Raise InvalidInput for a malformed or repeated one."""
     pairs: dict[str, str] = {}
     for text in given:
         key, separator, value = text.partition("=")
         if not separator or key in pairs:
-            raise InvalidInput(f"{text!r} is not KEY=VALUE, each key once")
+            raise InvalidInput(f"{text!r} is not KEY=VALUE, or its key is given more than once")
         pairs[key] = value
     return pairs

@@ -1,4 +1,4 @@
-"""`p2pledger member`: who has a seat, and proposals to change that, the parameters or the rules."""
+"""`p2pledger member`: list the validators, propose changes to them, and suspend or resume an organisation."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -26,37 +26,59 @@ if TYPE_CHECKING:
 _GIVE_UP = click.option(
     "--give-up-records",
     is_flag=True,
-    help="Go on even if records then stay shut for ever, because too few shares stay.",
+    help="Continue even if too few key shares would remain, so that readers could never decrypt some records again.",
 )
 _WITH = click.option(
-    "--with", "others", multiple=True, required=True, metavar="NAME", help="A member that agrees; repeat."
+    "--with",
+    "others",
+    multiple=True,
+    required=True,
+    metavar="NAME",
+    help="A member that agrees and will sign the draft. Can be repeated.",
 )
 
-_TO = click.option("--to", "target", type=FILE, help="Write the draft here. [default: stdout]")
+_TO = click.option("--to", "target", type=FILE, help="Write the draft to this file. [default: stdout]")
 
 
 @click.group(cls=CommandGroup)
 def member() -> None:
-    """Show who has a seat, and propose changes. The others vote with 'proposals'."""
+    """List, admit, remove and suspend members.
+
+    'admit', 'remove', 'leave' and 'replace' change the validator set through a proposal; see 'proposal list'.
+    'suspend', 'resume' and 'rekey' act on an organisation's accounts and people instead, and leave its validators in
+    place.
+    """
 
 
 @member.command("list")
 @with_connection
 def list_members(connection: Connection) -> None:
-    """Show who has a seat, and what has been adopted for the next epoch."""
+    """List the validators, and any change that has been adopted for the next epoch.
+
+    \b
+    Example:
+      p2pledger member list
+    """
     found = fetch_membership(connection)
     rows = [_row(found, seat) for seat in found.present.validators]
     connection.session.show_all(rows, ["member", "organisation", "validator", "node"])
     if found.following is not None:
         names = ", ".join(sorted(found.name(seat.organisation) for seat in found.following.validators))
-        say(f"from height {found.following.first} on, by rules {found.following.rules}: {names}")
+        say(f"from height {found.following.first} on, with protocol version {found.following.rules}: {names}")
 
 
 @member.command("admit")
 @click.argument("cards", nargs=-1, required=True, type=FILE)
 @with_connection
 def admit(connection: Connection, cards: tuple[Path, ...]) -> None:
-    """Propose a seat for each of CARDS, which new members make with 'node init'."""
+    """Propose to admit the new members in CARDS as validators.
+
+    A new member creates its card with 'node init'.
+
+    \b
+    Example:
+      p2pledger member admit corner-clinic.json
+    """
     from p2pledger.chain.member_names import check_names_differ
     from p2pledger.execution.proposals import SeatsChange
 
@@ -74,48 +96,60 @@ def admit(connection: Connection, cards: tuple[Path, ...]) -> None:
 @_GIVE_UP
 @with_connection
 def remove(connection: Connection, name: str, give_up_records: bool) -> None:
-    """Propose to take the seats of NAME.
+    """Propose to remove the validators of the member NAME.
 
-    Its people, its accounts and their open accesses go on; 'member suspend' stops those. Where nobody has its vault any
-    more, only patients can open its records, from copies.
+    The member's people, accounts and open accesses keep working; use 'member suspend' to stop those. If nobody runs its
+    vault any more, only patients can decrypt its records, from copies.
+
+    A removed node can keep following the chain. To bring it back with the same home, run 'node new-consensus-key' there
+    and then 'member admit'.
+
+    \b
+    Example:
+      p2pledger member remove "Corner Clinic"
     """
     from p2pledger.execution.proposals import SeatsChange
 
-    propose(connection, lambda found: SeatsChange(_ids(_seats_of(found, name)), (), give_up_records))
+    propose(connection, lambda found: SeatsChange(_ids(_validators_of(found, name)), (), give_up_records))
 
 
 @member.command("leave")
 @_GIVE_UP
 @with_connection
 def leave(connection: Connection, give_up_records: bool) -> None:
-    """Give up the seats of this home's organisation. Nobody votes on that."""
+    """Withdraw this organisation's validators from the consortium.
+
+    This needs no vote.
+    """
     from p2pledger.execution.proposals import SeatsChange
 
     own = connection.home().card.organisation.hex()
-    propose(connection, lambda found: SeatsChange(_ids(_seats_of(found, own)), (), give_up_records))
+    propose(connection, lambda found: SeatsChange(_ids(_validators_of(found, own)), (), give_up_records))
 
 
 @member.command("replace")
 @click.argument("card", type=FILE)
-@click.option("--validator", metavar="HEX", help="Which of its seats, if it has several: its consensus key.")
+@click.option(
+    "--validator", metavar="HEX", help="The consensus key of the validator to replace, if the member has several."
+)
 @_GIVE_UP
 @with_connection
 def replace(connection: Connection, card: Path, validator: str | None, give_up_records: bool) -> None:
-    """Put a member's new machine or new keys, as on CARD, into its seat.
+    """Replace a member's validator with the new machine or keys on CARD.
 
-    An organisation replaces its own without a vote, once a day. Its card is from 'node init-replacement', or from
-    'node new-consensus-key' to change nothing but that key.
+    An organisation can replace its own validator without a vote, once a day. The card comes from 'node
+    init-replacement', or from 'node new-consensus-key' if only that key changes.
     """
     from p2pledger.execution.proposals import SeatsChange
 
     newcomer = _newcomer(card)
 
     def change(found: "Membership") -> "Change":
-        seats = _seats_of(found, newcomer.organisation.hex())
+        seats = _validators_of(found, newcomer.organisation.hex())
         leaving = [seat for seat in seats if validator is None or seat.id.hex() == validator.lower()]
         if len(leaving) != 1:
             keys = ", ".join(seat.id.hex() for seat in seats)
-            raise InvalidInput(f"say with --validator which seat of {newcomer.name!r} to replace: {keys}")
+            raise InvalidInput(f"use --validator to choose which validator of {newcomer.name!r} to replace: {keys}")
         return SeatsChange(_ids(leaving), (newcomer,), give_up_records)
 
     propose(connection, change)
@@ -127,9 +161,15 @@ def replace(connection: Connection, card: Path, validator: str | None, give_up_r
 @_TO
 @with_connection
 def suspend(connection: Connection, name: str, others: tuple[str, ...], target: Path | None) -> None:
-    """Draft the suspension of NAME and all its people. The others sign it with 'tx sign'.
+    """Draft the suspension of the organisation NAME and all its people.
 
-    More than half of the other members must agree, and at least two.
+    More than half of the other members, and at least two, must sign the draft with 'tx sign'. The member's validators
+    stay in place; use 'member remove' to remove them.
+
+    \b
+    Example:
+      p2pledger member suspend "Corner Clinic" --with "Lakeside Hospital" \\
+          --to suspend.draft
     """
     from p2pledger.health.identity.membership import OrganisationSuspend
 
@@ -142,7 +182,10 @@ def suspend(connection: Connection, name: str, others: tuple[str, ...], target: 
 @_TO
 @with_connection
 def resume(connection: Connection, name: str, others: tuple[str, ...], target: Path | None) -> None:
-    """Draft the end of NAME's suspension, as for 'member suspend'."""
+    """Draft the end of NAME's suspension.
+
+    It needs the same signatures as 'member suspend'.
+    """
     from p2pledger.health.identity.membership import OrganisationResume
 
     _draft(connection, OrganisationResume(connection.organisation_id(name)), others, (), target)
@@ -150,15 +193,18 @@ def resume(connection: Connection, name: str, others: tuple[str, ...], target: P
 
 @member.command("rekey")
 @click.argument("name")
-@click.option("--account", required=True, type=Hex(32), help="The new account key, which signs, too.")
-@click.option("--box", required=True, type=Hex(32), help="The new box key.")
+@click.option("--account", required=True, type=Hex(32), help="The new account key, which must also sign the draft.")
+@click.option("--box", required=True, type=Hex(32), help="The new box (encryption) key.")
 @_WITH
 @_TO
 @with_connection
 def rekey(
     connection: Connection, name: str, account: bytes, box: bytes, others: tuple[str, ...], target: Path | None
 ) -> None:
-    """Draft new keys for the suspended NAME, as for 'member suspend'."""
+    """Draft the replacement of the keys of the suspended organisation NAME.
+
+    It needs the same signatures as 'member suspend'. The suspended organisation gets its new keys from 'keys next'.
+    """
     from p2pledger.health.identity.membership import OrganisationRekey
     from p2pledger.primitives.ids import AccountKey
 
@@ -169,7 +215,7 @@ def rekey(
 def _draft(
     connection: Connection, operation: "Record", others: tuple[str, ...], more: tuple[bytes, ...], target: Path | None
 ) -> None:
-    """A draft that this home's organisation has signed, for the others to cosign."""
+    """Write a draft signed by this home's organisation, for the others to cosign."""
     from p2pledger.cli.governance.tx import make_draft
 
     cosigners: list[bytes | NamedMember] = [*(connection.member(other) for other in others), *more]
@@ -185,8 +231,8 @@ def _row(found: "Membership", seat: "Validator") -> dict[str, Any]:
     }
 
 
-def _seats_of(found: "Membership", text: str) -> "list[Validator]":
-    """Those of the member with this name or id; raises InvalidInput that lists the members."""
+def _validators_of(found: "Membership", text: str) -> "list[Validator]":
+    """Return the validators of the member with this name or id. Raise InvalidInput if there is no such member."""
     from p2pledger.chain.member_names import organisation_named
 
     seated = {seat.organisation: found.name(seat.organisation) for seat in found.present.validators}

@@ -1,4 +1,4 @@
-"""`p2pledger proposal`: what the members are to decide, what each decision waits for, and votes."""
+"""`p2pledger proposal`: make and list proposals, show what each is waiting for, and vote on them."""
 
 from typing import TYPE_CHECKING, Any
 
@@ -24,26 +24,41 @@ _NUMBER = click.argument("number", type=click.IntRange(min=1))
 
 @click.group("proposal", cls=CommandGroup)
 def proposal_group() -> None:
-    """Show what the members are to decide, and vote. 'members' makes proposals."""
+    """List proposals, vote on them and propose new parameters.
+
+    'member admit', 'member remove', 'member replace' and 'chain upgrade propose' also make proposals.
+    """
 
 
 @proposal_group.command("list")
 @with_connection
 def list_proposals(connection: Connection) -> None:
-    """Show open proposals: what each would change, whose vote or node it waits for, and until when."""
+    """List the open proposals, with the votes or nodes that each is waiting for.
+
+    \b
+    Example:
+      p2pledger proposal list
+    """
     from p2pledger.cli.common.clock import now_ms
 
     found = fetch_membership(connection)
     connection.session.show_all(open_proposals(found, now_ms()), ["number", "change", "by", "waits for", "open until"])
     if found.following is not None:
-        say(f"the next epoch begins at height {found.following.first}; until then nothing else is decided")
+        say(f"the next epoch begins at height {found.following.first}; no other proposal can be adopted until then")
 
 
 @proposal_group.command("agree")
 @_NUMBER
 @with_connection
 def agree(connection: Connection, number: int) -> None:
-    """Vote for a proposal. You can change your vote until it is decided."""
+    """Vote for proposal NUMBER.
+
+    You can change your vote until the proposal is decided.
+
+    \b
+    Example:
+      p2pledger proposal agree 3
+    """
     _vote(connection, number, agrees=True)
 
 
@@ -51,7 +66,7 @@ def agree(connection: Connection, number: int) -> None:
 @_NUMBER
 @with_connection
 def reject(connection: Connection, number: int) -> None:
-    """Vote against a proposal; your own is taken back."""
+    """Vote against proposal NUMBER, or withdraw it if it is your own."""
     _vote(connection, number, agrees=False)
 
 
@@ -59,7 +74,10 @@ def reject(connection: Connection, number: int) -> None:
 @click.argument("settings", nargs=-1, required=True, metavar="KEY=VALUE...")
 @with_connection
 def parameters(connection: Connection, settings: tuple[str, ...]) -> None:
-    """Propose other parameters for the chain, as in 'genesis assemble'; those that are not named stay."""
+    """Propose new values for chain parameters.
+
+    The keys are those that 'genesis show' lists. Parameters that you do not name keep their values.
+    """
     from msgspec.structs import asdict
 
     from p2pledger.execution.proposals import ParametersChange
@@ -82,14 +100,14 @@ def _setting(text: str) -> tuple[str, str]:
 
 
 def fetch_membership(connection: Connection) -> "Membership":
-    """Who has a seat and what is proposed, as the last checkpoint proves it."""
+    """Fetch the validator set and the open proposals, as proven by the last checkpoint."""
     from p2pledger.client.members import membership
 
     return connection.ask(connection.organisation().account, membership)
 
 
 def propose(connection: Connection, change: "Callable[[Membership], Change]") -> None:
-    """In the name of this home's organisation; then say how it goes on."""
+    """Propose a change on behalf of this home's organisation, and tell the user what happens next."""
     from p2pledger.client.members import lost_by, membership
     from p2pledger.execution.governance import ProposalMade, Propose
     from p2pledger.execution.proposals import following, is_own
@@ -100,7 +118,8 @@ def propose(connection: Connection, change: "Callable[[Membership], Change]") ->
     async def work(ledger: "LedgerClient") -> "tuple[Membership, int, bool, LostShares]":
         found = await membership(ledger)
         wanted = change(found)
-        following(wanted, found.present, found.present.first)  # says in words what the chain would refuse by a code
+        # Check locally first, to get a full error message instead of the chain's refusal code.
+        following(wanted, found.present, found.present.first)
         lost = await lost_by(ledger, found, wanted)
         receipt = await ledger.submit(Propose(wanted))
         made = next(event for event in events_of(receipt.executed) if isinstance(event, ProposalMade))
@@ -108,22 +127,28 @@ def propose(connection: Connection, change: "Callable[[Membership], Change]") ->
 
     found, number, is_decided, lost = connection.ask(connection.organisation().account, work)
     connection.session.show({"proposal": number})
-    _tell(found, lost)
+    _warn_about_lost_shares(found, lost)
     if is_decided:
-        say("nobody votes on this: it comes once enough nodes are ready. 'proposal list' shows for which it waits")
+        say(
+            "this needs no vote, and takes effect once enough nodes are ready. 'proposal list' shows which nodes it "
+            "is waiting for"
+        )
     else:
         say(f"next: the other members vote with 'proposal agree {number}' or 'proposal reject {number}'")
 
 
-def _tell(found: "Membership", lost: "LostShares") -> None:
-    """What has to be done before the change, or is lost by it."""
+def _warn_about_lost_shares(found: "Membership", lost: "LostShares") -> None:
+    """Tell the user which keys and records must be shared again before the change can take effect."""
     if lost.joint_keys:
-        say("it waits until the members have shared the joint key anew, which they do by themselves after each change")
+        say(
+            "the change waits until the validators have reshared the threshold key, which they do automatically "
+            "after each change"
+        )
     if lost.records:
         named = ", ".join(f"{count} of {found.name(one)}" for one, count in sorted(lost.records.items()))
         say(
-            f"records that would stay shut, because too few shares of their one-time secrets are left: {named}. It "
-            "waits until these have run 'record reseal'; only --give-up-records goes on without"
+            f"too few shares of one-time secrets would remain to decrypt these records: {named}. The change waits "
+            "until these custodians have run 'record reseal', unless it is proposed with --give-up-records"
         )
 
 
@@ -133,14 +158,14 @@ def _vote(connection: Connection, number: int, agrees: bool) -> None:
     from p2pledger.execution.governance import CastVote
 
     async def work(ledger: "LedgerClient") -> "Receipt":
-        await membership(ledger)  # says where there is nothing to vote on
+        await membership(ledger)  # This raises a clear error if the chain does not support proposals.
         return await ledger.submit(CastVote(number, agrees))
 
     show_receipt(connection, connection.ask(connection.organisation().account, work).executed)
 
 
 def open_proposals(found: "Membership", time_ms: int) -> list[dict[str, Any]]:
-    """A row for each."""
+    """Return a row for each open proposal."""
     return [_row(found, proposal, time_ms) for proposal in found.open]
 
 
@@ -159,16 +184,16 @@ def _row(found: "Membership", proposal: "Proposal", time_ms: int) -> dict[str, A
 
 
 def _waits_for(found: "Membership", wait: "StillMissing", time_ms: int, lost: "LostShares | None") -> str:
-    """The next thing that is missing, and who could bring it."""
+    """Describe the next thing that a proposal is waiting for, and who can provide it."""
     if not wait.nodes:
         return "nothing: another change has made it impossible"
     if wait.due_ms is None:
         votes = counted(wait.votes, "more vote")
         return f"{votes}; not heard from {_names(found, wait.undecided) or 'nobody'}"
     if time_ms < wait.due_ms:
-        return f"the notice to end, {moment(wait.due_ms)}"
+        return f"the notice period to end, {moment(wait.due_ms)}"
     if lost is not None and lost.joint_keys:
-        return "new shares of the joint key, which the nodes make by themselves"
+        return "new shares of the threshold key, which the nodes create automatically"
     if lost is not None and lost.records:
         return f"'record reseal' by {_names(found, lost.records)}: {counted(sum(lost.records.values()), 'record')}"
     nodes = f"the nodes of {_names(found, [seat.organisation for seat in wait.nodes])}: {wait.nodes_needed} at least"
@@ -177,14 +202,14 @@ def _waits_for(found: "Membership", wait: "StillMissing", time_ms: int, lost: "L
 
 
 def change_in_words(found: "Membership", change: "Change") -> str:
-    """What a proposal would change."""
+    """Describe what a proposal would change."""
     from msgspec.structs import asdict
 
     from p2pledger.execution.proposals import ParametersChange, RulesChange, SeatsChange
 
     match change:
         case SeatsChange():
-            return _seats_in_words(found, change)
+            return _describe_validator_change(found, change)
         case ParametersChange():
             before, after = asdict(found.present.parameters), asdict(change.parameters)
             return ", ".join(f"{key} {before[key]} -> {value}" for key, value in after.items() if value != before[key])
@@ -192,7 +217,7 @@ def change_in_words(found: "Membership", change: "Change") -> str:
             return f"rules {change.rules}"
 
 
-def _seats_in_words(found: "Membership", change: "SeatsChange") -> str:
+def _describe_validator_change(found: "Membership", change: "SeatsChange") -> str:
     leaving = [seat.organisation for seat in found.present.validators if seat.id in change.leaving]
     coming = [newcomer.organisation for newcomer in change.coming]
     renewed = sorted(set(leaving) & set(coming))
@@ -204,7 +229,7 @@ def _seats_in_words(found: "Membership", change: "SeatsChange") -> str:
     text = "; ".join(f"{what} {_names(found, who)}" for what, who in parts if who)
     if len(leaving) < len(change.leaving):
         text = "; ".join(filter(None, (text, "remove a member that has changed its keys since")))
-    return f"{text}; records may stay shut" if change.gives_up_records else text
+    return f"{text}; some records may become unreadable" if change.gives_up_records else text
 
 
 def _names(found: "Membership", organisations: "Iterable[bytes]") -> str:

@@ -1,4 +1,4 @@
-"""`p2pledger chain prune`: a draft by which the members take operations and events out of old blocks."""
+"""`p2pledger chain prune`: draft the removal of operations and events from old blocks."""
 
 from pathlib import Path
 
@@ -10,11 +10,28 @@ from p2pledger.cli.common.values import Hex, Span
 
 @click.command()
 @click.option("--horizon", required=True, type=click.IntRange(min=1), help="The last height to prune.")
-@click.option("--kind", "kinds", type=click.IntRange(0, 127), multiple=True, help="Number of an operation; repeat.")
-@click.option("--subject", type=Hex(16), help="Only operations that name this pid, did, consent, batch or access.")
-@click.option("--with", "members", metavar="NAME", multiple=True, help="A member that will sign; repeat.")
-@click.option("--valid-for", "valid_ms", type=Span(), default="12h", show_default=True, help="Below 24h.")
-@click.option("--to", "target", type=FILE, help="Write the draft here. [default: stdout]")
+@click.option(
+    "--kind",
+    "kinds",
+    type=click.IntRange(0, 127),
+    multiple=True,
+    help="Prune only operations with this type number. Can be repeated.",
+)
+@click.option(
+    "--subject", type=Hex(16), help="Prune only operations that name this patient, person, consent, batch or access."
+)
+@click.option(
+    "--with", "members", metavar="NAME", multiple=True, help="A member that will sign the draft. Can be repeated."
+)
+@click.option(
+    "--valid-for",
+    "valid_ms",
+    type=Span(),
+    default="12h",
+    show_default=True,
+    help="How long the draft stays valid; less than 24h.",
+)
+@click.option("--to", "target", type=FILE, help="Write the draft to this file. [default: stdout]")
 @with_connection
 def prune(
     connection: Connection,
@@ -25,10 +42,11 @@ def prune(
     valid_ms: int,
     target: Path | None,
 ) -> None:
-    """Draft the removal of operations and events from old blocks. A majority must sign it with 'tx sign'.
+    """Draft the removal of operations and events from old blocks.
 
-    Without --kind and --subject, everything up to the horizon goes. Nodes below it will take the state from others,
-    because pruned blocks cannot be executed.
+    A majority of the members must sign the draft with 'tx sign'. Without --kind and --subject, everything up to the
+    horizon is removed. Pruned blocks cannot be executed, so a node that is still below the horizon will download the
+    state from its peers instead.
     """
     from p2pledger.cli.governance.tx import make_draft
     from p2pledger.health.pruning import Prune

@@ -1,4 +1,4 @@
-"""`p2pledger chain threshold-key`: the joint key that records are sealed to, and this validator's share of it."""
+"""`p2pledger chain threshold-key`: show, create and refresh the threshold key that protects records."""
 
 from typing import TYPE_CHECKING, Any
 
@@ -14,19 +14,29 @@ if TYPE_CHECKING:
     from p2pledger.storage.share_files import ShareFiles
     from p2pledger.threshold.dkg import Ceremony
 
-_SEATS = ["validator", "joined", "dealt", "reported", "confirmed"]
+_CEREMONY_COLUMNS = ["validator", "joined", "dealt", "reported", "confirmed"]
 
 
 @click.group(cls=CommandGroup)
 def threshold_key() -> None:
-    """Show and renew the joint key that records are sealed to."""
+    """Show, create and refresh the threshold key that records are encrypted to.
+
+    Each validator holds one share of the key. Several validators must cooperate before a reader can decrypt a record.
+    """
 
 
 @threshold_key.command("status")
 @with_connection
 def status(connection: Connection) -> None:
-    """Show the joint key, this home's share and the running ceremony, as proven by the last checkpoint."""
-    found, files = _standing(connection), _files(connection)
+    """Show the threshold key, this home's share and any key ceremony in progress.
+
+    The data from the chain is proven as of the last checkpoint.
+
+    \b
+    Example:
+      p2pledger chain threshold-key status
+    """
+    found, files = _proven_keys(connection), _files(connection)
     active, names = found.active, [str(name) for name in files.names()]
     record: dict[str, Any] = {"proven up to height": found.height}
     if active is not None:
@@ -48,20 +58,20 @@ def status(connection: Connection) -> None:
     if ceremony is not None:
         of = ceremony.id
         record["ceremony"] = f"{of.key_epoch}.{of.share_epoch}, attempt {of.attempt}: {ceremony.phase.name.lower()}"
-    rows = [] if ceremony is None else _seats(connection, ceremony)
+    rows = [] if ceremony is None else _ceremony_rows(connection, ceremony)
     session = connection.session
     if session.form == "table":
         session.show(record)
         if rows:
             click.echo()
-            session.show_all(rows, _SEATS)
+            session.show_all(rows, _CEREMONY_COLUMNS)
     else:
         session.show({name.replace(" ", "_"): value for name, value in record.items()} | {"validators": rows})
     if active is None:
-        say("there is no joint key yet: take in records with 'record ingest --one-time'")
+        say("there is no threshold key yet. Until there is one, ingest records with 'record ingest --one-time'")
 
 
-def _seats(connection: Connection, ceremony: "Ceremony") -> list[dict[str, Any]]:
+def _ceremony_rows(connection: Connection, ceremony: "Ceremony") -> list[dict[str, Any]]:
     names = connection.epochs().names
     rows = []
     for seat in sorted({*ceremony.receivers, *ceremony.dealers}):
@@ -80,43 +90,48 @@ def _seats(connection: Connection, ceremony: "Ceremony") -> list[dict[str, Any]]
 
 
 @threshold_key.command("create")
-@click.option("--new-key", is_flag=True, help="Make a further key for new records; the old one stays.")
+@click.option("--new-key", is_flag=True, help="Create an additional key for new records. The old key stays usable.")
 @with_connection
 def create(connection: Connection, new_key: bool) -> None:
-    """Make a joint key. This home's node asks all validators to take part, again and again until it succeeds."""
-    active = _standing(connection).active
+    """Create a threshold key by distributed key generation.
+
+    This home's node asks all validators to take part in the key ceremony, and retries until it succeeds.
+    """
+    active = _proven_keys(connection).active
     if active is not None and not new_key:
         raise InvalidInput(
-            f"key epoch {active.key.key_epoch} is active: use --new-key for a further key, or "
-            "'p2pledger chain threshold-key refresh' for new shares of this one"
+            f"key epoch {active.key.key_epoch} is already active. Use --new-key to create an additional key, or "
+            "'p2pledger chain threshold-key refresh' to get new shares of this one"
         )
-    _wish(connection, 1 if active is None else active.key.key_epoch + 1, 0)
+    _request_ceremony(connection, 1 if active is None else active.key.key_epoch + 1, 0)
 
 
 @threshold_key.command("refresh")
 @with_connection
 def refresh(connection: Connection) -> None:
-    """Give all validators new shares of the newest key. The old shares are then deleted everywhere."""
-    active = _standing(connection).active
+    """Give all validators new shares of the newest key, and then delete the old shares."""
+    active = _proven_keys(connection).active
     if active is None:
-        raise InvalidInput("there is no joint key yet; make one with 'p2pledger chain threshold-key create'")
-    _wish(connection, active.key.key_epoch, active.key.share_epoch + 1)
+        raise InvalidInput("there is no threshold key yet; create one with 'p2pledger chain threshold-key create'")
+    _request_ceremony(connection, active.key.key_epoch, active.key.share_epoch + 1)
 
 
-def _wish(connection: Connection, key_epoch: int, share_epoch: int) -> None:
+def _request_ceremony(connection: Connection, key_epoch: int, share_epoch: int) -> None:
     from p2pledger.health.threshold_key.key_keeper import Wish
 
     _files(connection).wish(Wish(key_epoch, share_epoch))
     connection.session.show({"key epoch": key_epoch, "share epoch": share_epoch, "wished": True})
     say(
-        "this home's node starts it, now or when it runs next. "
-        "'p2pledger chain threshold-key status' shows the progress"
+        "this home's node will start the key ceremony, now or when it next runs. 'p2pledger chain threshold-key "
+        "status' shows the progress"
     )
 
 
-def _standing(connection: Connection) -> "KeysStanding":
-    """As the last checkpoint proves it. Before the first one nothing is proven, and there is no key either: what makes
-    a key active brings a checkpoint about. Should there be one all the same, the node drops the wish for the first.
+def _proven_keys(connection: Connection) -> "KeysStanding":
+    """Fetch the state of the threshold keys, as proven by the last checkpoint.
+
+    Before the first checkpoint, report that there is no key: activating a key always triggers a checkpoint. If a key
+    does exist by then, the node ignores a request to create the first one.
     """
     from p2pledger.client.threshold_keys import KeysStanding, standing
 

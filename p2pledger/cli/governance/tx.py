@@ -1,4 +1,4 @@
-"""`p2pledger tx`: drafts that several people sign, submissions, and receipts with their proofs."""
+"""`p2pledger tx`: sign drafts, submit transactions, and show receipts with their proofs."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -27,23 +27,39 @@ if TYPE_CHECKING:
 
 @click.group(cls=CommandGroup)
 def tx() -> None:
-    """Submit transactions and follow their receipts."""
+    """Sign and submit transactions, and get their receipts.
+
+    A transaction that needs several signatures is passed around as a draft file. Each signer checks it with 'show' and
+    runs 'sign'. Then anyone can 'submit' it.
+    """
 
 
 @tx.command("show")
 @click.argument("draft", type=FILE)
 @with_connection
 def show(connection: Connection, draft: Path) -> None:
-    """Show the contents of DRAFT and who has signed it."""
+    """Show the contents of DRAFT and who has signed it.
+
+    \b
+    Example:
+      p2pledger tx show register.draft
+    """
     _show_draft(connection, _read_draft(draft))
 
 
 @tx.command("sign")
 @click.argument("draft", type=FILE)
-@click.option("--to", "target", type=FILE, help="Write the signed draft here. [default: stdout]")
+@click.option("--to", "target", type=FILE, help="Write the signed draft to this file. [default: stdout]")
 @with_connection
 def sign(connection: Connection, draft: Path, target: Path | None) -> None:
-    """Sign DRAFT as the wallet's owner or this home's organisation. Read it first with 'tx show'."""
+    """Sign DRAFT as the wallet's owner or as this home's organisation.
+
+    Read the draft first with 'tx show'.
+
+    \b
+    Example:
+      p2pledger tx sign register.draft --to register.signed
+    """
     from p2pledger.cli.common.clock import now_ms
 
     read = _read_draft(draft)
@@ -58,14 +74,22 @@ def sign(connection: Connection, draft: Path, target: Path | None) -> None:
     write_draft(signed, target)
     say(f"signed by {len(signed.signers) - len(signed.missing)} of {len(signed.signers)}")
     if signed.body.expires_ms < now_ms():
-        say(f"warning: it was valid until {moment(signed.body.expires_ms)}; no node takes it in. Have it made again")
+        say(
+            f"warning: the draft expired at {moment(signed.body.expires_ms)}, so no node will accept it. Ask its "
+            "author for a new one"
+        )
 
 
 @tx.command("submit")
 @click.argument("file", type=FILE)
 @with_connection
 def submit(connection: Connection, file: Path) -> None:
-    """Submit a finished draft, or a transaction's bytes, and wait for the proven receipt."""
+    """Submit a fully signed draft or an encoded transaction, and wait for its proven receipt.
+
+    \b
+    Example:
+      p2pledger tx submit register.signed
+    """
 
     data = _transaction_bytes(file)
 
@@ -85,7 +109,10 @@ def submit(connection: Connection, file: Path) -> None:
 @click.argument("nonce", type=click.IntRange(min=1))
 @with_connection
 def get(connection: Connection, account: bytes, nonce: int) -> None:
-    """Show the proven receipt of the transaction with this sender and nonce. Status 6: there is none yet."""
+    """Show the proven receipt of the transaction with this sender ACCOUNT and NONCE.
+
+    Exits with status 6 if there is no receipt yet.
+    """
     try:
         show_receipt(connection, _receipt(connection, account, nonce, 0).executed)
     except Unavailable as error:
@@ -95,15 +122,25 @@ def get(connection: Connection, account: bytes, nonce: int) -> None:
 @tx.command("wait")
 @click.argument("account", type=Hex(32))
 @click.argument("nonce", type=click.IntRange(min=1))
-@click.option("--timeout", "timeout_s", type=click.IntRange(1, 60), default=30, show_default=True, help="In seconds.")
+@click.option(
+    "--timeout",
+    "timeout_s",
+    type=click.IntRange(1, 60),
+    default=30,
+    show_default=True,
+    help="How many seconds to wait.",
+)
 @with_connection
 def wait(connection: Connection, account: bytes, nonce: int, timeout_s: int) -> None:
-    """Wait for the proven receipt of the transaction with this sender and nonce. Status 75: it did not come."""
+    """Wait for the proven receipt of the transaction with this sender ACCOUNT and NONCE.
+
+    Exits with status 75 if no receipt arrives in time.
+    """
     show_receipt(connection, _receipt(connection, account, nonce, timeout_s * 1000).executed)
 
 
 async def _why_expired(ledger: "LedgerClient", data: bytes) -> str:
-    """Whose clock it was: that where the draft was made, or those of all members, which were ahead once."""
+    """Explain why a draft was rejected as expired. Either its author's clock or the ledger's time may be off."""
     from p2pledger.chain.transaction import parse
     from p2pledger.cli.common.clock import now_ms
 
@@ -114,21 +151,24 @@ async def _why_expired(ledger: "LedgerClient", data: bytes) -> str:
     said = f"the draft was valid until {moment(until)}; the ledger's time is {moment(now)}"
     if now <= now_ms():
         return said
-    return f"{said}, ahead of the clocks. Make it again with 'p2pledger --ledger-time \"{moment(now)}\" ...'"
+    return (
+        f"{said}, which is ahead of this machine's clock. Create the draft again with 'p2pledger --ledger-time "
+        f'"{moment(now)}" ...\''
+    )
 
 
 def show_receipt(connection: Connection, executed: "Executed") -> None:
-    """A proven receipt; where the chain said no, or denied an access, the command then fails."""
+    """Show a proven receipt. Then fail the command if the transaction was refused or an access was denied."""
     receipt = executed.receipt
     row = receipt_row(executed, connection.session.form)
     connection.session.show({**row, "proven": True})
     if receipt.code != Code.OK:
         raise Refused(Code(receipt.code) if receipt.code in Code.__members__.values() else Code.E_INTERNAL)
-    _demand_access(executed)
+    _exit_if_access_denied(executed)
 
 
-def _demand_access(executed: "Executed") -> None:
-    """A denial is logged and so executed well, but whoever asked for access has none."""
+def _exit_if_access_denied(executed: "Executed") -> None:
+    """Exit with status 4 if an access was denied. The transaction itself succeeds, because the denial is logged."""
     from p2pledger.audit import words
     from p2pledger.health.access.contracts import AccessDecided
     from p2pledger.wallet.consents import events_of
@@ -140,7 +180,7 @@ def _demand_access(executed: "Executed") -> None:
 
 
 def receipt_row(executed: "Executed", form: str) -> dict[str, Any]:
-    """A receipt with its events in the open; in a table each is one text."""
+    """Return a receipt as a row with decoded events. For a table, each event is formatted as text."""
     from p2pledger.client.export import code_name
 
     receipt = executed.receipt
@@ -150,7 +190,7 @@ def receipt_row(executed: "Executed", form: str) -> dict[str, Any]:
         "height": receipt.height,
         "index": receipt.index,
         "transaction": receipt.transaction,
-        "events": [_in_words(event) for event in events] if form == "table" else events,
+        "events": [_describe_event(event) for event in events] if form == "table" else events,
     }
 
 
@@ -164,10 +204,10 @@ def make_draft(
     also: "Sequence[SigningKey]" = (),
     room: int | None = None,
 ) -> None:
-    """Write a draft that the author and `also` have signed; the others run 'tx sign' before anybody submits it.
+    """Write a draft signed by `author` and the keys in `also`, for the cosigners to sign with 'tx sign'.
 
-    Cosigners are account keys, or members, who sign with the key that they have now. `room` is one of `rooms`, for one
-    of several drafts.
+    A cosigner is an account key, or a member, who signs with its current key. When writing several drafts at once, pass
+    each a different `room` from `rooms`.
     """
     from p2pledger.client.drafts import Draft
     from p2pledger.primitives.ids import AccountKey, Millis, Nonce
@@ -186,9 +226,10 @@ def make_draft(
 
 
 def rooms(drafts: int) -> list[int]:
-    """For each draft, how many nonces it leaves to the author's other programs while it goes round for hours.
+    """Return a distinct random nonce offset for each of several drafts.
 
-    No two of these share a nonce, and seldom one of them and another draft.
+    A draft may circulate for hours, so it skips some nonces and leaves them to the author's other programs. Random
+    offsets make a collision with another draft unlikely.
     """
     from secrets import SystemRandom
 
@@ -198,7 +239,7 @@ def rooms(drafts: int) -> list[int]:
 
 
 async def account_of(ledger: "LedgerClient", member: "NamedMember") -> "AccountKey":
-    """A member's account as the last checkpoint proves it; before the first one, that of its card."""
+    """Return a member's account key as of the last checkpoint, or from its card if there is no checkpoint yet."""
     from p2pledger.chain.genesis import Card
     from p2pledger.health import state_keys
     from p2pledger.health.identity.directory import Organisation
@@ -217,7 +258,7 @@ async def account_of(ledger: "LedgerClient", member: "NamedMember") -> "AccountK
 
 
 def write_draft(draft: "Draft", target: Path | None) -> None:
-    """The draft's text on stdout, or in a new file."""
+    """Write a draft to a new file, or to stdout if there is no target."""
     from p2pledger.node.home.home import write_new
 
     if target is None:
@@ -236,8 +277,8 @@ def _event(data: bytes) -> dict[str, Any]:
     return {"event": type(event).__name__, **asdict(event)}
 
 
-def _in_words(event: dict[str, Any]) -> str:
-    """An event for people: its codes, purposes and times say what they mean; what it does not have is left out."""
+def _describe_event(event: dict[str, Any]) -> str:
+    """Format an event for people: spell out its codes, purposes and times, and omit empty fields."""
     fields = [_field(name, value) for name, value in event.items() if name != "event" and value is not None]
     return f"{event['event']}({', '.join(fields)})"
 
@@ -272,7 +313,9 @@ def _not_found(error: Unavailable, account: bytes, nonce: int) -> Exception:
 
     if isinstance(error, Unreachable):
         return error
-    return Rejected(Code.E_NOT_FOUND, f"no proven receipt of nonce {nonce} of {account.hex()}: {error}")
+    return Rejected(
+        Code.E_NOT_FOUND, f"there is no proven receipt for nonce {nonce} of account {account.hex()}: {error}"
+    )
 
 
 def _read(path: Path) -> bytes:
@@ -294,7 +337,7 @@ def _read_draft(path: Path) -> "Draft":
 
 
 def _transaction_bytes(path: Path) -> bytes:
-    """Of a transaction, which is a packed array of three and begins with its mark, or of the draft of one."""
+    """Read a transaction from a file that holds either a draft or its encoding, a MessagePack array of three."""
     data = _read(path)
     return data if data.startswith(b"\x93") else _read_draft(path).transaction().data
 

@@ -1,4 +1,8 @@
-"""`p2pledger chain upgrade`: how far the members are on the way to the next rules."""
+"""`p2pledger chain upgrade`: move the chain to the next protocol version.
+
+A chain with version 1 has no proposals, so it upgrades with `promise` and `adopt` (A1, A2). Later upgrades use
+`propose`.
+"""
 
 import os
 from pathlib import Path
@@ -21,18 +25,29 @@ if TYPE_CHECKING:
     from p2pledger.node.home.home import Home
     from p2pledger.primitives.crypto import SigningKey
 
-NOTHING_NEWER = "this program has no newer rules to adopt yet"
+NOTHING_NEWER = "this program has no newer protocol version for the chain to adopt"
 
 
 @click.group(cls=CommandGroup)
 def upgrade() -> None:
-    """Show how far the members are on the way to the next rules."""
+    """Move the chain to the next protocol version.
+
+    From version 1 (release 0.1.0): every member stops its node, runs 'promise' and starts the node again. When 'status'
+    shows that enough nodes are ready, one member runs 'adopt'.
+
+    From version 2 onwards: one member runs 'propose', and the others vote with 'proposal agree'.
+    """
 
 
 @upgrade.command("status")
 @with_connection
 def status(connection: Connection) -> None:
-    """Show whose node is ready for the next rules, what is missing, and the next step."""
+    """Show which nodes are ready to leave protocol version 1, and what to do next.
+
+    \b
+    Example:
+      p2pledger chain upgrade status
+    """
     from dataclasses import asdict
 
     from p2pledger.client.upgrade import readiness
@@ -52,60 +67,76 @@ def status(connection: Connection) -> None:
         rows = [asdict(one) for one in members]
         session.show({"rules": rules, "has_begun": has_begun, "ready": ready, "needed": found.q, "members": rows})
     if has_begun:
-        say(f"the chain has rules {rules}; {ready} of {found.n} nodes follow")
+        say(f"the chain has adopted protocol version {rules}; {ready} of {found.n} nodes follow it")
     elif ready < found.q:
-        say(f"{ready} of {found.n} nodes are ready for rules {rules}; {found.q} are needed, better all")
+        say(
+            f"{ready} of {found.n} nodes are ready for protocol version {rules}; at least {found.q} are needed, and "
+            "preferably all"
+        )
     else:
         say(
-            f"{ready} of {found.n} nodes are ready for rules {rules}. "
-            "Next: one member runs 'p2pledger chain upgrade adopt'"
+            f"{ready} of {found.n} nodes are ready for protocol version {rules}. Next: one member runs 'p2pledger "
+            "chain upgrade adopt'"
         )
 
 
 @upgrade.command("promise")
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @with_connection
 def promise(connection: Connection, yes: bool) -> None:
-    """Make this home's stopped node ready. Programs of release 0.1.0 can never run it again."""
+    """Mark this node as ready to leave protocol version 1.
+
+    Stop the node first. Afterwards, release 0.1.0 can never run this node again.
+    """
     from p2pledger.node.home.home import Home
     from p2pledger.node.home.stores import promise as promise_in
 
-    number = _required(connection)
+    number = _require_next_version(connection)
     home = Home.load(connection.session.home, os.environ)
     if not yes:
-        click.confirm("Release 0.1.0 can then never run this node again. Go on?", abort=True, err=True)
+        click.confirm("Release 0.1.0 will never be able to run this node again. Continue?", abort=True, err=True)
     promise_in(home)
-    say(f"ready for rules {number}. Start the node: p2pledger start --home {home.layout.root}")
+    say(f"ready for protocol version {number}. Start the node: p2pledger start --home {home.layout.root}")
 
 
 @upgrade.command("adopt")
-@click.option("--valid-for", "valid_ms", type=Span(), default="23h", show_default=True, help="Below 24h.")
-@click.option("--to", "target", type=FILE, help="Write the draft here. [default: stdout]")
+@click.option(
+    "--valid-for",
+    "valid_ms",
+    type=Span(),
+    default="23h",
+    show_default=True,
+    help="How long the draft stays valid; less than 24h.",
+)
+@click.option("--to", "target", type=FILE, help="Write the draft to this file. [default: stdout]")
 @with_connection
 def adopt(connection: Connection, valid_ms: int, target: Path | None) -> None:
-    """Draft the adoption of the next rules. The others sign with 'tx sign', also for their nodes.
+    """Draft the upgrade from protocol version 1 to version 2.
 
-    A majority of the members and the nodes of a quorum must sign. Beyond 13 members that takes several drafts, and all
-    are submitted.
+    A majority of the members and a quorum of the nodes must sign. 'tx sign' signs for both a member and its node. With
+    more than 13 members this takes several drafts, and all of them must be submitted.
     """
     from p2pledger.cli.governance.tx import make_draft, rooms
     from p2pledger.client.upgrade import readiness, signers
     from p2pledger.health.upgrade import marker
     from p2pledger.primitives.limits import PRUNE_DISTANCE_HEIGHTS
 
-    number, home = _required(connection), connection.home()
-    _require_promise(home)  # here, and not by the word of the node that is asked
+    number, home = _require_next_version(connection), connection.home()
+    _require_promise(home)  # Check our own home rather than trusting the node's reply.
     found, seen = look(connection)
     if found.epoch:
-        raise InvalidInput(f"the chain has rules {number} already")
+        raise InvalidInput(f"the chain has already adopted protocol version {number}")
     if found.height <= PRUNE_DISTANCE_HEIGHTS:
-        raise Unavailable(f"rules can be adopted from height {PRUNE_DISTANCE_HEIGHTS + 1} on; this is {found.height}")
+        raise Unavailable(
+            f"a new protocol version can be adopted only from height {PRUNE_DISTANCE_HEIGHTS + 1} on, and the chain "
+            f"is at height {found.height}. Try again later"
+        )
     cards = connection.founding().genesis.cards
     own = next(card for card in cards if card.node == home.node)
     are_ready = {one.node for one in seen if readiness(one, number, has_begun=False).is_ready}
     parts = signers(cards, own, [card for card in cards if card.node in are_ready], found.q)
     if target is None and len(parts) > 1:
-        raise InvalidInput(f"{len(parts)} drafts are needed: say with --to where they go")
+        raise InvalidInput(f"{len(parts)} drafts are needed, so they cannot go to stdout. Use --to FILE")
     account, operation = connection.organisation().account, marker(connection.founding().chain, number)
     for at, (part, room) in enumerate(zip(parts, rooms(len(parts)), strict=True), start=1):
         file = target if target is None or at == 1 else target.with_name(f"{target.name}.{at}")
@@ -116,14 +147,17 @@ def adopt(connection: Connection, valid_ms: int, target: Path | None) -> None:
 @upgrade.command("propose")
 @with_connection
 def propose_upgrade(connection: Connection) -> None:
-    """Propose the next rules. Nodes whose program does not know them are not ready."""
+    """Propose the next protocol version, on a chain that has version 2 or later.
+
+    A node counts as ready only if its program supports the new version.
+    """
     from p2pledger.execution.proposals import RulesChange
 
     propose(connection, lambda found: RulesChange(found.present.rules + 1))
 
 
-def _required(connection: Connection) -> int:
-    """The next rules; raises Unavailable where there are none."""
+def _require_next_version(connection: Connection) -> int:
+    """Return the next protocol version. Raise Unavailable if there is none."""
     number = next_rules(connection)
     if number is None:
         raise Unavailable(NOTHING_NEWER)
@@ -131,7 +165,7 @@ def _required(connection: Connection) -> int:
 
 
 def keys_for(connection: Connection, draft: "Draft") -> "list[SigningKey]":
-    """Those with which this wallet or home signs a draft; raises ConfigError for a node that is not ready."""
+    """Return the keys with which this wallet or home signs a draft. Raise ConfigError if its node is not ready."""
     from p2pledger.primitives.ids import AccountKey
 
     account = connection.signer_of(draft.signers)
@@ -143,11 +177,13 @@ def keys_for(connection: Connection, draft: "Draft") -> "list[SigningKey]":
 
 
 def _check_node_may_sign(connection: Connection, draft: "Draft") -> None:
-    """A2: its signature says that no program of 0.1.0 will vote for it again."""
+    """Check that the node may sign. Its signature promises that release 0.1.0 will never vote for it again (A2)."""
     from p2pledger.health.upgrade import marker
 
-    if draft.operations != (marker(draft.body.chain, _required(connection)),):
-        raise InvalidInput("a node signs nothing but the adoption of rules")
+    if draft.operations != (marker(draft.body.chain, _require_next_version(connection)),):
+        raise InvalidInput(
+            "this draft asks for the node's signature, but a node signs only the adoption of a protocol version"
+        )
     _require_promise(connection.home())
 
 
@@ -159,7 +195,7 @@ def _require_promise(home: "Home") -> None:
 
 
 def next_rules(connection: Connection) -> int | None:
-    """Those that a chain of older rules can adopt with this program."""
+    """Return 2 if the chain was founded with protocol version 1, and None otherwise."""
     from p2pledger.chain.block import PROTOCOL_VERSION
 
     founded = connection.founding().genesis.version
@@ -167,14 +203,14 @@ def next_rules(connection: Connection) -> int | None:
 
 
 def look(connection: Connection) -> "tuple[StatusReply, tuple[Seen, ...]]":
-    """How a node sees itself and the others; raises Unavailable where it is of 0.1.0."""
+    """Fetch a node's status and its view of the validators. Raise Unavailable if it runs release 0.1.0."""
 
     async def work(ledger: "LedgerClient") -> "tuple[StatusReply, tuple[Seen, ...]]":
         found = await ledger.status()
         asked = next((node for node in ledger.nodes if node.key == found.node), ledger.nodes[0])
         condition = await ledger.condition(asked)
         if condition is None:
-            raise Unavailable("the node that was asked runs release 0.1.0: install this program there first")
+            raise Unavailable("the node that replied runs release 0.1.0. Upgrade the program on that node first")
         return found, condition.validators
 
     return connection.ask(connection.anybody(), work)

@@ -1,4 +1,4 @@
-"""`p2pledger chain usage`: what each member has used, to share the cost."""
+"""`p2pledger chain usage`: count what each member has used, so that the members can share the cost."""
 
 from pathlib import Path
 
@@ -10,14 +10,14 @@ from p2pledger.primitives.errors import InvalidInput
 
 
 @click.command()
-@click.option("--month", required=True, metavar="YYYY-MM", help="By block time, in UTC.")
-@click.option("--to", "target", type=FILE, help="Write a statement here, signed by this organisation.")
-@click.option("--check", "other", type=FILE, help="Compare with another member's statement.")
+@click.option("--month", required=True, metavar="YYYY-MM", help="The month to count, by block time in UTC.")
+@click.option("--to", "target", type=FILE, help="Write a usage statement, signed by this organisation, to this file.")
+@click.option("--check", "other", type=FILE, help="Compare the counts with another member's usage statement.")
 @with_connection
 def usage(connection: Connection, month: str, target: Path | None, other: Path | None) -> None:
-    """Count what each organisation has used in a month: transactions, their bytes, and released accesses.
+    """Count each organisation's transactions, bytes and released accesses in a month.
 
-    Counted from this home's blocks, also while its node runs.
+    The counts come from this home's blocks. The node may be running.
     """
     from dataclasses import asdict
 
@@ -30,7 +30,9 @@ def usage(connection: Connection, month: str, target: Path | None, other: Path |
     nodes = {bytes(seat.node): names.get(seat.organisation, seat.organisation.hex()) for seat in charters.seats}
     with reading_blocks(home.ledger) as reader:
         if not reader.reaches_back(month_of(month)[0], charters.founding.header.height):
-            raise InvalidInput(f"this home's blocks begin after the start of {month}: ask a member that has kept them")
+            raise InvalidInput(
+                f"this home's blocks begin after the start of {month}. Ask a member that has kept the older blocks"
+            )
         found = counted(reader, month, nodes)
     connection.session.show_all(
         [{"organisation": name, **asdict(one)} for name, one in found.items()],
@@ -39,7 +41,7 @@ def usage(connection: Connection, month: str, target: Path | None, other: Path |
     chain = connection.founding().chain
     if other is not None:
         accounts = {name: connection.card(name).account for name in found}
-        say(f"{check_statement(read_text(other, 2**20), chain, month, found, accounts)} has signed the same")
+        say(f"{check_statement(read_text(other, 2**20), chain, month, found, accounts)} has signed the same counts")
     if target is not None:
         text = statement(chain, month, found, home.card.name, connection.organisation().account)
         write_new(target, text.encode(), 0o644)

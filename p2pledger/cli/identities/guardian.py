@@ -22,26 +22,31 @@ if TYPE_CHECKING:
     from p2pledger.wallet.identities import Known, OpenAs
 
 FOLDER = click.Path(file_okay=False, path_type=Path)
-_TO = click.option("--to", "target", type=FILE, required=True, help="Write the file here.")
+_TO = click.option("--to", "target", type=FILE, required=True, help="Write the result to this file.")
 _STATUS = ["organisation", "pid", "needed", "delay", "change", "recovery", "vetoes", "frozen"]
 
 
 @click.group(cls=CommandGroup)
 def guardian() -> None:
-    """Name guardians, guard somebody, freeze a stolen key."""
+    """Choose recovery guardians, or act as one.
+
+    Recovery guardians are people who together can replace your lost wallet or freeze a stolen key. You run 'invite' for
+    each of them, each runs 'accept', and you finish with 'set'.
+    """
 
 
 @guardian.command("invite")
 @_TO
 @with_connection
 def invite(connection: Connection, target: Path) -> None:
-    """As a patient, write an invitation. Each guardian needs one of their own.
+    """As a patient, write an invitation for one guardian.
 
-    It is about every organisation where the chain knows the wallet's owner as a patient, or about --at alone.
+    Each guardian needs a separate invitation. It covers every organisation where you are registered as a patient, or
+    only the one in --at.
     """
     from p2pledger.wallet import guardians
 
-    found = _patient_at(connection)
+    found = _patient_identities(connection)
     invitation = guardians.invite([one.persona for one in found], connection.founding().chain)
     write_file(target, invitation.dump())
     connection.session.show({"invitation": target, "places": len(found)})
@@ -53,7 +58,10 @@ def invite(connection: Connection, target: Path) -> None:
 @_TO
 @with_connection
 def accept(connection: Connection, invitation: Path, target: Path) -> None:
-    """As a guardian, accept INVITATION. Any wallet will do, registered or not."""
+    """As a guardian, accept INVITATION.
+
+    You can use any wallet; it does not have to be registered.
+    """
     from p2pledger.wallet import guardians
 
     read = read_file(guardians.Invitation, invitation, connection)
@@ -69,10 +77,14 @@ def accept(connection: Connection, invitation: Path, target: Path) -> None:
     "--needed", "threshold", type=click.IntRange(2, 16), required=True, help="How many guardians must approve."
 )
 @click.option(
-    "--delay", "delay_ms", type=Span(), default="3d", show_default=True, help="How long you can veto a recovery."
+    "--delay", "delay_ms", type=Span(), default="3d", show_default=True, help="How long you have to veto a recovery."
 )
-@click.option("--cards", "folder", type=FOLDER, required=True, help="Write the guardians' cards into this new folder.")
-@click.option("--without-boxes", is_flag=True, help="Keep no box keys. A recovery then cannot open old records.")
+@click.option("--cards", "folder", type=FOLDER, required=True, help="Write the guardian cards to this new folder.")
+@click.option(
+    "--without-boxes",
+    is_flag=True,
+    help="Do not back up your decryption keys. A recovered wallet then cannot decrypt old records.",
+)
 @with_connection
 def set_(
     connection: Connection,
@@ -82,16 +94,17 @@ def set_(
     folder: Path,
     without_boxes: bool,
 ) -> None:
-    """As a patient, name your guardians by their ACCEPTANCES, at all organisations at once.
+    """As a patient, appoint the guardians who sent you ACCEPTANCES.
 
-    Your first guardians count at once, later ones after the delay. Do it again after 'wallet rotate', or a recovery
-    opens only older records.
+    This applies at all your organisations at once. Your first guardians take effect immediately; later changes take
+    effect after the delay. Run this again after 'wallet rotate', or a recovered wallet will decrypt only the records
+    from before the rotation.
     """
     from p2pledger.wallet import guardians
     from p2pledger.wallet.recoveries import Terms, name_everywhere
 
     read = [read_file(guardians.Acceptance, path, connection) for path in acceptances]
-    found, held = _patient_at(connection), connection.wallet()
+    found, held = _patient_identities(connection), connection.wallet()
     terms = Terms(threshold, delay_ms, has_escrow=not without_boxes)
 
     async def prepare(open_as: "OpenAs") -> "list[GuardianNaming]":
@@ -117,7 +130,7 @@ def set_(
 @click.argument("card", type=FILE)
 @with_connection
 def store_card(connection: Connection, card: Path) -> None:
-    """As a custodian, keep a patient's copy.card, in case all other cards are lost."""
+    """As a custodian, store a patient's copy.card, in case all the guardian cards are lost."""
     from p2pledger.wallet import guardians
 
     kept = cards_in(connection).keep(read_file(guardians.GuardianCard, card, connection))
@@ -127,18 +140,24 @@ def store_card(connection: Connection, card: Path) -> None:
 @guardian.command("approve")
 @click.argument("request", type=FILE)
 @click.argument("card", type=FILE)
-@click.option("--yes", is_flag=True, help="Do not ask; you have spoken with the person.")
+@click.option(
+    "--yes", is_flag=True, help="Do not ask for confirmation, because you have already spoken with the person."
+)
 @_TO
 @with_connection
 def approve(connection: Connection, request: Path, card: Path, yes: bool, target: Path) -> None:
-    """As a guardian, approve the new keys in REQUEST with your CARD. Speak with the person first."""
+    """As a guardian, approve the new keys in REQUEST, using your guardian CARD.
+
+    Speak with the person first, to make sure that the request is really theirs.
+    """
     from p2pledger.wallet import guardians
 
     asked = read_file(guardians.RecoveryRequest, request, connection)
     own = read_file(guardians.GuardianCard, card, connection)
     approval = guardians.approve_request(asked, own, connection.wallet())
     say(
-        f"new keys at {counted(len(asked.places), 'organisation')}. The person must read this word to you: {asked.word}"
+        f"the request is for new keys at {counted(len(asked.places), 'organisation')}. The person must read this word "
+        f"to you: {asked.word}"
     )
     if not yes and not click.confirm("Have you spoken with the person, and did they read this word?", err=True):
         raise InvalidInput("nothing was approved. Call the person on a number that you already know")
@@ -149,20 +168,30 @@ def approve(connection: Connection, request: Path, card: Path, yes: bool, target
 
 @guardian.command("freeze")
 @click.argument("card", type=FILE)
-@click.option("--until", "until_ms", type=Instant(is_end=True), help="When the freeze ends; set by the first guardian.")
 @click.option(
-    "--with", "others", type=FILE, multiple=True, metavar="APPROVAL", help="Another guardian's approval; repeat."
+    "--until", "until_ms", type=Instant(is_end=True), help="When the freeze ends. The first guardian sets this."
 )
-@click.option("--end", is_flag=True, help="End the freeze that would last --until then.")
-@click.option("--to", "target", type=FILE, help="Write your approval here, for the next guardian.")
+@click.option(
+    "--with",
+    "others",
+    type=FILE,
+    multiple=True,
+    metavar="APPROVAL",
+    help="Another guardian's approval. Can be repeated.",
+)
+@click.option("--end", is_flag=True, help="Lift a freeze early. --until must give that freeze's end.")
+@click.option("--to", "target", type=FILE, help="Write your approval to this file, for the next guardian.")
 @with_connection
 def freeze(
     connection: Connection, card: Path, until_ms: int | None, others: tuple[Path, ...], end: bool, target: Path | None
 ) -> None:
-    """As a guardian, freeze the patient's stolen key: no new consents, no other key.
+    """As a guardian, freeze a patient's stolen key.
 
-    The first guardian says --until when and writes --to a file; the next adds --with that file. Who completes the
-    number sends it. Consents that stand go on, and so does the patient's right to veto.
+    A frozen key cannot grant consents or replace itself. Existing consents stay in force, and the patient can still
+    veto a recovery.
+
+    The first guardian sets --until and writes an approval with --to. The next guardian passes that file with --with.
+    Once enough guardians have signed, the command submits the freeze.
     """
     from p2pledger.wallet import guardians
 
@@ -171,7 +200,10 @@ def freeze(
     if before and until_ms is None:
         until_ms, end = before[0].until_ms, before[0].kind == "unfreeze"
     if until_ms is None:
-        raise InvalidInput("use --until 2026-12-24T00:00:00Z, or --with another guardian's approval")
+        raise InvalidInput(
+            "give the end of the freeze, as in --until 2026-12-24T00:00:00Z, or pass another guardian's approval "
+            "with --with"
+        )
     approval = guardians.approve_freeze(own, connection.wallet(), until_ms, is_end=end)
     files = [*before, approval]
     signers = {place.guardian for file in files for place in file.places if place.pid == own.places[0].pid}
@@ -180,7 +212,8 @@ def freeze(
     if len(signers) < own.threshold:
         if target is None:
             raise InvalidInput(
-                f"{len(signers)} of {own.threshold} guardians have signed. Use --to FILE for the next one"
+                f"{len(signers)} of {own.threshold} guardians have signed. Use --to FILE to write your approval for "
+                "the next guardian"
             )
         connection.session.show({"approval": target, "signed": len(signers), "needed": own.threshold})
         say("give it to the next guardian, who runs: p2pledger wallet guardian freeze CARD --with APPROVAL")
@@ -192,7 +225,10 @@ def freeze(
 @click.argument("card", type=FILE, required=False)
 @with_connection
 def status(connection: Connection, card: Path | None) -> None:
-    """Show guardians, recoveries and freezes of the wallet's owner, or as a guardian those of CARD."""
+    """Show the guardians, recoveries and freezes of the wallet's owner.
+
+    As a guardian, pass your CARD to see those of the patient.
+    """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.wallet import guardians
 
@@ -223,14 +259,17 @@ def status(connection: Connection, card: Path | None) -> None:
 
 
 def cards_in(connection: Connection) -> "GuardianCards":
-    """The copies of guardians' cards in the home."""
+    """Open the home's store of patients' guardian card copies."""
     from p2pledger.wallet.guardian_cards import GuardianCards
 
     return GuardianCards(connection.session.home / "guardian-cards", connection.home().card.organisation)
 
 
 def guarded_places(connection: Connection) -> "list[tuple[bytes, bytes, Guarding]]":
-    """Where the wallet's owner is guarded, or is to take a lost wallet's place; at --at alone where that is said."""
+    """Return (organisation, pid, status) wherever the wallet's owner has guardians or is recovering a wallet.
+
+    If --at is given, look only at that organisation.
+    """
     from p2pledger.wallet.recoveries import guardings
 
     held, places = connection.wallet(), connection.places()
@@ -242,7 +281,7 @@ def guarded_places(connection: Connection) -> "list[tuple[bytes, bytes, Guarding
 
 
 def standing(found: "Guarding", now_ms: int) -> dict[str, Any]:
-    """How somebody is guarded, in words."""
+    """Describe a patient's guardians, pending recovery and freeze as table cells."""
     from p2pledger.primitives.ids import Height
 
     held = found.guardianship
@@ -250,8 +289,8 @@ def standing(found: "Guarding", now_ms: int) -> dict[str, Any]:
     recovery = found.recovery
     said = "none waits"
     if recovery is not None:
-        how = "no veto ends it" if recovery.is_beyond_veto else "the present key can veto"
-        waits = f"from {moment(recovery.due_ms)} on it can be made final; {how}"
+        how = "it cannot be vetoed" if recovery.is_beyond_veto else "the current key can veto"
+        waits = f"it can be finalised from {moment(recovery.due_ms)} on; {how}"
         said = waits if recovery.progress == "pending" else recovery.progress
     return {
         "needed": f"{now.terms.threshold} of {len(now.terms.guardians)}",
@@ -264,14 +303,14 @@ def standing(found: "Guarding", now_ms: int) -> dict[str, Any]:
 
 
 def write_file(path: Path, text: str) -> None:
-    """A new file; raises InvalidInput where there is one."""
+    """Write a new private file. Raise InvalidInput if it already exists."""
     from p2pledger.node.home.home import write_new
 
     write_new(path, text.encode(), 0o600)
 
 
 def read_file(kind: Any, path: Path, connection: Connection) -> Any:
-    """A file that somebody handed over, of this kind and for this chain; raises InvalidInput, ConfigError."""
+    """Read a file of the given kind, and check that it is for this chain. Raise InvalidInput or ConfigError."""
     from p2pledger.node.home.home import read_text
     from p2pledger.wallet.guardians import load
 
@@ -283,7 +322,7 @@ def read_file(kind: Any, path: Path, connection: Connection) -> Any:
 
 
 def by_anybody(connection: Connection, *operations: "Record") -> "list[Receipt]":
-    """Each operation sent by a key that is made for it and forgotten: guardians have signed what counts in it."""
+    """Submit each operation with a throwaway key. The guardians' signatures inside the operation authorise it."""
     import secrets
 
     from p2pledger.primitives.crypto import SigningKey
@@ -299,7 +338,7 @@ def by_anybody(connection: Connection, *operations: "Record") -> "list[Receipt]"
 
 
 def place_row(connection: Connection, organisation: bytes, pid: bytes) -> dict[str, Any]:
-    """Where a pid is known, for people."""
+    """Return the columns that identify a patient at an organisation."""
     from p2pledger.audit import words
 
     return {"organisation": words.organisation(organisation, connection.members()), "pid": pid}
@@ -319,8 +358,8 @@ def _send_freeze(connection: Connection, card: "GuardianCard", files: "list[Guar
     ]
 
 
-def _patient_at(connection: Connection) -> "list[Known]":
-    """Where the chain knows the wallet's owner as a patient; raises Rejected(E_NOT_FOUND)."""
+def _patient_identities(connection: Connection) -> "list[Known]":
+    """Return the identities under which the wallet's owner is a patient. Raise Rejected(E_NOT_FOUND) if none."""
     from p2pledger.wallet.identities import known
 
     held, places = connection.wallet(), connection.places()
@@ -331,7 +370,9 @@ def _patient_at(connection: Connection) -> "list[Known]":
     found = [one for one in connection.ask_as_many(work) if one.kind == "patient"]
     if not found:
         where = connection.at or "any organisation"
-        raise Rejected(Code.E_NOT_FOUND, f"the wallet's owner is not a patient at {where}; see 'identity register'")
+        raise Rejected(
+            Code.E_NOT_FOUND, f"the wallet's owner is not a patient at {where}. Register with 'identity register' first"
+        )
     return found
 
 
@@ -344,15 +385,18 @@ def _since(receipt: "Receipt") -> dict[str, Any]:
 
 
 def _write_cards(folder: Path, names: list[str], cards: "list[GuardianCard]", spare: "GuardianCard") -> None:
-    """One file a guardian, named as its acceptance; raises InvalidInput where the folder is there already."""
+    """Write each guardian's card, named after their acceptance. Raise InvalidInput if the folder already exists."""
     from p2pledger.storage.files import sync_folder
 
     if len(set(names)) < len(names) or "copy" in names:
-        raise InvalidInput("acceptances need different file names, because cards are named after them; 'copy' is taken")
+        raise InvalidInput(
+            "the acceptances need different file names, and none may be called 'copy', because the cards are named "
+            "after them"
+        )
     try:
         folder.mkdir(mode=0o700, parents=True)
     except FileExistsError as error:
-        raise InvalidInput(f"{folder} already exists; choose another --cards") from error
+        raise InvalidInput(f"{folder} already exists; choose another folder for --cards") from error
     sync_folder(folder.parent)
     for name, card in zip(names, cards, strict=True):
         write_file(folder / f"{name}.card", card.dump())

@@ -1,6 +1,4 @@
-"""`p2pledger identity`: registrations that a person and an organisation sign, and what an organisation says of its
-people.
-"""
+"""`p2pledger identity`: register people with an organisation, and manage their roles, credentials and keys."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -29,21 +27,32 @@ if TYPE_CHECKING:
 KINDS = ("patient", "practitioner", "researcher", "auditor", "device", "service")
 ROLES = ("physician", "nurse", "pharmacist", "paramedic", "therapist", "clerk", "claims", "researcher", "auditor")
 _FIRST = 1
-"""The nonce of a registration: nothing else can be the first transaction of a key."""
+"""The nonce of a registration or key replacement, which is always the first transaction of its key."""
 
 
 @click.group(cls=CommandGroup, commands=[import_identifiers])
 def identity() -> None:
-    """Register people and their roles."""
+    """Register people and manage their roles."""
 
 
 @identity.command("register")
-@click.option("--organisation", metavar="NAME", help="The patient's custodian, or the employer; the same as --at.")
-@click.option("--kind", type=click.Choice(KINDS), default="patient", show_default=True)
-@click.option("--sponsor-key", type=Hex(32), help="The organisation's account key. [default: as the members know it]")
-@click.option("--attestation", type=Hex(32), help="Commitment to the record of the identity check. [default: random]")
-@click.option("--valid-for", "valid_ms", type=Span(), default="12h", show_default=True, help="Below 24h.")
-@click.option("--to", "target", type=FILE, help="Write the draft here. [default: stdout]")
+@click.option(
+    "--organisation", metavar="NAME", help="The patient's custodian, or the person's employer. The same as --at."
+)
+@click.option("--kind", type=click.Choice(KINDS), default="patient", show_default=True, help="What to register as.")
+@click.option(
+    "--sponsor-key", type=Hex(32), help="The organisation's account key. [default: from the genesis or the nodes]"
+)
+@click.option("--attestation", type=Hex(32), help="A commitment to the record of the identity check. [default: random]")
+@click.option(
+    "--valid-for",
+    "valid_ms",
+    type=Span(),
+    default="12h",
+    show_default=True,
+    help="How long the draft stays valid; less than 24h.",
+)
+@click.option("--to", "target", type=FILE, help="Write the draft to this file. [default: stdout]")
 @with_connection
 def register(
     connection: Connection,
@@ -54,7 +63,15 @@ def register(
     valid_ms: int,
     target: Path | None,
 ) -> None:
-    """Draft a registration. The organisation signs it with 'tx sign'."""
+    """Draft the registration of the wallet's owner with an organisation.
+
+    The organisation checks who you are, signs the draft with 'tx sign' and sends it with 'tx submit'.
+
+    \b
+    Example:
+      p2pledger identity register --wallet alice.wallet \\
+          --organisation "City Hospital" --to register.draft
+    """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.cli.governance.tx import write_draft
     from p2pledger.client.drafts import Draft
@@ -69,7 +86,7 @@ def register(
     name = persona.organisation.hex() if sponsor is None else sponsor.name
     account = sponsor.account if sponsor_key is None and sponsor is not None else sponsor_key
     if account is None:
-        raise InvalidInput(f"no node knows organisation {name}: --sponsor-key must say what its account key is")
+        raise InvalidInput(f"no node knows organisation {name}. Pass its account key with --sponsor-key")
     operation = register_identity(persona, kind, attestation)
     expires = Millis(now_ms() + valid_ms)
     draft = Draft.new(founding.chain, persona.account, Nonce(_FIRST), expires, [operation], [AccountKey(account)])
@@ -79,19 +96,35 @@ def register(
 
 
 def _with_keys(members: "Sequence[KeyedMember]", persona: "Persona") -> "KeyedMember | None":
-    """The one at which somebody is known."""
+    """Return the member at which the persona is registered, or None if it is not in `members`."""
     return next((member for member in members if member.organisation == persona.organisation), None)
 
 
 @identity.command("credential")
-@click.option("--subject", required=True, type=Hex(16), help="The id of one of this organisation's people.")
-@click.option("--role", required=True, type=click.Choice(ROLES))
-@click.option("--for", "span_ms", type=Span(), default="365d", show_default=True)
-@click.option("--group", "groups", type=Hex(16), multiple=True, help="A group that consents can name; repeat.")
-@click.option("--break-glass-group", "emergency", type=Hex(16), multiple=True, help="A group that may break the glass.")
-@click.option("--licence", type=Hex(32), help="Commitment to the licence. [default: random, or the token's]")
-@click.option("--licence-number", help="Also make a verifiable credential with this number; needs --token.")
-@click.option("--token", "token_file", type=FILE, help="Write the verifiable credential here.")
+@click.option(
+    "--subject", required=True, type=Hex(16), help="The id of a person who is registered with this organisation."
+)
+@click.option("--role", required=True, type=click.Choice(ROLES), help="The role to grant.")
+@click.option("--for", "span_ms", type=Span(), default="365d", show_default=True, help="How long the role is valid.")
+@click.option(
+    "--group",
+    "groups",
+    type=Hex(16),
+    multiple=True,
+    help="A group that the person belongs to, and that consents can name. Can be repeated.",
+)
+@click.option(
+    "--break-glass-group",
+    "emergency",
+    type=Hex(16),
+    multiple=True,
+    help="Like --group, for a group that may break the glass. Can be repeated.",
+)
+@click.option(
+    "--licence", type=Hex(32), help="A commitment to the person's licence. [default: random, or derived from --token]"
+)
+@click.option("--licence-number", help="Also issue a verifiable credential with this licence number. Needs --token.")
+@click.option("--token", "token_file", type=FILE, help="Write the verifiable credential to this file.")
 @with_connection
 def credential(
     connection: Connection,
@@ -104,10 +137,14 @@ def credential(
     licence_number: str | None,
     token_file: Path | None,
 ) -> None:
-    """As an organisation, give one of your people a role.
+    """As an organisation, grant a role to one of your people.
 
-    With --licence-number and --token the person gets a verifiable credential (VC-JWT) to show; what it says of the
-    licence stays outside the chain.
+    With --licence-number and --token, the person also gets a verifiable credential (VC-JWT) to present to others. The
+    licence details stay off the chain.
+
+    \b
+    Example:
+      p2pledger identity credential --subject $ID --role physician --for 1y
     """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.health.identity.credentials import Group
@@ -120,34 +157,39 @@ def credential(
 
     named = [Group(handle, False) for handle in groups] + [Group(handle, True) for handle in emergency]
     now = now_ms()
-    start = now - connection.founding().parameters.drift_ms  # our clock may be ahead of the chain's
+    start = now - connection.founding().parameters.drift_ms  # Our clock may be ahead of the chain's.
     if licence_number is not None and token_file is not None:
         signer = _signer(connection, connection.organisation().account)
         token = issue(signer, subject, role, licence_number, start, now + span_ms)
-        write_new(token_file, token.encode() + b"\n", 0o600)  # first: without its token the entry proves nothing
+        # Write the token first, because the entry on the chain proves nothing without it.
+        write_new(token_file, token.encode() + b"\n", 0o600)
         licence = commitment(token)
     operation = issue_credential(subject, role, start, now + span_ms, groups=named, licence_commit=licence)
     try:
         _submit(connection, operation)
     except (Refused, Rejected):
         if token_file is not None:
-            token_file.unlink()  # the chain does not have this token and never will
+            token_file.unlink()  # The credential was refused, so the token will never be valid.
         raise
 
 
 @identity.command("withdraw")
-@click.option("--subject", required=True, type=Hex(16))
-@click.option("--role", required=True, type=click.Choice(ROLES))
+@click.option(
+    "--subject", required=True, type=Hex(16), help="The id of a person who is registered with this organisation."
+)
+@click.option("--role", required=True, type=click.Choice(ROLES), help="The role to withdraw.")
 @with_connection
 def withdraw(connection: Connection, subject: bytes, role: Any) -> None:
-    """As an organisation, take a role back."""
+    """As an organisation, withdraw a role from one of your people."""
     from p2pledger.health.identity.credentials import CredentialRevoke
 
     _submit(connection, CredentialRevoke(subject, role))
 
 
 @identity.command("suspend")
-@click.option("--subject", required=True, type=Hex(16))
+@click.option(
+    "--subject", required=True, type=Hex(16), help="The id of a person who is registered with this organisation."
+)
 @with_connection
 def suspend(connection: Connection, subject: bytes) -> None:
     """Suspend one of this organisation's people."""
@@ -157,7 +199,7 @@ def suspend(connection: Connection, subject: bytes) -> None:
 
 
 @identity.command("resume")
-@click.option("--subject", required=True, type=Hex(16))
+@click.option("--subject", required=True, type=Hex(16), help="The id of the suspended person.")
 @with_connection
 def resume(connection: Connection, subject: bytes) -> None:
     """End the suspension of one of this organisation's people."""
@@ -169,10 +211,13 @@ def resume(connection: Connection, subject: bytes) -> None:
 @identity.command("present")
 @click.argument("token_file", type=FILE, metavar="TOKEN")
 @click.option("--audience", required=True, help="The verifier's name, as the verifier gave it.")
-@click.option("--nonce", required=True, help="The nonce that the verifier has just chosen.")
+@click.option("--nonce", required=True, help="The fresh nonce that the verifier gave you.")
 @with_connection
 def present(connection: Connection, token_file: Path, audience: str, nonce: str) -> None:
-    """Present the credential TOKEN to one verifier. The result is valid for two minutes."""
+    """Create a presentation of the credential in TOKEN for one verifier.
+
+    The presentation is valid for two minutes.
+    """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.wallet.credentials import present as presented
 
@@ -182,11 +227,14 @@ def present(connection: Connection, token_file: Path, audience: str, nonce: str)
 
 @identity.command("verify")
 @click.argument("token_file", type=FILE, metavar="TOKEN")
-@click.option("--audience", help="For a presentation: the verifier's name that its holder was given.")
-@click.option("--nonce", help="For a presentation: the nonce that its holder was given.")
+@click.option("--audience", help="For a presentation: the verifier's name that you gave to the holder.")
+@click.option("--nonce", help="For a presentation: the nonce that you gave to the holder.")
 @with_connection
 def verify(connection: Connection, token_file: Path, audience: str | None, nonce: str | None) -> None:
-    """Check a credential, or a presentation with --audience and --nonce. Status 4: not valid."""
+    """Verify a credential, or a presentation if you give --audience and --nonce.
+
+    Exits with status 4 if it is not valid.
+    """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.wallet.credentials import verify_credential, verify_presentation
 
@@ -198,7 +246,9 @@ def verify(connection: Connection, token_file: Path, audience: str | None, nonce
         return await verify_presentation(ledger, token, audience, nonce, now_ms())
 
     if (audience is None) != (nonce is None):
-        raise InvalidInput("a presentation needs both --audience and --nonce, a credential neither")
+        raise InvalidInput(
+            "pass both --audience and --nonce to verify a presentation, or neither to verify a credential"
+        )
     said = connection.ask(connection.signer(), work)
     names = {card.organisation: card.name for card in connection.founding().genesis.cards}
     connection.session.show(
@@ -219,9 +269,10 @@ def verify(connection: Connection, token_file: Path, audience: str | None, nonce
 @click.argument("did_text", metavar="[DID]", required=False)
 @with_connection
 def show(connection: Connection, did_text: str | None) -> None:
-    """Print the DID document of DID, or your own, as proven by the last checkpoint.
+    """Print the DID document of DID, or your own.
 
-    A patient's document is for the patient and for members; those of practitioners and members for all registered.
+    The document is proven as of the last checkpoint. Only the patient and members can read a patient's document. Anyone
+    who is registered can read those of practitioners and members.
     """
     import json
 
@@ -236,7 +287,10 @@ def show(connection: Connection, did_text: str | None) -> None:
         if asked is None:
             standing = await ledger.standing()
             if standing.identity is None:
-                raise Rejected(Code.E_NOT_FOUND, "the chain does not know you; name a DID")
+                raise Rejected(
+                    Code.E_NOT_FOUND,
+                    "you are not registered on the chain, so you have no DID document. Pass the DID to look up",
+                )
             asked = Did(connection.founding().chain, Bytes16(standing.identity))
         return (await resolve(ledger, asked)).document
 
@@ -244,31 +298,44 @@ def show(connection: Connection, did_text: str | None) -> None:
 
 
 @identity.command("revoke-key")
-@click.option("--subject", required=True, type=Hex(16))
-@click.option("--key", required=True, type=Hex(32), help="The stolen key; see 'identity show'.")
+@click.option("--subject", required=True, type=Hex(16), help="The id of the person whose key was stolen.")
+@click.option("--key", required=True, type=Hex(32), help="The stolen key, as shown by 'identity show'.")
 @with_connection
 def revoke_key(connection: Connection, subject: bytes, key: bytes) -> None:
-    """Revoke the stolen key of one of this organisation's people, at once. 'identity rekey' gives them a new one."""
+    """Immediately revoke the stolen key of one of this organisation's people.
+
+    The person then gets a new key with 'identity rekey'.
+    """
     from p2pledger.health.identity.stolen_keys import KeyRevoke
     from p2pledger.primitives.ids import AccountKey
 
     _submit(connection, KeyRevoke(subject, AccountKey(key)))
-    say("next: the person makes a new wallet and runs 'identity rekey'. This organisation and a witness sign it")
+    say(
+        "next: the person creates a new wallet and runs 'identity rekey'. This organisation and a witness sign the "
+        "draft"
+    )
 
 
 @identity.command("rekey")
 @click.option("--subject", required=True, type=Hex(16), help="The id whose key was revoked.")
-@click.option("--organisation", metavar="NAME", help="The employer; the same as --at.")
-@click.option("--witness", required=True, metavar="NAME", help="Another organisation that has seen the person.")
-@click.option("--valid-for", "valid_ms", type=Span(), default="12h", show_default=True, help="Below 24h.")
-@click.option("--to", "target", type=FILE, help="Write the draft here. [default: stdout]")
+@click.option("--organisation", metavar="NAME", help="Your employer. The same as --at.")
+@click.option("--witness", required=True, metavar="NAME", help="Another organisation that has checked your identity.")
+@click.option(
+    "--valid-for",
+    "valid_ms",
+    type=Span(),
+    default="12h",
+    show_default=True,
+    help="How long the draft stays valid; less than 24h.",
+)
+@click.option("--to", "target", type=FILE, help="Write the draft to this file. [default: stdout]")
 @with_connection
 def rekey(
     connection: Connection, subject: bytes, organisation: str | None, witness: str, valid_ms: int, target: Path | None
 ) -> None:
-    """With a new wallet, draft the replacement of your revoked key. Two organisations sign it.
+    """Draft the replacement of your revoked key with that of a new wallet.
 
-    The employer and the witness run 'tx sign'. The wallet remembers the id.
+    Your employer and the witness sign the draft with 'tx sign'. The new wallet remembers your existing id.
     """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.cli.governance.tx import write_draft
@@ -279,7 +346,7 @@ def rekey(
     founding = connection.founding()
     at = replace(connection, at=organisation or connection.at)
     if at.at is None:
-        raise InvalidInput("name the employer: --organisation NAME")
+        raise InvalidInput("specify your employer with --organisation NAME")
     sponsor = connection.card(at.at)
     file = at.wallet_to_change()
     persona = file.keep(file.wallet.known_as(sponsor.organisation, subject)).wallet.at(sponsor.organisation)
@@ -294,7 +361,7 @@ def rekey(
 
 
 def _signer(connection: Connection, account: "SigningKey") -> "Signer":
-    """An account as the chain knows it, with the number of its key."""
+    """Return a credential signer for an account, with the DID and key number that the chain has for it."""
     from p2pledger.health.identity.did import Did
     from p2pledger.primitives.ids import Bytes16
     from p2pledger.wallet.credentials import Signer
@@ -303,7 +370,7 @@ def _signer(connection: Connection, account: "SigningKey") -> "Signer":
     async def work(ledger: "LedgerClient") -> "Signer":
         standing = await ledger.standing()
         if standing.identity is None:
-            raise Rejected(Code.E_NOT_FOUND, f"the chain does not know key {account.public.hex()}")
+            raise Rejected(Code.E_NOT_FOUND, f"key {account.public.hex()} is not registered on the chain")
         return Signer.of(await resolve(ledger, Did(ledger.founding.chain, Bytes16(standing.identity))), account)
 
     return connection.ask(account, work)

@@ -1,4 +1,4 @@
-"""`p2pledger identity import-identifiers`: which identifiers of a house's patients stand for whom on the ledger."""
+"""`p2pledger identity import-identifiers`: map a hospital's patient identifiers to ids on the ledger."""
 
 from pathlib import Path
 
@@ -13,9 +13,10 @@ from p2pledger.client.plurals import counted
 @click.argument("table", type=FILE)
 @with_connection
 def import_identifiers(connection: Connection, table: Path) -> None:
-    """Enter the identifiers in the CSV file TABLE: system, value, pid, and if not ours the custodian's name.
+    """Import patient identifiers, so that this organisation's gateways can look patients up.
 
-    Those that are known already are replaced. They are kept sealed in the home.
+    TABLE is a CSV file with the columns system, value and pid, followed by the custodian's name if that is another
+    organisation. Existing identifiers are replaced. They are stored encrypted in the home.
     """
     from p2pledger.custodian.service.database import Tables
     from p2pledger.custodian.service.patient_index import PeopleTable, read_people
@@ -25,4 +26,4 @@ def import_identifiers(connection: Connection, table: Path) -> None:
     members = {member.name: member.organisation for member in connection.members()}
     rows = read_people(read_text(table, 256 * 1024 * 1024), home.card.organisation, members)
     PeopleTable(Tables(home.layout.office_tables, wallet.custodian)).enter(rows)
-    say(f"{counted(len(rows), 'identifier is', 'identifiers are')} known now")
+    say(f"{counted(len(rows), 'identifier was', 'identifiers were')} imported")

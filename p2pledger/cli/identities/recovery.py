@@ -22,21 +22,35 @@ if TYPE_CHECKING:
     from p2pledger.wallet.identities import OpenAs
 
 _FIRST = 1
-"""The nonce of a start: nothing else can be the first transaction of a new key."""
+"""The nonce of the transaction that starts a recovery, which is always the new key's first."""
 
 
 @click.group(cls=CommandGroup)
 def recovery() -> None:
-    """Replace a lost wallet, or veto that."""
+    """Replace a lost wallet with the help of your guardians, or veto a recovery.
+
+    Create a new wallet and run 'request'. When enough guardians have approved it, run 'start'. After the delay, run
+    'finalize' and then 'open'.
+    """
 
 
 @recovery.command("request")
 @click.argument("card", type=FILE)
-@click.option("--for", "span_ms", type=Span(), default="30d", show_default=True, help="How long approvals are valid.")
-@click.option("--to", "target", type=FILE, required=True, help="Write the request here, for the guardians.")
+@click.option(
+    "--for",
+    "span_ms",
+    type=Span(),
+    default="30d",
+    show_default=True,
+    help="How long the guardians' approvals stay valid.",
+)
+@click.option("--to", "target", type=FILE, required=True, help="Write the request for the guardians to this file.")
 @with_connection
 def request(connection: Connection, card: Path, span_ms: int, target: Path) -> None:
-    """With a new --wallet, write a request for your guardians. CARD: any guardian's, or the custodian's copy."""
+    """Write a request that asks your guardians to approve the new --wallet.
+
+    CARD is any guardian's card, or the custodian's copy.
+    """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.wallet import guardians
 
@@ -46,19 +60,26 @@ def request(connection: Connection, card: Path, span_ms: int, target: Path) -> N
     write_file(target, asked.dump())
     file.keep(wallet)
     connection.session.show({"request": target, "word": asked.word, "needed": f"{read.threshold} of {read.guardians}"})
-    say(f"give it to {read.threshold} guardians or more. When they call you, read them this word: {asked.word}")
+    say(f"give it to at least {read.threshold} guardians. When they call you, read them this word: {asked.word}")
 
 
 @recovery.command("start")
 @click.argument("request_file", metavar="REQUEST", type=FILE)
 @click.argument("approvals", metavar="APPROVAL...", type=FILE, nargs=-1, required=True)
-@click.option("--beyond-veto", is_flag=True, help="After two vetoes: with one more guardian and the custodian.")
-@click.option("--to", "target", type=FILE, help="With --beyond-veto: write the draft here. [default: stdout]")
+@click.option(
+    "--beyond-veto",
+    is_flag=True,
+    help="After two vetoes, start a recovery that cannot be vetoed. Needs one extra guardian and the custodian.",
+)
+@click.option("--to", "target", type=FILE, help="With --beyond-veto: write the draft to this file. [default: stdout]")
 @with_connection
 def start(
     connection: Connection, request_file: Path, approvals: tuple[Path, ...], beyond_veto: bool, target: Path | None
 ) -> None:
-    """With the new --wallet, start the recovery with the guardians' APPROVALs. The delay begins."""
+    """Start the recovery with the new --wallet and the guardians' approvals.
+
+    This begins the delay, during which the old wallet can veto the recovery.
+    """
     from p2pledger.wallet import guardians
 
     asked = read_file(guardians.RecoveryRequest, request_file, connection)
@@ -74,9 +95,9 @@ def start(
         rows = []
         for place, operation in zip(places, operations, strict=True):
             persona = held.at(place.organisation)
-            _demand_own(persona.account, place.key)
+            _require_own_key(persona.account, place.key)
             async with open_as(persona.signing) as ledger:
-                if not await _waits(ledger, place):  # done already where a connection was lost in the middle
+                if not await _is_pending(ledger, place):  # An interrupted run may already have started it here.
                     await ledger.submit(operation)
                 found = await ledger.guarding(place.pid)
             due = found.recovery.due_ms if found.recovery is not None else 0
@@ -84,21 +105,24 @@ def start(
         return rows
 
     connection.session.show_all(connection.ask_as_many(work), ["organisation", "pid", "final from"])
-    say("until then the lost wallet can veto. Afterwards: p2pledger wallet recovery finalize, then recovery open")
+    say(
+        "until then, the lost wallet can veto the recovery. Afterwards, run 'p2pledger wallet recovery finalize' and "
+        "then 'p2pledger wallet recovery open'"
+    )
 
 
 @recovery.command("veto")
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @with_connection
 def veto(connection: Connection, yes: bool) -> None:
-    """With the present --wallet, end a recovery that is not yours."""
+    """Use your current --wallet to stop a recovery that you did not request."""
     from p2pledger.health.identity.guardian_state import RecoveryVeto
 
     found = [one for one in guarded_places(connection) if one[2].guardianship.pending is not None]
     if not found:
         raise InvalidInput("there is no recovery to veto")
-    if not yes and not click.confirm(f"Veto at {counted(len(found), 'organisation')}?", err=True):
-        raise InvalidInput("nothing was vetoed")
+    if not yes and not click.confirm(f"Veto the recovery at {counted(len(found), 'organisation')}?", err=True):
+        raise InvalidInput("cancelled; nothing was vetoed")
     held = connection.wallet()
 
     async def work(open_as: "OpenAs") -> list[dict[str, Any]]:
@@ -113,7 +137,8 @@ def veto(connection: Connection, yes: bool) -> None:
 
     connection.session.show_all(connection.ask_as_many(work), ["organisation", "pid", "height"])
     say(
-        "if you do not trust your guardians, name others: p2pledger wallet guardian set. They can override a third veto"
+        "if you do not trust your guardians, appoint others with 'p2pledger wallet guardian set'. After two vetoes, "
+        "they can start a recovery that you cannot veto"
     )
 
 
@@ -127,7 +152,8 @@ def finalize(connection: Connection) -> None:
     found = [one for one in guarded_places(connection) if one[2].guardianship.pending is not None]
     if not found:
         raise InvalidInput(
-            "there is no recovery to this wallet. See 'wallet recovery status', or begin with 'wallet recovery request'"
+            "there is no recovery pending for this wallet. Check 'wallet recovery status', or begin with 'wallet "
+            "recovery request'"
         )
     early = [one for one in found if one[2].recovery is not None and now_ms() < one[2].recovery.due_ms]
     if early:
@@ -140,15 +166,15 @@ def finalize(connection: Connection) -> None:
     ]
     connection.session.show_all(rows, ["organisation", "pid", "height"])
     say(
-        "the old key is invalid now. Next: p2pledger wallet recovery open CARD; then "
-        "check 'wallet consents' and 'wallet log'"
+        "the old key is now invalid. Next: run 'p2pledger wallet recovery open CARD', and then check 'wallet "
+        "consents' and 'wallet log'"
     )
 
 
 @recovery.command("status")
 @with_connection
 def status(connection: Connection) -> None:
-    """Show recoveries of --wallet's owner, with the present wallet or the new one."""
+    """Show the recoveries of the wallet's owner, using either the old or the new wallet."""
     from p2pledger.cli.common.clock import now_ms
 
     rows = [
@@ -157,17 +183,17 @@ def status(connection: Connection) -> None:
     ]
     connection.session.show_all(rows, ["organisation", "pid", "recovery", "vetoes", "frozen"])
     if not rows:
-        say("the wallet's owner has no guardians, and there is no recovery to this wallet")
+        say("the wallet's owner has no guardians, and there is no recovery pending for this wallet")
 
 
 @recovery.command("open")
 @click.argument("card", type=FILE)
 @with_connection
 def open_(connection: Connection, card: Path) -> None:
-    """After 'wallet recovery finalize', get the old box keys into --wallet, so that it opens old records.
+    """Recover the old decryption keys into --wallet, so that it can read old records.
 
-    Do it before 'wallet rotate', because validators seal to the key that the guardians approved. CARD: any guardian's,
-    or the custodian's copy.
+    Run this after 'wallet recovery finalize' and before any 'wallet rotate', because the validators encrypt their
+    shares to the key that the guardians approved. CARD is any guardian's card, or the custodian's copy.
     """
     from p2pledger.wallet import guardians
     from p2pledger.wallet.recoveries import open_place
@@ -189,14 +215,17 @@ def open_(connection: Connection, card: Path) -> None:
         row = place_row(connection, place.organisation, place.pid)
         rows.append({**row, "box keys": len(opened.boxes), "wrong shares of": list(opened.wrong)})
     connection.session.show_all(rows, ["organisation", "pid", "box keys", "wrong shares of"])
-    say(f"{file.path} opens old records again. Next: p2pledger wallet guardian set, for cards with the new keys")
+    say(
+        f"{file.path} can decrypt old records again. Next: run 'p2pledger wallet guardian set' to get guardian cards "
+        "for the new keys"
+    )
 
 
-async def _waits(ledger: "LedgerClient", place: "RequestedPlace") -> bool:
-    """Whether this very recovery was started there and still waits."""
+async def _is_pending(ledger: "LedgerClient", place: "RequestedPlace") -> bool:
+    """Return whether this recovery has been started at the organisation and is still pending."""
     try:
         found = await ledger.guarding(place.pid, recovery=place.recovery)
-    except Rejected:  # it may not even ask: nothing that concerns this key was started
+    except Rejected:  # The key may not even ask, so no recovery has been started for it.
         return False
     return found.recovery is not None and found.recovery.progress == "pending"
 
@@ -210,24 +239,27 @@ def _draft_beyond_veto(
     from p2pledger.primitives.ids import Millis, Nonce
 
     if len(operations) != 1:
-        raise InvalidInput("this works for one custodian at a time: use --at NAME")
+        raise InvalidInput("--beyond-veto works for one custodian at a time: choose one with --at NAME")
     (operation,) = operations
     custodian = connection.card(connection.at or _organisation_of(asked, operation.pid).hex())
     persona = connection.wallet().at(custodian.organisation)
-    _demand_own(persona.account, operation.key)
+    _require_own_key(persona.account, operation.key)
     expires = Millis(now_ms() + 12 * 3_600_000)
     draft = Draft.new(
         connection.founding().chain, persona.account, Nonce(_FIRST), expires, [operation], [custodian.account]
     )
     write_draft(draft.signed(persona.signing), target)
-    say(f"next: {custodian.name} sees the person and runs 'tx sign', then 'tx submit', before {moment(expires)}")
+    say(
+        f"next: {custodian.name} checks the person's identity and runs 'tx sign' and then 'tx submit', before "
+        f"{moment(expires)}"
+    )
 
 
 def _organisation_of(asked: "RecoveryRequest", pid: bytes) -> bytes:
     return next(place.organisation for place in asked.places if place.pid == pid)
 
 
-def _demand_own(own: bytes, asked: bytes) -> None:
+def _require_own_key(own: bytes, asked: bytes) -> None:
     if own != asked:
         raise InvalidInput(
             f"the request is for key {asked.hex()}, but this wallet has {own.hex()}. Use the wallet that made it"
@@ -246,4 +278,7 @@ def _pending(found: "Guarding") -> bytes:
 
 def _too_early(early: "list[tuple[bytes, bytes, Guarding]]") -> str:
     due = max(found.recovery.due_ms for _, _, found in early if found.recovery is not None)
-    return f"the delay is not over: come again from {moment(due)} on; the present key can veto until it is final"
+    return (
+        f"the delay is not over: try again from {moment(due)} on. The current key can veto until the recovery is "
+        "finalised"
+    )

@@ -1,4 +1,4 @@
-"""`p2pledger wallet`: one secret of a person, who that person is at each organisation, and what concerns it there."""
+"""`p2pledger wallet`: manage the one secret from which a person's identity at each organisation is derived."""
 
 import json
 from dataclasses import replace
@@ -28,15 +28,25 @@ _KNOWN = ["organisation", "kind", "id", "account"]
 
 @click.group(cls=CommandGroup, commands=[who, consents, log, revoke, follow, guardian, recovery])
 def wallet() -> None:
-    """Make, back up, restore and use a person's wallet."""
+    """Create, use, back up and recover a person's wallet.
+
+    A wallet is a file with one secret. It gives its owner a separate id and separate keys at each organisation.
+    """
 
 
 @wallet.command("init")
 @click.argument("file", type=FILE, envvar="P2PLEDGER_WALLET")
-@click.option("--no-passphrase", is_flag=True, help="Do not seal the file; only its mode 0600 protects it.")
+@click.option(
+    "--no-passphrase", is_flag=True, help="Do not encrypt the file. Only its permissions (0600) then protect it."
+)
 @with_session
 def init(session: CommandContext, file: Path, no_passphrase: bool) -> None:
-    """Make a wallet in FILE, sealed with a passphrase."""
+    """Create a wallet in FILE, encrypted with a passphrase.
+
+    \b
+    Example:
+      p2pledger wallet init alice.wallet
+    """
     from p2pledger.wallet.keyring import Wallet
 
     Wallet.create(file, None if no_passphrase else _new_passphrase())
@@ -49,27 +59,45 @@ def init(session: CommandContext, file: Path, no_passphrase: bool) -> None:
 @click.argument("file", type=FILE, envvar="P2PLEDGER_WALLET")
 @with_session
 def phrase(session: CommandContext, file: Path) -> None:
-    """Show the 24 words that restore FILE. Write them on paper; anyone who reads them owns the wallet."""
+    """Show the 24 words from which the wallet in FILE can be restored.
+
+    Write them on paper. Anyone who reads them controls the wallet.
+    """
     from p2pledger.cli.common.connection import ask_passphrase
     from p2pledger.wallet.keyring import Wallet
 
     held = Wallet.load(file, ask_passphrase)
     session.show({"phrase": held.phrase})
     if held.pending is not None:
-        say("these are the old words: a rotation is not finished. 'wallet rotate' shows the new ones and finishes it")
+        say(
+            "these are the old words, because a rotation is not finished. 'wallet rotate' shows the new words and "
+            "finishes it"
+        )
 
 
 @wallet.command("restore")
 @click.argument("file", type=FILE)
-@click.option("--former", "n_former", type=click.IntRange(0, 64), default=0, help="How many older phrases to enter.")
-@click.option("--no-passphrase", is_flag=True, help="Do not seal the file; only its mode 0600 protects it.")
-@click.option("--offline", is_flag=True, help="Do not ask the chain who the owner is.")
+@click.option(
+    "--former",
+    "n_former",
+    type=click.IntRange(0, 64),
+    default=0,
+    help="Number of older phrases to enter, from before rotations.",
+)
+@click.option(
+    "--no-passphrase", is_flag=True, help="Do not encrypt the file. Only its permissions (0600) then protect it."
+)
+@click.option("--offline", is_flag=True, help="Do not look up the owner on the chain.")
 @with_connection
 def restore(connection: Connection, file: Path, n_former: int, no_passphrase: bool, offline: bool) -> None:
-    """Restore a wallet from its 24 words, and find its owner on the chain.
+    """Restore a wallet from its 24 words, and look up its owner on the chain.
 
-    The words are read from the terminal or from stdin, the newest phrase first. Older phrases open records that were
-    sealed before a rotation.
+    The words are read from the terminal or from stdin, newest phrase first. Older phrases are needed to decrypt records
+    from before a rotation.
+
+    \b
+    Example:
+      p2pledger wallet restore alice.wallet
     """
     from p2pledger.wallet.identities import recognised, with_later
     from p2pledger.wallet.keyring import Wallet, create_wallet
@@ -89,7 +117,7 @@ def restore(connection: Connection, file: Path, n_former: int, no_passphrase: bo
     create_wallet(file, restored, passphrase)
     connection.session.show_all(known_rows(connection, found), _KNOWN)
     if offline:
-        say(f"restored into {file}. Without --offline the chain says who its owner is")
+        say(f"restored into {file}. Because of --offline, the owner was not looked up on the chain")
     elif not found:
         say("the chain does not know these keys: they were never registered, or a newer phrase has replaced them")
     elif restored.pending is not None:
@@ -99,12 +127,13 @@ def restore(connection: Connection, file: Path, n_former: int, no_passphrase: bo
 
 
 @wallet.command("rotate")
-@click.option("--yes", is_flag=True, help="Do not ask; the new words are on paper.")
+@click.option("--yes", is_flag=True, help="Do not ask whether you have written down the new words.")
 @with_connection
 def rotate(connection: Connection, yes: bool) -> None:
-    """Replace the wallet's secret, and its keys at every organisation; the ids stay.
+    """Replace the wallet's secret, and its keys at every organisation.
 
-    After an interruption, run it again: it continues. Keep the old words, too: they open records sealed to old keys.
+    The owner's ids do not change. If the command is interrupted, run it again to continue. Keep the old words too,
+    because they decrypt the records that were encrypted to the old keys.
     """
     from p2pledger.wallet.identities import rotate as rotate_everywhere
     from p2pledger.wallet.identities import with_later
@@ -115,10 +144,14 @@ def rotate(connection: Connection, yes: bool) -> None:
     file = file.keep(file.wallet.rotating())
     pending = file.wallet.pending
     assert pending is not None
-    say("continuing a rotation that was not finished" if not is_new else "the wallet has a new secret, not used yet")
+    say(
+        "continuing a rotation that was not finished"
+        if not is_new
+        else "the wallet has a new secret, which is not in use yet"
+    )
     say(f"write its words on paper: {phrase_of(pending)}")
-    if not yes and not click.confirm("Are the new words on paper?", err=True):
-        raise InvalidInput("nothing was rotated. Run it again when the words are on paper")
+    if not yes and not click.confirm("Have you written the new words on paper?", err=True):
+        raise InvalidInput("nothing was rotated. Run the command again when you have written down the words")
     organisations = [card.organisation for card in connection.founders()]
 
     async def work(open_as: "OpenAs") -> list[dict[str, Any]]:
@@ -129,13 +162,16 @@ def rotate(connection: Connection, yes: bool) -> None:
         return rows
 
     connection.session.show_all(connection.ask_as_many(work), [*_KNOWN, "height"])
-    say(f"the old keys end at these heights. {file.path} has the new ones, and still opens old records")
+    say(
+        f"the old keys are invalid from these heights on. {file.path} has the new keys, and can still decrypt old "
+        "records"
+    )
 
 
 @wallet.command("show")
 @with_connection
 def show(connection: Connection) -> None:
-    """Show the owner's public id and keys at each organisation of the genesis."""
+    """Show the owner's id and public keys at each organisation in the genesis."""
     held = connection.wallet()
     rows = []
     for card in connection.founders():
@@ -147,10 +183,10 @@ def show(connection: Connection) -> None:
 
 
 @wallet.command("card")
-@click.option("--organisation", metavar="NAME", help="The custodian; the same as --at.")
+@click.option("--organisation", metavar="NAME", help="The custodian. The same as --at.")
 @with_connection
 def card(connection: Connection, organisation: str | None) -> None:
-    """Print the card that a patient gives to a custodian: id and public keys."""
+    """Print the patient card to give to a custodian, with your id and public keys."""
     persona = replace(connection, at=organisation or connection.at).persona()
     document = {
         "format": PATIENT_CARD,
@@ -163,24 +199,24 @@ def card(connection: Connection, organisation: str | None) -> None:
 
 
 def read_patient_card(path: Path) -> tuple[bytes, bytes]:
-    """(pid, box key) of a card that `wallet card` printed; raises ConfigError."""
+    """Return the pid and box key on a patient card from `wallet card`. Raise ConfigError if it is malformed."""
     from p2pledger.node.home.home import read_text
 
     text = read_text(path)
     try:
         parts = read_json(text, "JSON")
         if parts["format"] != PATIENT_CARD:
-            raise ConfigError(f"{path}: format {parts['format']!r}, this version reads {PATIENT_CARD!r}")
+            raise ConfigError(f"{path} has format {parts['format']!r}, but this version reads only {PATIENT_CARD!r}")
         pid, box = bytes.fromhex(parts["pid"]), bytes.fromhex(parts["box"])
     except (InvalidInput, ValueError, KeyError, TypeError) as error:
         raise ConfigError(f"{path} is not a patient card: {error}") from error
     if (len(pid), len(box)) != (16, 32):
-        raise ConfigError(f"{path}: a pid of {len(pid)} bytes and a box key of {len(box)}, expected are 16 and 32")
+        raise ConfigError(f"{path} has a pid of {len(pid)} bytes and a box key of {len(box)} bytes; expected 16 and 32")
     return pid, box
 
 
 def known_rows(connection: Connection, found: "list[Known]") -> list[dict[str, Any]]:
-    """Where the chain knows the wallet's owner, as rows."""
+    """Return a row for each organisation where the wallet's owner is registered."""
     from p2pledger.audit import words
 
     cards = connection.members()

@@ -1,4 +1,4 @@
-"""`p2pledger wallet follow`: the owner decides whether a wallet goes along to a chain that was founded again."""
+"""`p2pledger wallet follow`: let the owner decide whether to trust the new chain after a chain recovery."""
 
 import re
 from pathlib import Path
@@ -13,14 +13,15 @@ from p2pledger.primitives.errors import InvalidInput
 
 @click.command("follow")
 @click.argument("genesis", type=FILE)
-@click.option("--chain", "told", metavar="HEX", help="The new chain's id, as your organisation has told it to you.")
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--chain", "told", metavar="HEX", help="The new chain's id, as your organisation gave it to you.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @with_connection
 def follow(connection: Connection, genesis: Path, told: str | None, yes: bool) -> None:
-    """Go along to the new chain of GENESIS, after the one of --genesis has lost too many members.
+    """Move the wallet to the new chain in GENESIS after a chain recovery.
 
-    Shows who has signed and who is missing. The organisation --at must have signed, and know the wallet: the nodes of
-    the new chain say so, which stand in --node.
+    Pass the old chain's genesis with --genesis, and nodes of the new chain with --node. The command shows which members
+    signed the new genesis and which are missing. Your organisation (--at) must have signed it, and the new chain must
+    know your wallet.
     """
     from p2pledger.chain.continuation import NextGenesis
     from p2pledger.chain.genesis import GENESIS_BYTES_MAX, parse_genesis
@@ -31,16 +32,19 @@ def follow(connection: Connection, genesis: Path, told: str | None, yes: bool) -
     from p2pledger.wallet.chain_recovery import check_known, check_offer, remember
 
     if connection.wallet_file is None or connection.at is None:
-        raise InvalidInput("say whose wallet is to follow, and of which organisation: --wallet FILE --at NAME")
+        raise InvalidInput("specify the wallet and its organisation with --wallet FILE --at NAME")
     if not connection.node_texts:
-        raise InvalidInput(f"say which node of the new chain knows you: --node {NODE_FORM}")
+        raise InvalidInput(f"specify a node of the new chain with --node {NODE_FORM}")
     if told is not None and not re.fullmatch(r"[0-9a-fA-F]{64}", told):
-        raise InvalidInput("--chain is no id of a chain: 64 hexadecimal digits")
+        raise InvalidInput("--chain is not a chain id, which has 64 hexadecimal digits")
     made = parse_genesis(read_bounded(genesis, GENESIS_BYTES_MAX)).genesis
     if not isinstance(made, NextGenesis):
-        raise InvalidInput(f"{genesis} goes on from no other chain")
+        raise InvalidInput(f"{genesis} does not continue another chain")
     if machine_ms() < made.created_ms:
-        raise InvalidInput(f"this chain begins at {moment(made.created_ms)}: until then anybody may show it void")
+        raise InvalidInput(
+            f"this chain starts at {moment(made.created_ms)}. Until then, anyone may still prove its genesis void, so "
+            "try again after that"
+        )
     chain = None if told is None else ChainId(bytes.fromhex(told))
     asked: tuple[NamedMember, ...] = (*made.cards, *made.continues.members, *connection.founders())
     named = member_named(asked, connection.at)
@@ -56,7 +60,7 @@ def follow(connection: Connection, genesis: Path, told: str | None, yes: bool) -
             "begins": moment(made.created_ms),
         }
     )
-    if not yes and not click.confirm("Do you want to follow them?", err=True):
+    if not yes and not click.confirm("Do you want to follow these members to the new chain?", err=True):
         raise InvalidInput("your wallet stays with the old chain")
     remember(connection.wallet_file, made.chain)
     say(f"from now on use --genesis {genesis}")

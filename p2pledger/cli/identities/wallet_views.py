@@ -1,7 +1,6 @@
-"""What concerns a wallet's owner, in plain words and over all organisations at once (F-75).
+"""Wallet commands that show a person's consents and access log in plain words, across all organisations.
 
-Who may see what until when; who looked, when, why and on which basis; and one step to take a consent back. The
-organisations know their patient under different ids; only the wallet shows them as one person.
+Each organisation knows a patient under a different id. Only the wallet can link these ids to one person.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping
@@ -32,11 +31,11 @@ T = TypeVar("T")
 @click.command("who")
 @with_connection
 def who(connection: Connection) -> None:
-    """Show where the chain knows the wallet's owner, with which id and roles."""
+    """Show where the wallet's owner is registered, and with which id and roles."""
     from p2pledger.wallet.identities import as_known
 
     rows = []
-    for one, about in _everywhere(connection, as_known):
+    for one, about in _at_each_organisation(connection, as_known):
         rows.append({"organisation": _name(connection, one), "as": one.kind, "id": one.persona.did, **about})
     connection.session.show_all(rows, ["organisation", "as", "id", "key since", "may act as"])
 
@@ -46,14 +45,21 @@ def who(connection: Connection) -> None:
 @language_option()
 @with_connection
 def consents(connection: Connection, cards: tuple[Path, ...], language: str | None) -> None:
-    """Show who may see what until when, at all custodians. Consent CARDS add the readers' names."""
+    """List your consents at all custodians: who may read what, and until when.
+
+    Pass the consent CARDS to see the readers' names.
+
+    \b
+    Example:
+      p2pledger wallet consents --wallet alice.wallet
+    """
     from p2pledger.audit import words
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.cli.consents.consent import read_card
 
     opened = {card.consent_id: card for card in (read_card(path) for path in cards)}
     if explainer := explainer_for(connection, language):
-        _tell_permissions(connection, explainer, opened)
+        _show_translated_consents(connection, explainer, opened)
         return
     members = connection.members()
     rows = []
@@ -63,10 +69,12 @@ def consents(connection: Connection, cards: tuple[Path, ...], language: str | No
         rows.append({"number": number, "at": _name(connection, one), **says})
     connection.session.show_all(rows, ["number", "at", "who", "what", "why", "until", "now"])
     if rows:
-        say("to take one back: p2pledger wallet revoke NUMBER, with the same options")
+        say("to revoke one, run 'p2pledger wallet revoke NUMBER' with the same options")
 
 
-def _tell_permissions(connection: Connection, explainer: "Explainer", opened: "Mapping[bytes, ConsentCard]") -> None:
+def _show_translated_consents(
+    connection: Connection, explainer: "Explainer", opened: "Mapping[bytes, ConsentCard]"
+) -> None:
     from p2pledger.audit.sentences import is_partial
 
     found, rows = _numbered(connection), []
@@ -85,22 +93,26 @@ def _tell_permissions(connection: Connection, explainer: "Explainer", opened: "M
 @language_option()
 @with_connection
 def log(connection: Connection, cards: tuple[Path, ...], language: str | None) -> None:
-    """Show who looked, when, why and on which basis, at all custodians. Proven to be complete up to a checkpoint.
+    """Show who asked for your records at all custodians, when, why and on what basis.
 
-    The chain knows readers' roles; the CARDS of FHIR Consents add their names.
+    The log is proven to be complete up to the last checkpoint. The chain knows only the readers' roles; pass the CARDS
+    of imported FHIR Consents to see their names. The column 'released' shows whether the validators report that they
+    gave the reader the keys, and for how many records.
 
-    'released' says whether validators report that they gave the reader the keys, and of how many records.
+    Your erasure requests and their outcomes are listed too. Integrity alerts about your records follow, without proof.
+    To get them with proof, run 'audit watch --kinds integrity'.
 
-    The owner's requests for erasure are listed, too, with their outcome. Integrity alerts about the records follow
-    without proof; `audit watch --kinds integrity` prints them with proof.
+    \b
+    Example:
+      p2pledger wallet log --wallet alice.wallet --language en
     """
     names = _known_readers(connection, cards)
     if explainer := explainer_for(connection, language):
-        told = [*_told_visits(connection, explainer, names), *_told_deletions(connection, explainer)]
+        told = [*_translated_accesses(connection, explainer, names), *_translated_erasures(connection, explainer)]
         told.sort(key=lambda row: row["time"])
         show_told(connection, explainer.language, told, ["when", "at", "who", "what", "why"])
         return
-    rows = sorted([*_decisions(connection, names), *_asked_to_erase(connection)], key=lambda row: row["time"])
+    rows = sorted([*_decisions(connection, names), *_erasure_rows(connection)], key=lambda row: row["time"])
     connection.session.show_all(
         rows, ["when", "at", "who", "why", "answer", "because", "records", "released", "proven"]
     )
@@ -109,16 +121,16 @@ def log(connection: Connection, cards: tuple[Path, ...], language: str | None) -
 def _known_readers(connection: Connection, cards: tuple[Path, ...]) -> Mapping[bytes, str]:
     from p2pledger.audit.readers import readers_in
 
-    return readers_in(_opened(connection, cards))
+    return readers_in(_read_checked_cards(connection, cards))
 
 
 def _decisions(connection: Connection, names: Mapping[bytes, str]) -> Iterator[dict[str, Any]]:
-    """The lines of the log at each custodian; what else its owner must know is said."""
+    """Yield the log lines at each custodian, and print any warnings and alerts for the owner."""
     from p2pledger.audit import words
     from p2pledger.client.releases import NOT_YET
 
     members = connection.members()
-    for one, (found, roles, guarding, alerts) in _everywhere(connection, _log_and_warnings, "patient"):
+    for one, (found, roles, guarding, alerts) in _at_each_organisation(connection, _log_and_warnings, "patient"):
         at = _name(connection, one)
         shown = [(line, found.released.told(line), True) for line in found.lines]
         for line, released, proven in shown + [(line, NOT_YET, False) for line in found.newer]:
@@ -133,12 +145,12 @@ def _decisions(connection: Connection, names: Mapping[bytes, str]) -> Iterator[d
             say(f"{at}: {words.alert(alert, members)}")
 
 
-def _told_visits(
+def _translated_accesses(
     connection: Connection, explainer: "Explainer", names: Mapping[bytes, str]
 ) -> Iterator[dict[str, Any]]:
-    """As `_decisions`, in plain sentences."""
+    """Like `_decisions`, but in plain sentences of the chosen language."""
     language = explainer.language
-    for one, (found, roles, guarding, alerts) in _everywhere(connection, _log_and_warnings, "patient"):
+    for one, (found, roles, guarding, alerts) in _at_each_organisation(connection, _log_and_warnings, "patient"):
         at = _name(connection, one)
         readers = {**{reader: explainer.roles(listed) for reader, listed in roles.items()}, **names}
         for place, line in enumerate((*found.lines, *found.newer)):
@@ -157,7 +169,7 @@ def _told_visits(
 
 
 async def _log_and_warnings(ledger: "LedgerClient", one: "Known") -> Any:
-    """(log, roles of its readers, guardians, integrity alerts)."""
+    """Fetch the log, the roles of its readers, the guardian status and the integrity alerts."""
     from p2pledger.audit.readers import roles_of
     from p2pledger.records.integrity import alerts_about
 
@@ -166,22 +178,22 @@ async def _log_and_warnings(ledger: "LedgerClient", one: "Known") -> Any:
     return log, await roles_of(ledger, (*log.lines, *log.newer)), *about
 
 
-def _told_deletions(connection: Connection, explainer: "Explainer") -> Iterator[dict[str, Any]]:
-    """As `_asked_to_erase`, in plain sentences. The list of them has no proof."""
-    for one, erasures in _everywhere(connection, _erasures, "patient"):
+def _translated_erasures(connection: Connection, explainer: "Explainer") -> Iterator[dict[str, Any]]:
+    """Like `_erasure_rows`, but in plain sentences of the chosen language. This list has no proof."""
+    for one, erasures in _at_each_organisation(connection, _erasures, "patient"):
         for erasure in erasures:
             says, time_ms = explainer.deletion(erasure), erasure.requested_ms
             when = {"time": time_ms, "when": moment(time_ms), "at": _name(connection, one)}
             yield {**when, "who": says["who"], "what": f"{says['what']} {says['now']}"}
 
 
-def _asked_to_erase(connection: Connection) -> Iterator[dict[str, Any]]:
-    """The owner's requests for erasure, as lines of the same table."""
+def _erasure_rows(connection: Connection) -> Iterator[dict[str, Any]]:
+    """Yield the owner's erasure requests as rows of the log table."""
     from p2pledger.audit import words
     from p2pledger.cli.common.clock import now_ms
 
     members = connection.members()
-    for one, erasures in _everywhere(connection, _erasures, "patient"):
+    for one, erasures in _at_each_organisation(connection, _erasures, "patient"):
         for erasure in erasures:
             says, time_ms = words.erasure(erasure, members, now_ms()), erasure.requested_ms
             when = {"time": time_ms, "when": moment(time_ms), "at": _name(connection, one)}
@@ -195,11 +207,18 @@ async def _erasures(ledger: "LedgerClient", one: "Known") -> "list[Erasure]":
 
 @click.command("revoke")
 @click.argument("number", type=click.IntRange(min=1))
-@click.option("--yes", is_flag=True, help="Do not ask.")
-@language_option("The question in this language.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@language_option("Ask for confirmation in this language.")
 @with_connection
 def revoke(connection: Connection, number: int, yes: bool, language: str | None) -> None:
-    """Revoke the consent that 'wallet consents' shows under NUMBER. From its block on nobody can use it."""
+    """Revoke the consent that 'wallet consents' lists under NUMBER.
+
+    Nobody can use the consent once the revocation is committed.
+
+    \b
+    Example:
+      p2pledger wallet revoke 2 --wallet alice.wallet
+    """
     from p2pledger.audit import words
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.cli.governance.tx import show_receipt
@@ -212,15 +231,15 @@ def revoke(connection: Connection, number: int, yes: bool, language: str | None)
     says = words.consent(consent, None, connection.members(), now_ms())
     identifier = consent.terms.consent_id
     if consent.revoked is not None:
-        raise InvalidInput(f"consent {identifier.hex()} cannot be taken back: it is {says['now']}")
+        raise InvalidInput(f"consent {identifier.hex()} cannot be revoked: it is {says['now']}")
     at, explainer = _name(connection, one), explainer_for(connection, language)
     if explainer is None:
         say(for_people(f"consent {identifier.hex()} at {at}: {says['who']}, {says['what']}, {says['until']}"))
     else:
         say(f"{at}: {'; '.join(explainer.permission(consent, None).values())}")
-    question = "Take it back?" if explainer is None else explainer.language.say("wallet.sure")
+    question = "Revoke this consent?" if explainer is None else explainer.language.say("wallet.sure")
     if not yes and not click.confirm(question, err=True):
-        raise InvalidInput("nothing was taken back")
+        raise InvalidInput("cancelled; nothing was revoked")
 
     async def work(ledger: "LedgerClient") -> Any:
         return await ledger.submit(revoke_consent(identifier))
@@ -236,38 +255,47 @@ async def _guarding(ledger: "LedgerClient", one: "Known") -> "Guarding | None":
 
 
 def _warnings(found: "Guarding | None") -> list[str]:
-    """What an owner must know at once: it may be a thief's doing, and there is a time to object (F-24, F-25)."""
+    """Return warnings about recoveries, guardian changes and freezes, which the owner may need to contest in time."""
     from p2pledger.cli.common.clock import now_ms
 
     if found is None:
         return []
     held, recovery, told = found.guardianship, found.recovery, []
     if recovery is not None and recovery.progress == "pending":
-        end = "no veto ends it" if recovery.is_beyond_veto else "not you? p2pledger wallet recovery veto"
-        told.append(f"A RECOVERY WAITS: other keys take the place of yours from {moment(recovery.due_ms)} on; {end}")
+        end = (
+            "it cannot be vetoed"
+            if recovery.is_beyond_veto
+            else "if this was not you, run: p2pledger wallet recovery veto"
+        )
+        told.append(f"RECOVERY PENDING: other keys will replace yours from {moment(recovery.due_ms)} on; {end}")
     if held.proposed is not None and now_ms() < held.proposed.from_ms:
-        told.append(f"OTHER GUARDIANS from {moment(held.proposed.from_ms)} on; not by you? have your guardians freeze")
+        told.append(
+            f"NEW GUARDIANS take over from {moment(held.proposed.from_ms)} on. If you did not appoint them, ask your "
+            "current guardians to freeze your key"
+        )
     if held.frozen_at(now_ms()):
-        told.append(f"FROZEN by your guardians until {moment(held.frozen_ms)}: no new consents, no other key")
+        told.append(
+            f"FROZEN by your guardians until {moment(held.frozen_ms)}: you cannot grant consents or change your key"
+        )
     return told
 
 
 def _numbered(connection: Connection) -> "list[tuple[Known, Consent]]":
-    """The owner's consents at all custodians, the oldest first: a new one never changes an older one's number."""
+    """Return the owner's consents at all custodians, oldest first, so that a new one never renumbers the others."""
 
     async def all_of(ledger: "LedgerClient", one: "Known") -> "list[Consent]":
         return await ledger.consents(one.persona.did)
 
-    found = [(one, consent) for one, held in _everywhere(connection, all_of, "patient") for consent in held]
+    found = [(one, consent) for one, held in _at_each_organisation(connection, all_of, "patient") for consent in held]
     return sorted(found, key=lambda pair: (pair[1].granted, pair[1].terms.consent_id))
 
 
-def _everywhere(
+def _at_each_organisation(
     connection: Connection, work: "Callable[[LedgerClient, Known], Awaitable[T]]", kind: str | None = None
 ) -> "list[tuple[Known, T]]":
-    """What `work` makes of each organisation where the chain knows the owner, as `kind` where one is named.
+    """Run `work` at each organisation where the owner is registered (as `kind`, if given), and return the results.
 
-    Raises Rejected(E_NOT_FOUND) where it is known nowhere.
+    Raise Rejected(E_NOT_FOUND) if there is no such organisation.
     """
     from p2pledger.wallet.identities import known
 
@@ -285,20 +313,20 @@ def _everywhere(
     answers = connection.ask_as_many(each)
     if not answers:
         names = connection.at or "any organisation"
-        what = "nobody" if kind is None else f"no {kind}"
+        what = "not registered" if kind is None else f"not a {kind}"
         raise Rejected(Code.E_NOT_FOUND, f"the wallet's owner is {what} at {names}; see 'identity register'")
     return answers
 
 
-def _opened(connection: Connection, paths: tuple[Path, ...]) -> "list[ConsentCard]":
-    """The cards in files, each checked against its consent on the chain; raises InvalidInput."""
+def _read_checked_cards(connection: Connection, paths: tuple[Path, ...]) -> "list[ConsentCard]":
+    """Read consent cards, and check each against its consent on the chain. Raise InvalidInput on a mismatch."""
     from p2pledger.cli.consents.consent import read_card
 
     cards = [read_card(path) for path in paths]
     consents = {found.terms.consent_id: found for _, found in _numbered(connection)} if cards else {}
     for card in cards:
         if card.consent_id not in consents:
-            raise InvalidInput(f"the card names no consent of this patient: {card.consent_id.hex()}")
+            raise InvalidInput(f"the card is for consent {card.consent_id.hex()}, which is not one of this patient's")
         _checked(card, consents[card.consent_id])
     return cards
 

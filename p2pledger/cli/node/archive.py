@@ -1,4 +1,4 @@
-"""`p2pledger node archive`: old blocks that nodes have let go, in files that anybody can check."""
+"""`p2pledger node archive`: list, verify and import the files to which nodes move old blocks."""
 
 import os
 from pathlib import Path
@@ -14,13 +14,13 @@ _FILES = click.argument("files", type=FILE, nargs=-1, required=True)
 
 @click.group(cls=CommandGroup)
 def archive() -> None:
-    """Check archives of old blocks, read them, and take them back."""
+    """List, verify, read and import archives of old blocks."""
 
 
 @archive.command("list")
 @with_session
 def list_(session: CommandContext) -> None:
-    """Show the archives of this home."""
+    """List this home's archives."""
     from p2pledger.storage.archives import archives_in
 
     folder = session.load_home().archives
@@ -33,9 +33,10 @@ def list_(session: CommandContext) -> None:
 @_FILES
 @with_session
 def verify(session: CommandContext, files: tuple[Path, ...]) -> None:
-    """Prove all blocks in FILES, from the genesis that they bring. Needs no home; status 5: a file is false.
+    """Verify every block in FILES against the genesis that each file contains.
 
-    Compare the chain id with the consortium's.
+    This needs no home, so compare the printed chain id with your consortium's. Exits with status 5 if a file is
+    invalid.
     """
     from p2pledger.client.time_display import moment
     from p2pledger.node.maintenance.archives import verify_archive
@@ -62,7 +63,7 @@ def verify(session: CommandContext, files: tuple[Path, ...]) -> None:
 @click.argument("height", type=click.IntRange(min=1))
 @with_session
 def show(session: CommandContext, file: Path, height: int) -> None:
-    """Prove the block at HEIGHT from FILE, and show its receipts with their events."""
+    """Verify the block at HEIGHT in FILE, and show its receipts and events."""
     from p2pledger.cli.governance.tx import receipt_row
     from p2pledger.node.maintenance.archives import block_in
     from p2pledger.primitives.ids import Height
@@ -76,13 +77,14 @@ def show(session: CommandContext, file: Path, height: int) -> None:
 @_FILES
 @with_session
 def import_(session: CommandContext, files: tuple[Path, ...]) -> None:
-    """Put the blocks in FILES back into this stopped node, down from the first that it has.
+    """Put the archived blocks in FILES back into this node's ledger.
 
-    Set 'retention' first, or they go again.
+    Stop the node first. The blocks must reach up to the oldest one that the node still has. Change the [retention]
+    settings beforehand, or the node will archive them again.
     """
     from p2pledger.node.home.home import Home
     from p2pledger.node.maintenance.archives import take_back
 
     home = Home.load(session.home, os.environ)
     session.show({"first": take_back(home, files)})
-    say("this and all later blocks are whole here now")
+    say("this node now has every block from that height on")

@@ -8,19 +8,24 @@ from p2pledger.cli.common.output import CommandContext, say, with_session
 
 
 @click.command()
-@click.option("--to", "folder", required=True, type=click.Path(path_type=Path), help="A new folder for the copy.")
+@click.option("--to", "folder", required=True, type=click.Path(path_type=Path), help="A new folder for the backup.")
 @click.option(
     "--mib-per-s",
     type=click.IntRange(1),
     default=50,
     show_default=True,
-    help="Copy no faster than this.",
+    help="Maximum copy speed, in MiB per second.",
 )
 @with_session
 def backup(session: CommandContext, folder: Path, mib_per_s: int) -> None:
-    """Copy this home with its stores while the node runs, and prove that a node can go on from the copy.
+    """Back up this home and its stores while the node runs, and verify the copy.
 
-    It holds the home's keys: keep it as you keep those. The vault has sets of its own ('vault backup create').
+    The backup contains the home's keys, so protect it as you protect them. It does not contain the vault; use 'vault
+    backup create' for that.
+
+    \b
+    Example:
+      p2pledger node backup --to /backup/node-2027-01-31
     """
     import os
 
@@ -33,4 +38,7 @@ def backup(session: CommandContext, folder: Path, mib_per_s: int) -> None:
     proven = made.proven
     shown = {"folder": made.folder, "bytes": made.bytes, "height": proven.height, "keys of the state": proven.keys}
     session.show({**shown, "seconds": round(made.seconds, 1)})
-    say("proven. It has neither shares of the joint key nor the vault, and votes only as docs/running.md says")
+    say(
+        "backup verified. It contains neither the threshold key shares nor the vault. Before you start a node from "
+        "it, read the manual on restoring a backup, so that the node does not sign conflicting votes"
+    )

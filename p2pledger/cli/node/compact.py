@@ -1,4 +1,4 @@
-"""`p2pledger node compact`: give freed pages back, so that what was pruned or erased is in no file any more."""
+"""`p2pledger node compact`: rewrite the stores without their free pages, which may hold pruned or erased data."""
 
 import os
 from collections.abc import Sequence
@@ -15,20 +15,26 @@ if TYPE_CHECKING:
     from p2pledger.network.settings_api import CompactReply
     from p2pledger.node.home.home import Home
 
-_BACK_S = 1.0
-"""Between two looks whether the node is back."""
+_POLL_S = 1.0
+"""How often to check whether the node is ready again."""
 
 
 @click.command()
-@click.option("--anyway", is_flag=True, help="Also if the chain stands until this node is back.")
+@click.option("--anyway", is_flag=True, help="Compact even if the chain will stall until this node is back.")
 @with_session
 def compact(session: CommandContext, anyway: bool) -> None:
-    """Free disk space: copy both stores without deleted data, and remove the old files.
+    """Free disk space by rewriting the node's stores without deleted data.
 
-    A running node leaves for it and comes back; go on with the next member when this command ends. The copy of the
-    larger store needs room, which is checked before.
+    This works on a running node as well as a stopped one. A running node stops voting while it compacts and then
+    rejoins, so compact one member at a time and wait for the command to finish. The command first checks that there is
+    room for a copy of the larger store.
 
-    A store keeps deleted data until it overwrites it. The disk itself may still hold the old bytes.
+    Until it is compacted, a store keeps deleted data in its free pages. Afterwards, the disk itself may still hold the
+    old bytes.
+
+    \b
+    Example:
+      p2pledger node compact
     """
     from p2pledger.node.home.home import Home
     from p2pledger.storage.home_lock import holder_of
@@ -43,7 +49,7 @@ def compact(session: CommandContext, anyway: bool) -> None:
 
 
 def compacted_stores(session: CommandContext) -> Sequence[dict[str, object]]:
-    """Compact both stores of the home; a row for each. Raises ConfigError while its node runs, StoreError."""
+    """Compact both stores of a stopped node, and return a row for each. Raise ConfigError if the node is running."""
     from p2pledger.node.home.home import Home
     from p2pledger.node.maintenance.compaction import compact_stores
     from p2pledger.storage.home_lock import exclusive_lock
@@ -54,7 +60,7 @@ def compacted_stores(session: CommandContext) -> Sequence[dict[str, object]]:
 
 
 def _compacted_by_node(session: CommandContext, home: "Home", anyway: bool) -> Sequence[dict[str, object]]:
-    """Have the running node do it, and wait until it is back."""
+    """Ask the running node to compact its stores, and wait until it is ready again."""
     from p2pledger.network.settings_api import Compact, CompactReply
     from p2pledger.node.maintenance.compaction import require_room_to_compact
 
@@ -68,7 +74,7 @@ def _compacted_by_node(session: CommandContext, home: "Home", anyway: bool) -> S
     reply = connection.ask(home.keys.node, work)
     if reply.failure:
         raise ConfigError(reply.failure)
-    say("the node compacts its stores")
+    say("the node is compacting its stores")
     _await_return(connection, home)
     return [
         {"store": file.parent.name, "before": size, "after": file.stat().st_size}
@@ -83,7 +89,7 @@ def _await_return(connection: Connection, home: "Home") -> None:
         return (await ledger.status()).is_ready
 
     while True:
-        time.sleep(_BACK_S)
+        time.sleep(_POLL_S)
         try:
             if connection.ask(home.keys.node, work):
                 return

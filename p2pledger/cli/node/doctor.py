@@ -1,4 +1,4 @@
-"""`p2pledger doctor`."""
+"""`p2pledger doctor`: diagnose the consortium and suggest remedies."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -23,13 +23,13 @@ CERTIFICATES = click.option(
     "certificates",
     multiple=True,
     metavar="FILE|URL",
-    help="Also say when this certificate ends: a PEM file, or https://HOST; repeat.",
+    help="Also check when this TLS certificate expires: a PEM file, or https://HOST. Can be repeated.",
 )
 
 
 @dataclass(frozen=True, slots=True)
 class _Certificates:
-    """How those are that were named."""
+    """The results of checking the certificates in --certificate."""
 
     rows: list[dict[str, Any]] = field(default_factory=list)
     findings: "list[Ailment]" = field(default_factory=list)
@@ -40,15 +40,19 @@ class _Certificates:
 @CERTIFICATES
 @with_connection
 def doctor(connection: Connection, certificates: tuple[str, ...]) -> None:
-    """Say why the chain does not move, or what will stop it soon, and what to do.
+    """Find out why the chain has stalled or may soon stall, and what to do.
 
-    Asks this home's node and those in --node, and through them all others. Status 0: all is well. 1: something is
-    wrong. 3: no node answers.
+    The command queries this home's node, the nodes in --node, and all other nodes that they know. It exits with status
+    0 if all is well, 1 if something is wrong, and 3 if no node answers.
+
+    \b
+    Example:
+      p2pledger doctor --home /var/lib/p2pledger
     """
-    status, checked = [0], _checked(connection, certificates)
+    status, checked = [0], _check_certificates(connection, certificates)
 
     async def show(found: "Diagnosis", ledger: "LedgerClient | None") -> None:
-        decisions = [] if ledger is None or not found.answers else await _decisions(connection, ledger)
+        decisions = [] if ledger is None or not found.answers else await _visible_proposals(connection, ledger)
         _show(connection, found, decisions, checked)
         if found.findings or checked.findings:
             status[0] = FAILURE if found.answers else UNREACHABLE
@@ -58,8 +62,8 @@ def doctor(connection: Connection, certificates: tuple[str, ...]) -> None:
         raise click.exceptions.Exit(status[0])
 
 
-async def _decisions(connection: Connection, ledger: "LedgerClient") -> list[dict[str, Any]]:
-    """What the members are to decide and whose vote or node it waits for; nothing for who may not know."""
+async def _visible_proposals(connection: Connection, ledger: "LedgerClient") -> list[dict[str, Any]]:
+    """Return rows for the open proposals, or none if they cannot be fetched."""
     import trio
 
     from p2pledger.cli.common.clock import now_ms
@@ -69,12 +73,13 @@ async def _decisions(connection: Connection, ledger: "LedgerClient") -> list[dic
     with trio.move_on_after(_DECISIONS_S_MAX):
         try:
             return open_proposals(await membership(ledger), now_ms())
-        except P2PLedgerError:  # a chain with rules 1, a stranger who asks, or nodes that cannot prove anything now
+        # The chain has protocol version 1, we are not a member, or the nodes cannot prove anything now.
+        except P2PLedgerError:
             pass
     return []
 
 
-def _checked(connection: Connection, places: Sequence[str]) -> _Certificates:
+def _check_certificates(connection: Connection, places: Sequence[str]) -> _Certificates:
     checked = _Certificates()
     if not places:
         return checked
@@ -88,18 +93,18 @@ def _checked(connection: Connection, places: Sequence[str]) -> _Certificates:
         ends = None if one.until_ms is None else day(one.until_ms)
         checked.rows.append({"certificate": one.place, "ends": ends, "days_left": one.days_left(now)})
     member = connection.home().card.name if connection.genesis_file is None else None
-    for is_fault, trouble in troubles_of(found, member, now):
-        (checked.findings if is_fault else checked.remarks).append(trouble)
+    for is_fault, finding in troubles_of(found, member, now):
+        (checked.findings if is_fault else checked.remarks).append(finding)
     return checked
 
 
 def examine(connection: Connection, certificates: Sequence[str] = ()) -> dict[str, Any]:
-    """What the command prints as JSON, for the operator's console."""
+    """Return the report that `doctor` prints as JSON, for the operator's console."""
     report: dict[str, Any] = {}
-    checked = _checked(connection, certificates)
+    checked = _check_certificates(connection, certificates)
 
     async def keep(found: "Diagnosis", ledger: "LedgerClient | None") -> None:
-        decisions = [] if ledger is None or not found.answers else await _decisions(connection, ledger)
+        decisions = [] if ledger is None or not found.answers else await _visible_proposals(connection, ledger)
         report.update(_report(found, decisions, checked))
 
     diagnose(connection, keep)
@@ -124,7 +129,7 @@ def _show(connection: Connection, found: "Diagnosis", decisions: list[dict[str, 
         session.show(_report(found, decisions, checked))
     else:
         is_last = found.moves and not found.spare and found.sees_members
-        session.show({"chain": chain + ("; if one more member stops, it stops" if is_last else "")})
+        session.show({"chain": chain + ("; if one more member stops, the chain stalls" if is_last else "")})
         click.echo()
         session.show_all(members, _COLUMNS)
         if checked.rows:
@@ -141,7 +146,10 @@ def _show(connection: Connection, found: "Diagnosis", decisions: list[dict[str, 
             session.show({"proposal": f"{number}: {row['change']}", "waits for": row["waits for"], "to do": to_do})
     unasked = sum(row["answers"] is None for row in members)
     if unasked:
-        say(f"{unasked} of {len(members)} members were not asked themselves: name their nodes with --node")
+        say(
+            f"{unasked} of {len(members)} members were not queried directly. To include them, add their nodes with "
+            "--node"
+        )
 
 
 def _show_one(connection: Connection, what: str, one: "Ailment") -> None:

@@ -1,4 +1,4 @@
-"""`p2pledger keys`: what lies in keys/, and its backup on paper."""
+"""`p2pledger keys`: show and rotate a home's keys, and back them up on paper."""
 
 from typing import TYPE_CHECKING
 
@@ -21,19 +21,24 @@ PURPOSES = {
     "box": "opens what others seal to this member",
 }
 FOUNDING = "founding-account"
-"""The account key of the card. The home needs it also after 'keys rotate', which gives "account" to another one."""
+"""The account key on the member card. The home still needs it after 'keys rotate' has replaced "account"."""
 _NAME = click.argument("name", type=click.Choice([*PURPOSES, FOUNDING]))
 
 
 @click.group(cls=CommandGroup)
 def keys() -> None:
-    """Show, back up, restore and check the keys of a home."""
+    """Show, back up, restore and rotate a node's keys."""
 
 
 @keys.command("show")
 @with_session
 def show(session: CommandContext) -> None:
-    """Show the public halves of this home's keys."""
+    """Show this home's public keys.
+
+    \b
+    Example:
+      p2pledger keys show
+    """
     from p2pledger.node.home.home import load_node_keys, load_organisation_keys, load_seed
     from p2pledger.primitives.crypto import SigningKey
 
@@ -48,7 +53,9 @@ def show(session: CommandContext) -> None:
     }
     rows = [{"key": name, "public": public[name], "use": PURPOSES[name]} for name in public]
     if account != own.account.public:
-        rows.append({"key": FOUNDING, "public": own.account.public, "use": "stands in the genesis; signs nothing now"})
+        rows.append(
+            {"key": FOUNDING, "public": own.account.public, "use": "is_current in the genesis; signs nothing now"}
+        )
     session.show_all(rows, ["key", "public", "use"])
 
 
@@ -56,9 +63,14 @@ def show(session: CommandContext) -> None:
 @_NAME
 @with_session
 def phrase(session: CommandContext, name: str) -> None:
-    """Show the 24 words that restore the key NAME. Write them on paper; never photograph or mail them.
+    """Show the 24 words from which a key can be restored.
 
-    After 'keys rotate' the home needs the words of 'account' and of 'founding-account'.
+    Write them on paper; never photograph or e-mail them. After 'keys rotate', you need the words of both 'account' and
+    'founding-account'.
+
+    \b
+    Example:
+      p2pledger keys phrase consensus
     """
     from p2pledger.node.home.home import load_seed
     from p2pledger.wallet.phrase import phrase_of
@@ -72,9 +84,9 @@ def phrase(session: CommandContext, name: str) -> None:
 @_NAME
 @with_connection
 def restore(connection: Connection, name: str) -> None:
-    """Restore the missing key NAME from its 24 words.
+    """Restore a missing key from its 24 words.
 
-    After 'keys rotate', restore 'account' last: a node must confirm that it is the present key.
+    If you have used 'keys rotate', restore 'account' last, because a node must confirm that it is the current key.
     """
     from p2pledger.node.genesis.ceremony import card_from_json
     from p2pledger.node.home.home import read_text
@@ -98,19 +110,21 @@ def restore(connection: Connection, name: str) -> None:
     public = BoxKey(seed).public if name == "box" else SigningKey(seed).public
     path = layout.key("account" if name == FOUNDING else name)
     if public != expected:
-        if name != "account" or not path.exists() or not _is_present(connection, card, SigningKey(seed)):
-            raise InvalidInput(f"these words are of key {public.hex()}; the card's {name} key is {expected.hex()}")
+        if name != "account" or not path.exists() or not _is_current_account(connection, card, SigningKey(seed)):
+            raise InvalidInput(
+                f"these words belong to key {public.hex()}, but the {name} key on the member card is {expected.hex()}"
+            )
         path = layout.account_now
     create_private(path, seed.hex().encode() + b"\n")
     session.show({"key": name, "public": public, "file": path})
     say("next: p2pledger keys check")
 
 
-def _is_present(connection: Connection, card: "Card", account: "SigningKey") -> bool:
-    """Whether the chain has this account key for the member; raises Unavailable where no node says so."""
+def _is_current_account(connection: Connection, card: "Card", account: "SigningKey") -> bool:
+    """Return whether this is the member's current account key on the chain. Raise Unavailable if no node can tell."""
     from p2pledger.cli.governance.tx import account_of
 
-    say("these are not the words of the card's key; asking the chain for the key that replaced it")
+    say("these words do not belong to the key on the member card; checking on the chain whether their key replaced it")
 
     async def work(ledger: "LedgerClient") -> bool:
         return (await ledger.standing()).role == "organisation" and await account_of(ledger, card) == account.public
@@ -121,7 +135,10 @@ def _is_present(connection: Connection, card: "Card", account: "SigningKey") -> 
 @keys.command("to-token")
 @with_session
 def to_token(session: CommandContext) -> None:
-    """Put a stopped node's consensus key into the PKCS#11 token that the settings name, and erase its file."""
+    """Move the consensus key into the PKCS#11 token named in config.toml, and erase its file.
+
+    Stop the node first.
+    """
     import os
 
     from p2pledger.node.config import load_config
@@ -133,7 +150,9 @@ def to_token(session: CommandContext) -> None:
     layout = session.layout()
     signer = load_config(layout.config, os.environ).signer
     if not signer.module:
-        raise InvalidInput("set signer.module and signer.token first: they say where the key goes")
+        raise InvalidInput(
+            "set signer.module and signer.token in config.toml first: they select the token that receives the key"
+        )
     with exclusive_lock(layout.lock):
         move_key(layout, signer, SigningKey(load_seed(layout.key("consensus"))))
     session.show({"token": signer.token, "key": signer.label})
@@ -142,7 +161,7 @@ def to_token(session: CommandContext) -> None:
 @keys.command("next")
 @with_session
 def make_next(session: CommandContext) -> None:
-    """Make the organisation's next account key, for 'keys rotate' or 'member rekey'."""
+    """Create the organisation's next account key, for 'keys rotate' or 'member rekey'."""
     import secrets
 
     from p2pledger.node.home.home import load_organisation_keys, load_seed
@@ -155,16 +174,19 @@ def make_next(session: CommandContext) -> None:
         create_private(layout.account_next, secrets.token_bytes(32).hex().encode() + b"\n")
     account = SigningKey(load_seed(layout.account_next)).public
     session.show({"account": account, "box": box, "file": layout.account_next})
-    say("next: 'keys rotate'. If the present key was stolen, another member runs 'member rekey' with these two")
+    say(
+        "next: run 'keys rotate'. If the current key was stolen, ask another member to run 'member rekey' with these "
+        "two keys instead"
+    )
 
 
 @keys.command("rotate")
 @with_connection
 def rotate(connection: Connection) -> None:
-    """Replace the organisation's account key with that of 'keys next'.
+    """Replace the organisation's account key with the one from 'keys next'.
 
-    After an interruption do it again; where the chain has the next key already, the home follows. The card's key stays
-    in the home: the genesis names it.
+    If the command is interrupted, run it again; it notices when the chain already has the new key. The original key
+    stays in the home, because the genesis refers to it.
     """
     from p2pledger.health.identity.membership import OrganisationKeyRotate
     from p2pledger.node.home.home import load_seed
@@ -174,18 +196,18 @@ def rotate(connection: Connection) -> None:
 
     layout = connection.home().layout
     if not layout.account_next.exists():
-        raise InvalidInput("there is no next key. Make one with 'keys next', and back it up")
+        raise InvalidInput("there is no next key. Create one with 'keys next', and back it up")
     coming = SigningKey(load_seed(layout.account_next))
     organisation = connection.organisation()
     operation = OrganisationKeyRotate(AccountKey(coming.public), organisation.custodian.box.public)
 
-    async def stands(ledger: "LedgerClient") -> bool:
+    async def is_current(ledger: "LedgerClient") -> bool:
         return (await ledger.standing()).role == "organisation"
 
     async def work(ledger: "LedgerClient") -> int:
         return (await ledger.submit(operation, cosigners=[coming])).executed.receipt.height
 
-    height = None if connection.ask(coming, stands) else connection.ask(organisation.account, work)
+    height = None if connection.ask(coming, is_current) else connection.ask(organisation.account, work)
     layout.account_next.replace(layout.account_now)
     sync_folder(layout.office)
     connection.session.show({"account": coming.public, "height": height, "file": layout.account_now})
@@ -195,7 +217,12 @@ def rotate(connection: Connection) -> None:
 @keys.command("check")
 @with_session
 def check(session: CommandContext) -> None:
-    """Make every check that `start` makes: keys, certificate, genesis, settings, disk and stores."""
+    """Run the checks that 'start' runs: keys, certificate, genesis, settings, disk and stores.
+
+    \b
+    Example:
+      p2pledger keys check
+    """
     from p2pledger.node.home.stores import check_stores
 
     home = session.load_home()

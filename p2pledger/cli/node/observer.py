@@ -1,4 +1,4 @@
-"""`p2pledger node init-observer`: the home of a node that follows the chain without a vote."""
+"""`p2pledger node init-observer`: create the home of a node that follows the chain without voting."""
 
 import json
 import re
@@ -20,20 +20,21 @@ if TYPE_CHECKING:
 
 @click.command("init-observer")
 @click.argument("genesis", metavar="GENESIS", type=FILE)
-@click.option("--name", required=True, help="What its members are to call it, at most 80 characters.")
+@click.option("--name", required=True, help="The name under which members list the observer, at most 80 characters.")
 @click.option(
     "--source",
     "sources",
     multiple=True,
     required=True,
     metavar="MEMBER=HOST:PORT",
-    help="A member that lets it in, by name or id, and where it serves observers; repeat.",
+    help="A member (name or id) that admits the observer, and its address for observers. Can be repeated.",
 )
 @with_session
 def create_observer(session: CommandContext, genesis: Path, name: str, sources: tuple[str, ...]) -> None:
-    """Make a home for an observer of the chain that GENESIS founds, and print the line that lets it in.
+    """Create the home of an observer, a node that follows the chain in GENESIS without voting.
 
-    Name several members, of whom one at least is honest: then nobody can hide the chain from it.
+    The command prints a line that each source member must add to its config.toml. Give several sources: as long as one
+    is honest, nobody can hide blocks from the observer. 'start', 'status' and 'doctor' work as they do for members.
     """
     from p2pledger.chain.genesis import parse_genesis
     from p2pledger.node.genesis.ceremony import init_observer
@@ -45,12 +46,12 @@ def create_observer(session: CommandContext, genesis: Path, name: str, sources: 
     write_new(session.layout().config, "\n".join(["[observers.sources]", *lines, ""]).encode())
     session.load_home()
     click.echo(f"{json.dumps(name, ensure_ascii=False)} = {json.dumps(card.node.hex())}")
-    say("next: these members write the line above under [observers.admitted] in their config.toml and run 'p2pledger")
-    say("reload'. Then run 'p2pledger start' here")
+    say("next: each source member adds the line above under [observers.admitted] in its config.toml, and runs")
+    say("'p2pledger node reload'. Then run 'p2pledger start' here")
 
 
 def _setting(source: str, members: "Sequence[NamedMember]") -> str:
-    """MEMBER=HOST:PORT as a line of the settings; raises InvalidInput, before anything is made."""
+    """Convert MEMBER=HOST:PORT to a line of config.toml. Raise InvalidInput if it is malformed."""
     from p2pledger.chain.member_names import member_named
     from p2pledger.node.config import Address
 

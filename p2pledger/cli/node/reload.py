@@ -1,4 +1,4 @@
-"""`p2pledger node reload`."""
+"""`p2pledger node reload`: apply changed settings to a running node."""
 
 from typing import TYPE_CHECKING
 
@@ -17,11 +17,18 @@ if TYPE_CHECKING:
 @click.option(
     "--log-level",
     type=click.Choice(["debug", "info", "warning", "error"]),
-    help="In place of the one in config.toml, until the next reload or start.",
+    help="Override the log level in config.toml until the next reload or restart.",
 )
 @with_connection
 def reload(connection: Connection, log_level: str | None) -> None:
-    """Have this home's running node take over config.toml. SIGHUP does the same."""
+    """Make the running node reload its config.toml.
+
+    Sending it SIGHUP does the same. The command lists the changed settings, and those that need a restart.
+
+    \b
+    Example:
+      p2pledger node reload --log-level debug
+    """
     from p2pledger.network.settings_api import Reload, ReloadReply
 
     async def work(ledger: "LedgerClient") -> "ReloadReply":
@@ -32,4 +39,6 @@ def reload(connection: Connection, log_level: str | None) -> None:
         raise ConfigError(f"nothing has changed: {done.failure}")
     connection.session.show({"changed": done.changed, "need_restart": done.pending})
     if done.pending:
-        say("restart the node for these, for vault.* the vault's service")
+        say(
+            "restart the node to apply the settings under need_restart. For vault.* settings, restart the vault service"
+        )

@@ -1,4 +1,4 @@
-"""`p2pledger node resync`: what to do with a node that halted itself, or whose state store is damaged (P22)."""
+"""`p2pledger node resync`: rebuild the state of a node that has halted or whose state store is damaged (P22)."""
 
 import os
 import sys
@@ -19,13 +19,16 @@ WORD = "resync"
 
 
 @click.command()
-@click.option("--yes", is_flag=True, help="Do not ask.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @with_session
 def resync(session: CommandContext, yes: bool) -> None:
-    """Execute a stopped node's ledger again. If the result agrees with the chain, the node may run again.
+    """Rebuild the node's state by executing its blocks again.
 
-    Blocks, votes and the sign floor stay as they are; the state store is replaced. Status 1: this program computes
-    another state than the chain has, and the node stays halted.
+    Use this if the node has halted itself or its state store is damaged. Stop the node first. If the result agrees with
+    the chain, it replaces the state store and the node may run again. Blocks, votes and the sign floor (the double-sign
+    protection) are not touched.
+
+    Exits with status 1 if this program computes a different state from the chain's. The node then stays halted.
     """
     from p2pledger.engine.executor import RootMismatch
     from p2pledger.node.home.home import Home
@@ -56,43 +59,43 @@ def resync(session: CommandContext, yes: bool) -> None:
 
 
 def _explain(node: "StoppedNode") -> None:
-    """What is known before anything is changed."""
+    """Describe the node's condition and what the command will do, before anything changes."""
     halt = "this node has not halted itself" if node.halt is None else f"this node halted itself: {node.halt.reason}"
     say(halt)
     damage = node.damage()
     say(f"its state store is {'sound' if damage is None else f'damaged: {damage}'}")
     say(
-        f"{counted(node.tip, 'block')} will be checked and executed with this version, from the genesis or, "
-        "after a pruning, from this node's last checkpoint; if every root agrees with the chain, the result replaces "
-        "the state store. Blocks, votes and the sign floor are not touched."
+        f"{counted(node.tip, 'block')} will be checked and executed with this version, starting from the genesis or, "
+        "if blocks were pruned, from this node's last checkpoint. If every root agrees with the chain, the result "
+        "replaces the state store. Blocks, votes and the sign floor are not touched."
     )
 
 
 def _confirm(yes: bool) -> None:
-    """Raises UsageError where nobody can be asked, Abort for another answer."""
+    """Ask for confirmation. Raise UsageError if there is no terminal, and Abort if the user declines."""
     if yes:
         return
     if not sys.stdin.isatty():
-        raise click.UsageError("there is no terminal to ask at; use --yes")
-    if click.prompt(f"Type '{WORD}' to go on", err=True) != WORD:
+        raise click.UsageError("cannot ask for confirmation without a terminal; use --yes")
+    if click.prompt(f"Type '{WORD}' to continue", err=True) != WORD:
         raise click.Abort
 
 
 def _advise(error: "RootMismatch") -> None:
     say(
         f"the chain disagrees with this program about height {error.height}: the {error.kind} root in header "
-        f"{error.header.height} is {error.listed.hex()}, this program computes {error.own.hex()}"
+        f"{error.header.height} is {error.listed.hex()}, but this program computes {error.own.hex()}"
     )
     say(
-        "the node stays halted, and its state store is unchanged. A quorum computed the other root. Compare "
-        "'p2pledger version' with the other members, install theirs, and resync again. If versions are equal, "
-        "keep data/ for the developers: this is a defect of the program or of this machine."
+        "the node stays halted, and its state store is unchanged. A quorum computed the chain's root. Compare "
+        "'p2pledger version' with the other members, install their version, and resync again. If the versions are "
+        "the same, keep data/ for the developers: this is a bug in the program or a fault in this machine."
     )
 
 
 @contextmanager
 def progress_shown() -> "Iterator[Progress]":
-    """A bar on stderr while it goes on; nothing where nobody watches."""
+    """Show a progress bar on stderr, if stderr is a terminal."""
     if not sys.stderr.isatty():
         yield lambda what, done, total: None
         return

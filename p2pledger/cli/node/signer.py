@@ -1,4 +1,4 @@
-"""`p2pledger node signer`: the process that signs a validator's votes for several copies of its node."""
+"""`p2pledger node signer`: run the process that signs votes for several copies of a validator's node."""
 
 import click
 
@@ -6,10 +6,18 @@ from p2pledger.cli.common.output import CommandContext, with_session
 
 
 @click.command()
-@click.option("--accept-resign-risk", is_flag=True, help="As for `start`: what the key has signed was lost.")
+@click.option(
+    "--accept-resign-risk",
+    is_flag=True,
+    help="Start even though the record of what this key has signed was lost; see 'start --help'.",
+)
 @with_session
 def signer(session: CommandContext, accept_resign_risk: bool) -> None:
-    """Sign the votes of this home's validator, for one copy of its node at a time. SIGTERM stops it."""
+    """Run a remote signer for this home's validator.
+
+    It signs votes for only one copy of the node at a time, so that a standby node can take over without double signing.
+    SIGTERM stops it.
+    """
     import trio
 
     from p2pledger.node.monitoring.logs import configure_logs

@@ -1,4 +1,4 @@
-"""`p2pledger node sizes`: what fills the disk."""
+"""`p2pledger node sizes`: show what uses the disk space in a home."""
 
 import click
 
@@ -8,9 +8,10 @@ from p2pledger.cli.common.output import CommandContext, with_session
 @click.command()
 @with_session
 def sizes(session: CommandContext) -> None:
-    """Show what takes how many bytes in this home, the largest first, also while its node runs.
+    """Show what uses the disk space in this home, largest first.
 
-    Free pages are filled again before a store grows; 'compact' gives them back.
+    The node may be running. A store reuses its free pages before it grows; 'node compact' returns them to the file
+    system.
     """
     from p2pledger.node.home.sizes import home_sizes
 

@@ -13,14 +13,17 @@ from p2pledger.primitives.errors import InvalidInput
 
 @click.group(cls=CommandGroup)
 def snapshot() -> None:
-    """Copy the state of a stopped node to another member's."""
+    """Copy a stopped node's blocks and state to another member's node."""
 
 
 @snapshot.command("save")
 @click.argument("file", type=FILE)
 @with_session
 def save(session: CommandContext, file: Path) -> None:
-    """Write the stores of this stopped node, up to its last checkpoint, into FILE."""
+    """Write this node's stores, up to its last checkpoint, to FILE.
+
+    Stop the node first.
+    """
     from p2pledger.node.home.home import Home
     from p2pledger.node.maintenance.snapshot import saved_to
 
@@ -34,9 +37,10 @@ def save(session: CommandContext, file: Path) -> None:
 @click.argument("file", type=FILE)
 @with_session
 def install(session: CommandContext, file: Path) -> None:
-    """Check FILE against the genesis, add missing blocks to this stopped node, and replace its state store.
+    """Verify the snapshot in FILE against the genesis, and install it in this node.
 
-    Votes and the sign floor stay. Status 5: the file is false, and nothing was changed.
+    Stop the node first. The command adds the missing blocks and replaces the state store. Votes and the sign floor (the
+    double-sign protection) are not touched. If the file is invalid, nothing changes and the exit status is 5.
     """
     from p2pledger.node.home.home import Home
     from p2pledger.node.maintenance.snapshot import install

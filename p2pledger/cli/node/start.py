@@ -9,22 +9,34 @@ import click
 from p2pledger.cli.common.output import CommandContext, with_session
 
 GC_YOUNG = 20_000
-"""New containers before the garbage collector looks for cycles: a block makes tens of thousands, and no cycle."""
+"""Allocations between young garbage collections. A block creates tens of thousands of containers, but no cycles."""
 
 SWITCH_S = 0.000_5
-"""For how long a thread may keep the interpreter from another that has come back from libsodium or a disk; at the usual
-5 ms, a worker's signature of 80 microseconds waits sixty times as long for a busy driver."""
+"""How long a thread may hold the GIL while another is waiting to return from libsodium or the disk.
+
+With Python's default of 5 ms, a worker that signs in 80 microseconds waits sixty times that long for a busy driver.
+"""
 
 
 @click.command()
 @click.option(
     "--accept-resign-risk",
     is_flag=True,
-    help="Start although this node's journal of votes was lost. First read 'Lost or old journal' in docs/running.md.",
+    help=(
+        "Start even though this node's vote journal was lost. The node may then sign conflicting votes, so first "
+        "read what the manual says about a lost vote journal."
+    ),
 )
 @with_session
 def start(session: CommandContext, accept_resign_risk: bool) -> None:
-    """Run this member's node. SIGTERM stops it cleanly, SIGHUP reloads its settings, SIGUSR1 prints its tasks."""
+    """Run this home's node in the foreground.
+
+    SIGTERM stops it cleanly, SIGHUP reloads its settings, and SIGUSR1 prints its running tasks.
+
+    \b
+    Example:
+      p2pledger start --home /var/lib/p2pledger
+    """
     import trio
 
     from p2pledger.node.home.home import Home
@@ -38,12 +50,12 @@ def start(session: CommandContext, accept_resign_risk: bool) -> None:
     configure_logs(home.config.node.log_level, home.config.node.log_format)
     gc.set_threshold(GC_YOUNG, 20, 100)
     sys.setswitchinterval(SWITCH_S)
-    goes_on = True
-    while goes_on:
+    should_restart = True
+    while should_restart:
         with opened(home, accept_resign_risk) as node:
             gc.collect()
             gc.freeze()
-            goes_on = trio.run(serve, node)
+            should_restart = trio.run(serve, node)
         home, accept_resign_risk = node.home.spared or node.home, False
         if node.compaction_due.is_set():
             compact_between_lives(home)

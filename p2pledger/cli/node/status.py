@@ -1,4 +1,4 @@
-"""`p2pledger status`."""
+"""`p2pledger status`: show the state of one node, or of all members' nodes."""
 
 from typing import TYPE_CHECKING, Any
 
@@ -25,10 +25,16 @@ if TYPE_CHECKING:
 
 
 @click.command()
-@click.option("--all", "shows_all", is_flag=True, help="Ask all members' nodes, and show them in one table.")
+@click.option("--all", "shows_all", is_flag=True, help="Query all members' nodes, and show them in one table.")
 @with_connection
 def status(connection: Connection, shows_all: bool) -> None:
-    """Show where a node and its consortium are, and what is wrong, as this node sees it."""
+    """Show the state of a node and its consortium, and any problems that the node sees.
+
+    \b
+    Examples:
+      p2pledger status
+      p2pledger status --all --output json
+    """
     if shows_all:
         _show_all(connection)
     else:
@@ -41,7 +47,7 @@ def _show_all(connection: Connection) -> None:
     async def show(found: "Diagnosis", _: "LedgerClient | None") -> None:
         show_members(connection, found)
         if not found.answers:
-            raise Unreachable("no node answers; 'p2pledger doctor' says what to do")
+            raise Unreachable("no node answers. Run 'p2pledger doctor' to find out why")
 
     diagnose(connection, show)
 
@@ -60,9 +66,9 @@ def _show_one(connection: Connection) -> None:
     troubles = () if condition is None else condition.troubles
     peers = [_peer(peer, seen.get(peer.node)) for peer in found.peers]
     record = _record(found)
-    caught = [_in_words(one) for one in found.equivocations]
+    caught = [_describe_equivocation(one) for one in found.equivocations]
     observing = None if condition is None else condition.observing
-    linked = [] if observing is None else list(_linked(observing))
+    linked = [] if observing is None else list(_observer_rows(observing))
     if session.form == "table":
         session.show({**record, "caught contradicting themselves": "; ".join(caught) or "nobody"})
         click.echo()
@@ -82,7 +88,10 @@ def _show_one(connection: Connection) -> None:
             | {"observing": linked}
         )
     if found.n < 4:
-        say(f"with {counted(found.n, 'member')} no fault is tolerated: if one stops, all stop, and a liar is believed")
+        say(
+            f"with {counted(found.n, 'member')}, no fault is tolerated: if one stops the chain stalls, and a "
+            "Byzantine member can deceive clients"
+        )
 
 
 def _record(found: "StatusReply") -> dict[str, Any]:
@@ -108,7 +117,9 @@ def _record(found: "StatusReply") -> dict[str, Any]:
 
 
 def _peer(peer: "ValidatorStatus", seen: "Seen | None") -> dict[str, Any]:
-    """Votes and clock are None where the node that was asked, or the peer, does not tell."""
+    """Return a peer's row. `votes` and the clock offset are None if the queried node or the peer does
+    not report them.
+    """
     return {
         "peer": peer.organisation,
         "connected": peer.is_connected,
@@ -119,14 +130,14 @@ def _peer(peer: "ValidatorStatus", seen: "Seen | None") -> dict[str, Any]:
     }
 
 
-def _linked(observing: "ObservingFacts") -> "Iterator[dict[str, Any]]":
-    """Links without votes."""
+def _observer_rows(observing: "ObservingFacts") -> "Iterator[dict[str, Any]]":
+    """Yield a row for each link to an observer, or to an observer's source."""
     for what, nodes in (("source", observing.sources), ("observer", observing.observers)):
         for one in nodes:
             yield {"observing": what, "name": one.name, "height": one.height, "node": one.node}
 
 
-def _in_words(one: "Equivocation") -> str:
+def _describe_equivocation(one: "Equivocation") -> str:
     place = f"view {one.view}, height {one.height}" if one.height else f"view {one.view}"
     where = "known to this node only" if one.recorded is None else f"on the chain since height {one.recorded}"
     return f"{one.organisation} ({one.kind}, {place}; {where})"

@@ -1,4 +1,4 @@
-"""`p2pledger node top`."""
+"""`p2pledger node top`: a live view of all members' nodes."""
 
 from typing import TYPE_CHECKING
 
@@ -13,11 +13,20 @@ if TYPE_CHECKING:
 
 
 @click.command()
-@click.option("--every", "every_s", type=click.FloatRange(min=0.5), default=2.0, help="Seconds between two looks.")
-@click.option("--looks", type=click.IntRange(min=1), help="End after so many. [default: until interrupted]")
+@click.option(
+    "--every", "every_s", type=click.FloatRange(min=0.5), default=2.0, help="Seconds between updates. [default: 2]"
+)
+@click.option(
+    "--looks", type=click.IntRange(min=1), help="Stop after this many updates. [default: run until interrupted]"
+)
 @with_connection
 def top(connection: Connection, every_s: float, looks: int | None) -> None:
-    """Show all members' nodes and what is wrong, again and again."""
+    """Show a live view of all members' nodes and their problems.
+
+    \b
+    Example:
+      p2pledger node top --every 5
+    """
 
     async def show(found: "Diagnosis", _: "LedgerClient | None") -> None:
         if connection.session.form == "table":

@@ -1,4 +1,4 @@
-"""`p2pledger vault backup`: sealed sets of the home's vault, each with a key of its own, which an erasure can end."""
+"""`p2pledger vault backup`: encrypted backup sets of the vault. Each has its own key, which an erasure can destroy."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -20,7 +20,7 @@ _FROM = click.option(
     "--from",
     "folder",
     type=click.Path(path_type=Path),
-    help="Where the set's file is now, if it was moved. The home remembers it.",
+    help="The folder that now holds the set's file, if it was moved. The home remembers this.",
 )
 
 
@@ -30,10 +30,17 @@ def backup() -> None:
 
 
 @backup.command("create")
-@click.option("--to", "folder", required=True, type=click.Path(path_type=Path), help="The folder for the sets.")
+@click.option("--to", "folder", required=True, type=click.Path(path_type=Path), help="The folder for the backup sets.")
 @with_connection
 def create(connection: Connection, folder: Path) -> None:
-    """Write everything in the vault into a new set, and read it back. The key stays in the home."""
+    """Write the whole vault to a new encrypted backup set, and verify it.
+
+    The set's key stays in the home.
+
+    \b
+    Example:
+      p2pledger vault backup create --to /backup/vault
+    """
     from p2pledger.cli.common.clock import now_ms
 
     one = _backups(connection).make(_store(connection), folder, now_ms())
@@ -43,7 +50,7 @@ def create(connection: Connection, folder: Path) -> None:
 @backup.command("list")
 @with_connection
 def list_(connection: Connection) -> None:
-    """List the sets whose keys are in the home, the oldest first."""
+    """List the backup sets whose keys are in the home, oldest first."""
     rows = [
         {
             "set": one.set_id,
@@ -62,7 +69,10 @@ def list_(connection: Connection) -> None:
 @_FROM
 @with_connection
 def check(connection: Connection, set_id: bytes, folder: Path | None) -> None:
-    """Read a whole set and check it. Status 5: a byte was changed."""
+    """Read the whole backup SET and check its integrity.
+
+    Exits with status 5 if any byte has changed.
+    """
     backups = _backups(connection)
     files = backups.check(_found(backups, set_id, folder))
     connection.session.show({"set": set_id, "files": files, "whole": True})
@@ -73,11 +83,14 @@ def check(connection: Connection, set_id: bytes, folder: Path | None) -> None:
 @_FROM
 @with_connection
 def restore(connection: Connection, set_id: bytes, folder: Path | None) -> None:
-    """Restore a set into the home's vault. Manifests in the set replace those in the vault."""
+    """Restore the backup SET into the home's vault.
+
+    Manifests in the set replace those in the vault. Run 'erase recheck' afterwards.
+    """
     backups = _backups(connection)
     files = backups.restore(_found(backups, set_id, folder), _store(connection))
     connection.session.show({"set": set_id, "files": files})
-    say("restored. Next: p2pledger erase recheck, which deletes again what was erased since")
+    say("restored. Next: run 'p2pledger erase recheck' to delete any records that were erased after this backup")
 
 
 def _found(backups: "Backups", set_id: bytes, folder: Path | None) -> "BackupSet":

@@ -1,4 +1,4 @@
-"""`p2pledger erase`: ask for erasure, decide it, carry it out, certify it, and see where it stands (F-26, F-27)."""
+"""`p2pledger erase`: carry out and certify erasures, and show their progress. See also `erase_request`."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -24,7 +24,11 @@ if TYPE_CHECKING:
 
 @click.group(cls=CommandGroup)
 def erase() -> None:
-    """Erase records: request, decide, carry out, certify."""
+    """Request, decide, carry out and certify erasures.
+
+    The patient runs 'request'. The custodian runs 'decide', 'run' and 'certify'. Each organisation that holds copies
+    runs 'replica' and 'certify'.
+    """
 
 
 erase.add_command(request)
@@ -33,19 +37,19 @@ erase.add_command(decide)
 
 @erase.command("run")
 @ERASURE
-@click.option("--order-to", type=FILE, help="Write the order for the holders of copies here.")
+@click.option("--order-to", type=FILE, help="Write the erasure order for the holders of copies to this file.")
 @click.option(
     "--compact",
     "compacts",
     is_flag=True,
-    help="Then compact the stores of the stopped node; needs another member's --node.",
+    help="Compact the node's stores afterwards. The node must be stopped, so pass another member's node with --node.",
 )
 @with_connection
 def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts: bool) -> None:
-    """Delete what was decided from this home's vault and backups. After a crash, run it again.
+    """Delete the records of an accepted ERASURE from this home's vault and backups.
 
-    Deleted data stays in free pages of the node's stores until they are compacted: use --compact while this house's
-    node is stopped, or run 'p2pledger node compact' later.
+    If the command is interrupted, run it again. Deleted data stays in the free pages of the node's stores until they
+    are compacted, so either use --compact or run 'p2pledger node compact' later.
     """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.cli.identities.guardian import cards_in
@@ -62,33 +66,41 @@ def run(connection: Connection, erase_id: bytes, order_to: Path | None, compacts
 
     asked, patient = connection.ask(organisation.account, work)
     if asked.custodian != organisation.custodian.organisation:
-        raise InvalidInput(f"erasure {erase_id.hex()} is another custodian's. Holders of copies run 'erase replica'")
+        raise InvalidInput(
+            f"erasure {erase_id.hex()} belongs to another custodian. If you hold copies for it, run 'erase replica'"
+        )
     if asked.status == "refused":
         raise InvalidInput(f"erasure {erase_id.hex()} was refused: there is nothing to delete")
-    house = _house(connection)
-    for step in carry_out(asked, house, patient, now_ms()):
+    context = _erasure_context(connection)
+    for step in carry_out(asked, context, patient, now_ms()):
         say(f"done: {step}")
-    order = house.papers.order(erase_id)
+    order = context.papers.order(erase_id)
     if order is not None:
-        _erase_copies(connection, house, order)
+        _erase_copies(connection, context, order)
     if order_to is not None:
         if order is None:
-            raise InvalidInput(f"erasure {erase_id.hex()} is certified here already: its order is gone")
-        write_new(order_to, encode(sign_order(order, house.vault.store, house.chain, organisation.account)), 0o600)
+            raise InvalidInput(
+                f"cannot write the order: erasure {erase_id.hex()} is already certified here, and its order has been "
+                "deleted"
+            )
+        write_new(order_to, encode(sign_order(order, context.vault.store, context.chain, organisation.account)), 0o600)
         say(f"each holder of copies runs: p2pledger erase replica {erase_id.hex()} --order {order_to.name}")
-    _show_report(connection, house.papers.report(erase_id))
+    _show_report(connection, context.papers.report(erase_id))
     card = cards_in(connection).of(asked.request.pid)
     if card is not None:
-        say(f"a copy of this patient's guardian card is in {card}. It opens no record; delete it with the last")
+        say(
+            f"a copy of this patient's guardian card is in {card}. It cannot decrypt any record; delete it when you "
+            "erase the patient's last record"
+        )
     _compact(connection, f"next: p2pledger erase certify {erase_id.hex()}", compacts)
 
 
 def _compact(connection: Connection, following: str, is_now: bool) -> None:
-    """Now, or say that it remains to be done after what follows."""
+    """Compact the stores now, or remind the user to do it. Either way, print the next step in `following`."""
     from p2pledger.cli.node.compact import compacted_stores
 
     if not is_now:
-        say(f"{following}; then stop the node, run 'p2pledger node compact', and start it")
+        say(f"{following}; then run 'p2pledger node compact'")
         return
     for store in compacted_stores(connection.session):
         say(f"done: {store['store']} compacted, {store['before']} bytes before, {store['after']} after")
@@ -97,10 +109,13 @@ def _compact(connection: Connection, following: str, is_now: bool) -> None:
 
 @erase.command("replica")
 @ERASURE
-@click.option("--order", "order_file", type=FILE, required=True, help="The custodian's order.")
+@click.option("--order", "order_file", type=FILE, required=True, help="The erasure order from the custodian.")
 @with_connection
 def replica(connection: Connection, erase_id: bytes, order_file: Path) -> None:
-    """Delete copies that this home keeps for another custodian. After a crash, run it again."""
+    """Delete the copies that this home holds for another custodian's ERASURE.
+
+    If the command is interrupted, run it again.
+    """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.custodian.daemon import copies_of
     from p2pledger.custodian.erasure import (
@@ -123,13 +138,13 @@ def replica(connection: Connection, erase_id: bytes, order_file: Path) -> None:
     asked, account = connection.ask(organisation.account, work)
     chain = connection.founding().chain
     signed = check_order(read_bounded(order_file, 4 * 1024 * 1024), chain, account, asked)
-    order, papers = signed.order, _papers(connection)
+    order, papers = signed.order, _erasure_files(connection)
     copies = copies_of(connection.home(), asked.custodian)
     steps = []
     for step in erase_in_replica(signed, copies):
         steps.append(step)
         say(f"done: {step}")
-    assert not remains(order, [copies]), "what a store has deleted is not there"
+    assert not remains(order, [copies]), "the store still has objects that it deleted"
     if papers.report(erase_id) is None:
         holder = Bytes16(organisation.custodian.organisation)
         papers.keep(EraseReport(Bytes16(erase_id), holder, len(order.names), tuple(steps), Millis(now_ms())))
@@ -141,11 +156,14 @@ def replica(connection: Connection, erase_id: bytes, order_file: Path) -> None:
 @ERASURE
 @with_connection
 def certify(connection: Connection, erase_id: bytes) -> None:
-    """Certify on the chain that this organisation has deleted everything, after 'erase run' or 'erase replica'."""
+    """Certify on the chain that this organisation has deleted everything in ERASURE.
+
+    Run this after 'erase run' or 'erase replica'.
+    """
     from p2pledger.cli.governance.tx import show_receipt
     from p2pledger.custodian.erasure import certify as sign
 
-    papers = _papers(connection)
+    papers = _erasure_files(connection)
     account = connection.organisation().account
 
     async def work(ledger: "LedgerClient") -> "Receipt | None":
@@ -153,7 +171,7 @@ def certify(connection: Connection, erase_id: bytes) -> None:
 
     receipt = connection.ask(account, work)
     if receipt is None:
-        say("the chain has this certificate already")
+        say("this certificate is already on the chain")
     else:
         show_receipt(connection, receipt.executed)
 
@@ -161,29 +179,36 @@ def certify(connection: Connection, erase_id: bytes) -> None:
 @erase.command("recheck")
 @with_connection
 def recheck(connection: Connection) -> None:
-    """After a restore, delete again all records that were erased."""
+    """After restoring a backup, delete any erased records that came back with it."""
     from p2pledger.custodian.erasure import erased_parts
     from p2pledger.custodian.erasure import recheck as delete_again
     from p2pledger.custodian.ingest.commit import patient_of
 
-    house = _house(connection)
-    batches = list(house.vault.batches())
+    context = _erasure_context(connection)
+    batches = list(context.vault.batches())
 
     async def work(ledger: "LedgerClient") -> "dict[ErasedPart, Patient]":
         parts = await erased_parts(ledger, batches)
-        return {part: await patient_of(ledger, house.vault.manifest(part.batch_id).pid) for part in parts}
+        return {part: await patient_of(ledger, context.vault.manifest(part.batch_id).pid) for part in parts}
 
     parts = connection.ask(connection.organisation().account, work)
-    deleted = delete_again(house, parts)
+    deleted = delete_again(context, parts)
     connection.session.show({"batches": len(batches), "with erased records": len(parts), "deleted again": deleted})
 
 
 @erase.command("status")
-@click.option("--pid", type=Hex(16), help="The patient. [default: the wallet's owner; for members all open requests]")
-@language_option("With --wallet: the table in plain sentences of this language.")
+@click.option(
+    "--pid", type=Hex(16), help="The patient's id. [default: the wallet's owner; for members, all open requests]"
+)
+@language_option("With --wallet: show the table as plain sentences in this language.")
 @with_connection
 def status(connection: Connection, pid: bytes | None, language: str | None) -> None:
-    """Show requests for erasure, the first due first."""
+    """List erasure requests, most urgent first.
+
+    \b
+    Example:
+      p2pledger erase status
+    """
     from p2pledger.audit import words
     from p2pledger.cli.common.clock import now_ms
 
@@ -215,12 +240,15 @@ def status(connection: Connection, pid: bytes | None, language: str | None) -> N
 
 @erase.command("holder")
 @click.argument("name")
-@click.option("--leave", is_flag=True, help="This organisation keeps no more copies for NAME.")
+@click.option(
+    "--leave", is_flag=True, help="Declare that this organisation no longer holds copies for the custodian NAME."
+)
 @with_connection
 def holder(connection: Connection, name: str, leave: bool) -> None:
-    """Register NAME as a holder of copies for this custodian. Holders must certify erasures.
+    """Register the member NAME as a holder of copies for this custodian.
 
-    The custodians in vault.replicas are registered by themselves; use this for others.
+    Holders must certify every erasure. The members in vault.replicas are registered automatically, so you need this
+    only for others.
     """
     from p2pledger.health.records.erasure import HolderRegister
     from p2pledger.primitives.ids import Bytes16
@@ -232,49 +260,49 @@ def holder(connection: Connection, name: str, leave: bool) -> None:
     except Refused as error:
         if leave or error.code is not Code.E_DUP:
             raise
-        say(f"{name} is registered already")
+        say(f"{name} is already registered")
 
 
-def _house(connection: Connection) -> "House":
+def _erasure_context(connection: Connection) -> "House":
     from p2pledger.custodian.erasure import House
 
     organisation = connection.organisation()
     vault, chain = vault_of(connection, organisation), connection.founding().chain
-    return House(vault, chain, organisation.custodian, backups_of(connection), _papers(connection))
+    return House(vault, chain, organisation.custodian, backups_of(connection), _erasure_files(connection))
 
 
 def backups_of(connection: Connection) -> "Backups":
-    """The keys of the backups in the home."""
+    """Open the home's store of backup keys."""
     from p2pledger.custodian.backup import Backups
 
     return Backups(connection.session.home / "vault-backups")
 
 
-def _papers(connection: Connection) -> "Papers":
+def _erasure_files(connection: Connection) -> "Papers":
     from p2pledger.custodian.erasure import Papers
 
     return Papers(connection.session.home / "erasures")
 
 
-def _erase_copies(connection: Connection, house: "House", order: "EraseOrder") -> None:
-    """At the replicas that answer; those that do not, and all of them to be sure, get the order by hand."""
+def _erase_copies(connection: Connection, context: "House", order: "EraseOrder") -> None:
+    """Delete the copies at the replicas that are reachable. Every holder must still receive the order as a file."""
     import trio
 
     from p2pledger.custodian.daemon import replicas_of
 
-    replicas = replicas_of(connection.home(), house.vault)
+    replicas = replicas_of(connection.home(), context.vault)
     if not replicas.holders:
         return
     try:
         trio.run(replicas.delete, order.names)
-        trio.run(replicas.keep, [batch for batch in order.batches if house.vault.has_batch(batch)])
+        trio.run(replicas.keep, [batch for batch in order.batches if context.vault.has_batch(batch)])
         say(f"done: copies at {', '.join(holder.name for holder in replicas.holders)}")
     except Unavailable as error:
-        say(f"not done: {error}; run it again, or hand over the order (--order-to)")
+        say(f"not done: {error}. Run the command again, or give the holders the order (--order-to)")
 
 
 def _show_report(connection: Connection, report: "EraseReport | None") -> None:
-    assert report is not None, "what was carried out has its report"
+    assert report is not None, "an erasure that was carried out has a report"
     connection.session.show(
         {
             "erasure": report.erase_id,

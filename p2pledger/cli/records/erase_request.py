@@ -1,4 +1,4 @@
-"""`p2pledger erase request` and `decide`: what is asked to be erased, and what its custodian answers."""
+"""`p2pledger erase request` and `erase decide`: ask for records to be erased, and answer as their custodian."""
 
 import re
 from functools import partial
@@ -35,19 +35,29 @@ _REFS = re.compile(r"([0-9a-fA-F]{32})(?:/([0-9]{1,5})(?:-([0-9]{1,5}))?)?")
     required=True,
     multiple=True,
     metavar="BATCH/INDEX[-LAST]",
-    help="What to erase; repeat. Custodians can name a whole BATCH.",
+    help="The records to erase. Can be repeated. A custodian can give a whole BATCH.",
 )
-@click.option("--pid", type=Hex(16), help="The patient, for proxies and custodians. [default: the wallet's owner]")
+@click.option("--pid", type=Hex(16), help="The patient's id, for proxies and custodians. [default: the wallet's owner]")
 @click.option("--custodian", "name", metavar="NAME", help="The custodian, for proxies. [default: --at]")
 @click.option(
-    "--letter", type=FILE, required=True, help="Write the letter here, which names the records to the custodian."
+    "--letter",
+    type=FILE,
+    required=True,
+    help="Write the encrypted letter, which tells the custodian what to erase, to this file.",
 )
 @with_connection
 def request(connection: Connection, texts: tuple[str, ...], pid: bytes | None, name: str | None, letter: Path) -> None:
-    """Request erasure as the patient or a proxy; without --wallet as the custodian, after its duty to keep records.
+    """Request the erasure of records, as the patient or a proxy.
 
-    The chain learns how many records are meant, and not which. The letter is sealed to the custodian; hand it over by
-    any way.
+    Without --wallet, make the request as the custodian, once its duty to keep the records has ended.
+
+    The chain learns how many records are affected, but not which. Only the letter lists them. It is encrypted to the
+    custodian, so you can deliver it by any means.
+
+    \b
+    Example:
+      p2pledger erase request --wallet alice.wallet --at "City Hospital" \\
+          --record $BATCH/0-4 --letter erase.letter
     """
     from p2pledger.custodian.erasure import EraseLetter
     from p2pledger.health.records.erasure import Asker
@@ -58,7 +68,7 @@ def request(connection: Connection, texts: tuple[str, ...], pid: bytes | None, n
         home, asker = connection.home(), "custodian"
         box, sizes = home.card.box, _batch_size(connection)
         if pid is None:
-            raise InvalidInput("name the patient: --pid HEX")
+            raise InvalidInput("specify the patient with --pid HEX")
     else:
         persona = connection.persona()
         asker = "patient" if pid in (None, persona.did) else "proxy"
@@ -68,11 +78,13 @@ def request(connection: Connection, texts: tuple[str, ...], pid: bytes | None, n
     made = EraseLetter.of(pid, [ref for text in texts for ref in _refs(text, sizes)])
     write_new(letter, made.sealed(box), 0o600)
     submit(connection, made.request(asker))
-    say(f"erasure {made.erase_id.hex()} is requested. Give {letter} to the custodian; 'erase status' shows the answer")
+    say(
+        f"erasure {made.erase_id.hex()} is requested. Give {letter} to the custodian; 'erase status' shows the decision"
+    )
 
 
 def box_of(connection: Connection, asking: "Persona", custodian: bytes) -> bytes:
-    """The key for letters to a custodian: by its card, or as the chain has it of one that joined later."""
+    """Return a custodian's encryption key: from its card in the genesis, or from the chain if it joined later."""
     from p2pledger.health import state_keys
     from p2pledger.health.identity.directory import Organisation
     from p2pledger.primitives import limits
@@ -85,7 +97,7 @@ def box_of(connection: Connection, asking: "Persona", custodian: bytes) -> bytes
     async def work(ledger: "LedgerClient") -> bytes:
         _, data = await ledger.state(state_keys.organisation(custodian))
         if data is None:
-            raise Unavailable(f"no checkpoint has organisation {custodian.hex()} yet: try again soon")
+            raise Unavailable(f"organisation {custodian.hex()} is not in a checkpoint yet. Try again soon")
         return decode(Organisation, data, limits.STATE_VALUE_BYTES_MAX).box
 
     return connection.ask(asking.signing, work)
@@ -93,11 +105,17 @@ def box_of(connection: Connection, asking: "Persona", custodian: bytes) -> bytes
 
 @click.command("decide")
 @ERASURE
-@click.option("--letter", type=FILE, help="The patient's letter; not needed to refuse everything.")
-@click.option("--refuse", is_flag=True, help="Erase nothing.")
-@click.option("--keep", "kept", multiple=True, metavar="BATCH/INDEX[-LAST]", help="Keep these; repeat.")
-@click.option("--basis", type=_BASES, help="The legal basis for keeping records.")
-@click.option("--reason", type=Hex(32), help="Commitment to the written answer to the patient.")
+@click.option("--letter", type=FILE, help="The patient's letter. Not needed with --refuse.")
+@click.option("--refuse", is_flag=True, help="Refuse the whole request.")
+@click.option(
+    "--keep",
+    "kept",
+    multiple=True,
+    metavar="BATCH/INDEX[-LAST]",
+    help="Keep these records, and erase the rest. Can be repeated.",
+)
+@click.option("--basis", type=_BASES, help="The legal basis for keeping records. Required with --refuse or --keep.")
+@click.option("--reason", type=Hex(32), help="A commitment to your written answer to the patient.")
 @with_connection
 def decide(
     connection: Connection,
@@ -108,10 +126,10 @@ def decide(
     basis: Any,
     reason: bytes | None,
 ) -> None:
-    """As the custodian, accept or refuse a request. From then on nobody can open the records that you accept.
+    """As the custodian, accept or refuse an erasure request.
 
-    Custodians in vault.replicas that are not registered as holders yet are registered first. After an interruption,
-    give the same decision again.
+    Once you accept it, no reader can decrypt the records any more. Members in vault.replicas are first registered as
+    holders of copies, if they are not yet. If the command is interrupted, run it again with the same decision.
     """
     from p2pledger.cli.records.vault import enter_keepers
     from p2pledger.custodian.erasure import EraseLetter, letters_of, parts_of
@@ -121,17 +139,17 @@ def decide(
     from p2pledger.records.version_history import Lineage
 
     if (basis is None) == (refuse or bool(kept)):
-        raise InvalidInput("--refuse and --keep need --basis; without them leave it out")
+        raise InvalidInput("--refuse and --keep need --basis, and --basis is allowed only with one of them")
     why = None if reason is None else Bytes32(reason)
     if refuse:
         submit(connection, EraseDecision(Bytes16(erase_id), "refuse", basis, (), None, why))
-        _plans(connection).finish(erase_id)  # of a decision that did not reach the chain
+        _plans(connection).finish(erase_id)  # Drop the plan of an earlier decision that never reached the chain.
         return
     if letter is None:
-        raise InvalidInput("--letter FILE is needed: only the letter names the records")
-    if _go_on(connection, erase_id):
+        raise InvalidInput("--letter FILE is required, because only the letter lists the records")
+    if _resume_decision(connection, erase_id):
         return
-    asked = _asked(connection, erase_id)
+    asked = _pending_request(connection, erase_id)
     box = connection.organisation().custodian.box
     opened = EraseLetter.opened(read_bounded(letter, 4 * 1024 * 1024), box, asked.request)
     sizes = _batch_size(connection)
@@ -142,7 +160,7 @@ def decide(
     connection.ask(connection.organisation().account, partial(enter_keepers, connection))
     leaving = [ref for ref in opened.refs if ref not in staying]
     versions = Lineage(vault_of(connection, connection.organisation()).chart(asked.request.pid)).others(leaving)
-    _tell_copies(connection, asked.request.pid, [*leaving, *versions])
+    _warn_about_other_copies(connection, asked.request.pid, [*leaving, *versions])
     parts = parts_of(leaving, sizes)
     salt = None if staying else opened.salt
     verdict = EraseDecision(Bytes16(erase_id), "partial" if staying else "accept", basis, parts, salt, why)
@@ -151,17 +169,18 @@ def decide(
         _plans(connection).finish(erase_id)
         say(f"next: p2pledger erase run {erase_id.hex()}")
         return
-    # Nobody can read them from now on; what is left of them goes by requests of the custodian's own.
+    # The records have other versions. The custodian erases those through requests of its own.
     plans = _plans(connection)
-    if {ref for one in plans.of(erase_id) for ref in one.refs} != set(versions):  # what was sent may still arrive
+    # Keep a matching plan: its transactions may still arrive.
+    if {ref for one in plans.of(erase_id) for ref in one.refs} != set(versions):
         plans.keep(erase_id, tuple(letters_of(asked.request.pid, versions)))
     first, *_ = plans.of(erase_id)
-    submit(connection, verdict, *_accepted(connection, first))
-    _go_on(connection, erase_id)
+    submit(connection, verdict, *_request_and_accept(connection, first))
+    _resume_decision(connection, erase_id)
 
 
-def _accepted(connection: Connection, letter: "EraseLetter") -> "list[Record]":
-    """A request of the custodian's own, and its answer."""
+def _request_and_accept(connection: Connection, letter: "EraseLetter") -> "list[Record]":
+    """Return the operations with which the custodian requests an erasure itself and accepts it."""
     from p2pledger.custodian.erasure import parts_of
     from p2pledger.health.records.erasure import EraseDecision
 
@@ -169,8 +188,8 @@ def _accepted(connection: Connection, letter: "EraseLetter") -> "list[Record]":
     return [letter.request("custodian"), EraseDecision(letter.erase_id, "accept", None, parts, letter.salt)]
 
 
-def _go_on(connection: Connection, erase_id: bytes) -> bool:
-    """Send what is left of a decision that has begun; whether it had."""
+def _resume_decision(connection: Connection, erase_id: bytes) -> bool:
+    """Submit the rest of a decision that is partly on the chain. Return False if none of it is."""
     plans = _plans(connection)
     letters = plans.of(erase_id)
     sent = {one.request.erase_id for one in erasures_of(connection, letters[0].pid)} if letters else set[bytes]()
@@ -178,12 +197,12 @@ def _go_on(connection: Connection, erase_id: bytes) -> bool:
         return False
     for one in letters:
         if one.erase_id not in sent:
-            submit(connection, *_accepted(connection, one))
+            submit(connection, *_request_and_accept(connection, one))
     plans.finish(erase_id)
     others = ", then ".join(one.erase_id.hex() for one in letters)
-    say(f"next: p2pledger erase run {erase_id.hex()}, and once that is certified {others}")
+    say(f"next: p2pledger erase run {erase_id.hex()}. Once that is certified, do the same for {others}")
     versions = sum(len(one.refs) for one in letters)
-    say(f"what comes after the first is about {counted(versions, 'other version')} of these records")
+    say(f"the further erasures cover {counted(versions, 'other version')} of these records")
     return True
 
 
@@ -193,19 +212,20 @@ def _plans(connection: Connection) -> "Plans":
     return Plans(connection.session.home / "erasures")
 
 
-def _tell_copies(connection: Connection, pid: bytes, refs: "list[RecordRef]") -> None:
+def _warn_about_other_copies(connection: Connection, pid: bytes, refs: "list[RecordRef]") -> None:
     from p2pledger.custodian.erasure import further_copies
 
     found = further_copies(vault_of(connection, connection.organisation()), pid, set(refs))
     if found:
         more = f" and {len(found) - 3} more" if len(found) > 3 else ""
         say(
-            f"warning: other copies or versions of these records stay, because nobody asked to erase them: "
+            "warning: other copies or versions of these records will remain, because nobody asked to erase them: "
             f"{', '.join(map(str, found[:3]))}{more}"
         )
 
 
 def submit(connection: Connection, *operations: "Record") -> None:
+    """Submit the operations in one transaction, and show its receipt."""
     from p2pledger.cli.governance.tx import show_receipt
 
     async def work(ledger: "LedgerClient") -> "Receipt":
@@ -215,21 +235,23 @@ def submit(connection: Connection, *operations: "Record") -> None:
 
 
 def erasures_of(connection: Connection, pid: bytes | None) -> "list[Erasure]":
+    """Fetch a patient's erasure requests, or all open ones if `pid` is None."""
+
     async def work(ledger: "LedgerClient") -> "list[Erasure]":
         return await ledger.erasures(pid)
 
     return connection.ask(connection.signer(), work)
 
 
-def _asked(connection: Connection, erase_id: bytes) -> "Erasure":
+def _pending_request(connection: Connection, erase_id: bytes) -> "Erasure":
     for one in erasures_of(connection, None):
         if one.request.erase_id == erase_id:
             return one
-    raise Rejected(Code.E_NOT_FOUND, f"no request {erase_id.hex()} waits for a decision; see 'erase status'")
+    raise Rejected(Code.E_NOT_FOUND, f"no request {erase_id.hex()} is waiting for a decision; see 'erase status'")
 
 
 def _refs(text: str, size: Any) -> "list[RecordRef]":
-    """BATCH/INDEX, BATCH/FIRST-LAST, or BATCH where its size is known. Raises InvalidInput."""
+    """Parse BATCH/INDEX, BATCH/FIRST-LAST, or a whole BATCH if `size` knows it. Raise InvalidInput otherwise."""
     from p2pledger.health.records.commitments import RecordRef
 
     match = _REFS.fullmatch(text)
@@ -250,7 +272,7 @@ def _no_size(batch: bytes) -> int:
 
 
 def _batch_size(connection: Connection) -> Any:
-    """How many records a batch of this house's vault has."""
+    """Return a function that gives the number of records in a batch of this home's vault."""
 
     vault = vault_of(connection, connection.organisation())
 

@@ -1,4 +1,4 @@
-"""Who the patients of a hospital's files are on the ledger: what --patient and a table of patients say."""
+"""Parse --patient and --patients, which map the patients in a hospital's files to their ids on the ledger."""
 
 import re
 from collections.abc import Sequence
@@ -7,7 +7,7 @@ from pathlib import Path
 from p2pledger.primitives.errors import InvalidInput
 
 Given = dict[str | None, tuple[bytes, bytes | None]]
-"""FHIR id, or None for the one patient there is → pid, and the box key if it was given."""
+"""Maps a FHIR id (or None, if there is only one patient) to the pid and, if given, the box key."""
 
 _PID = re.compile(r"([0-9a-fA-F]{32})(?::([0-9a-fA-F]{64}))?")
 _COLUMNS = ("id|fhir id|patient id|patient", "card|pid|card or pid")
@@ -15,24 +15,26 @@ _TABLE_BYTES_MAX = 64 * 1024 * 1024
 
 
 def patients_given(texts: Sequence[str], table: Path | None) -> Given:
-    """What both say together; raises InvalidInput, and ConfigError for a card that is none."""
+    """Combine the --patient options and the table. Raise InvalidInput, or ConfigError for a malformed card."""
     found: Given = {}
     for text in texts:
         name, separator, value = text.rpartition("=")
         key = name.removeprefix("Patient/") if separator else None
         if key in found or (key is None and (len(texts) > 1 or table is not None)):
-            raise InvalidInput(f"--patient {text!r}: several patients need their FHIR ids, each once")
+            raise InvalidInput(
+                f"--patient {text!r}: with several patients, give each a different FHIR id, as in FHIR-ID=CARD"
+            )
         found[key] = _patient(value, Path())
     for line, (name, value) in _rows(table) if table is not None else ():
         key, where = name.removeprefix("Patient/"), f"{table}, line {line}"
         if key in found:
-            raise InvalidInput(f"{where}: patient {key!r} was given before")
+            raise InvalidInput(f"{where}: patient {key!r} is listed more than once")
         try:
             found[key] = _patient(value, table.parent if table is not None else Path())
         except InvalidInput as error:
             raise InvalidInput(f"{where}: {error}") from error
     if not found:
-        raise InvalidInput("say who the patient is: --patient CARD, or --patients TABLE")
+        raise InvalidInput("specify the patient with --patient CARD, or several with --patients TABLE")
     return found
 
 

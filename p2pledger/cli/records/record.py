@@ -1,4 +1,4 @@
-"""`p2pledger record`: a custodian seals, keeps, commits and opens health records."""
+"""`p2pledger record`: the group of record commands, and those that list and open a custodian's own records."""
 
 import sys
 from collections import Counter
@@ -27,7 +27,11 @@ if TYPE_CHECKING:
 
 @click.group(cls=CommandGroup)
 def record() -> None:
-    """Seal, commit, open and read health records."""
+    """Ingest, read and export health records.
+
+    Records are stored encrypted in their custodian's vault. The chain holds only commitments to them. A custodian uses
+    'ingest', a reader 'get', and a patient 'export'.
+    """
 
 
 for command in (ingest, document, relabel, reseal, deposit, index, ask, get, check, handover, export):
@@ -39,7 +43,13 @@ for command in (ingest, document, relabel, reseal, deposit, index, ask, get, che
 @click.option("--compartments", is_flag=True, help="Show the compartments of BATCH instead of its records.")
 @with_connection
 def list_(connection: Connection, batch: bytes | None, compartments: bool) -> None:
-    """List the batches in the home's vault, or the records of BATCH."""
+    """List the batches in the home's vault, or the records in BATCH.
+
+    \b
+    Examples:
+      p2pledger record list
+      p2pledger record list $BATCH --compartments
+    """
     from p2pledger.custodian.ingest.labelling import Judges
     from p2pledger.records.version_history import Lineage
 
@@ -52,8 +62,8 @@ def list_(connection: Connection, batch: bytes | None, compartments: bool) -> No
         before = sum(row["records"] > 0 and row["judged by"] != today for row in rows)
         if before:
             say(
-                f"{counted(before, 'batch was', 'batches were')} judged by other tables than those of today: "
-                "see 'record relabel'"
+                f"{counted(before, 'batch was', 'batches were')} labelled with other sensitivity tables than the "
+                "current ones. Run 'record relabel' to see what would change"
             )
     elif compartments:
         session.show_all(_compartment_rows(vault.manifest(batch)), ["compartment", "name", "records"])
@@ -66,11 +76,11 @@ def list_(connection: Connection, batch: bytes | None, compartments: bool) -> No
 
 @record.command("open")
 @click.argument("ref", metavar="BATCH/INDEX")
-@click.option("--to", "target", type=FILE, help="Write the record here. [default: stdout]")
-@click.option("--offline", is_flag=True, help="Check against the vault alone, without a node.")
+@click.option("--to", "target", type=FILE, help="Write the record to this file. [default: stdout]")
+@click.option("--offline", is_flag=True, help="Check the record only against the vault, without contacting a node.")
 @with_connection
 def open_(connection: Connection, ref: str, target: Path | None, offline: bool) -> None:
-    """Open a record of this home's vault, and compare it with the commitment on the chain."""
+    """As the custodian, decrypt a record in this home's vault and check it against the chain."""
     from p2pledger.custodian.ingest.commit import committed_root
     from p2pledger.node.home.home import write_new
 

@@ -1,4 +1,4 @@
-"""`p2pledger record check`: what two versions of a record say of their custodian."""
+"""`p2pledger record check`: detect sensitivity labels that a custodian has removed without logging it."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -19,12 +19,13 @@ if TYPE_CHECKING:
 @click.argument("files", nargs=-1, required=True, type=FILE)
 @with_connection
 def check(connection: Connection, files: tuple[Path, ...]) -> None:
-    """Compare versions of records, to find labels that a custodian has taken away in silence.
+    """Compare versions of records, to find labels that a custodian removed without logging it.
 
-    FILES are proofs that 'record get --proofs' wrote when you read a record, earlier and later, or the proofs.json of
-    an export. Patients check their own records, members anybody's.
+    FILES are the proofs that 'record get --proofs' wrote when you read the earlier and later versions, or the
+    proofs.json of an export. Patients can check their own records, and members can check anybody's.
 
-    Status 5: a sensitive label was lost of which the patient's log says nothing. The files prove it to every member.
+    Exits with status 5 if a sensitivity label was removed and the patient's log does not say so. The files then prove
+    this to every member.
     """
     from p2pledger.node.home.home import read_text
     from p2pledger.records import lost_labels
@@ -48,11 +49,10 @@ def check(connection: Connection, files: tuple[Path, ...]) -> None:
     silent = [one for one in compared if one.unsaid]
     if silent:
         raise ProofError(
-            f"{counted(len(silent), 'record has', 'records have')} "
-            "lost sensitive labels of which the patient's log says nothing; "
-            f"the first is {silent[0].earlier}, now {silent[0].later}"
+            f"{counted(len(silent), 'record has', 'records have')} lost sensitive labels without an entry in the "
+            f"patient's log; the first is {silent[0].earlier}, now {silent[0].later}"
         )
     say(
-        f"{counted(len(held), 'record stands', 'records stand')} on the chain; "
-        f"{counted(len(compared), 'later version has', 'later versions have')} lost nothing in silence"
+        f"{counted(len(held), 'record is', 'records are')} on the chain; "
+        f"compared {counted(len(compared), 'later version')}, and every removed label is in the patient's log"
     )

@@ -1,4 +1,4 @@
-"""`p2pledger record document`: a file that is no FHIR resource becomes a record."""
+"""`p2pledger record document`: store a file that is not a FHIR resource as a record."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -16,19 +16,27 @@ if TYPE_CHECKING:
 
 @click.command("document")
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
-@click.option("--patient", required=True, metavar="PID[:BOXKEY]|CARD", help="The patient's card or pid.")
-@click.option("--date", required=True, help="When it was so for the patient, like 2022-03-05 or 2022.")
+@click.option("--patient", required=True, metavar="PID[:BOXKEY]|CARD", help="The patient card, or the patient's id.")
+@click.option("--date", required=True, help="The clinical date, such as 2022-03-05 or 2022.")
 @click.option(
     "--label",
     "labels",
     multiple=True,
     required=True,
-    help="N if it is not sensitive, R if it is, or why: a sensitivity code of HL7 like PSY or HIV; repeat.",
+    help="N for normal, R for restricted, or an HL7 sensitivity code such as PSY or HIV. Can be repeated.",
 )
-@click.option("--media-type", metavar="TYPE", help="Like application/pdf. [default: by its content and name]")
-@click.option("--author", "authors", multiple=True, metavar="TYPE/ID", help="Who made it, like Practitioner/7; repeat.")
-@click.option("--encounter", metavar="ID", help="The FHIR id of the encounter that it belongs to.")
-@click.option("--id", "identifier", metavar="ID", help="The FHIR id of its DocumentReference, for consents to name it.")
+@click.option(
+    "--media-type",
+    metavar="TYPE",
+    help="The media type, such as application/pdf. [default: detected from the content and name]",
+)
+@click.option(
+    "--author", "authors", multiple=True, metavar="TYPE/ID", help="The author, such as Practitioner/7. Can be repeated."
+)
+@click.option("--encounter", metavar="ID", help="The FHIR id of the encounter that the document belongs to.")
+@click.option(
+    "--id", "identifier", metavar="ID", help="The FHIR id of its DocumentReference, so that consents can refer to it."
+)
 @ONE_TIME
 @WITHOUT_RELEASE
 @with_connection
@@ -45,9 +53,10 @@ def document(
     one_time: bool,
     without_release: bool,
 ) -> None:
-    """Seal FILE as a record: a PDF, a picture, DICOM, C-CDA, CSV or anything else up to 16 MiB.
+    """Encrypt FILE and store it as a record.
 
-    Nobody reads from it what consents need to know: you state it.
+    FILE can be a PDF, an image, DICOM, C-CDA, CSV or anything else up to 16 MiB. The details that consents depend on
+    are not read from the file, so you give the date, labels, authors and encounter as options.
     """
     from p2pledger.cli.records.vault import enter_keepers
     from p2pledger.custodian.daemon import replicas_of

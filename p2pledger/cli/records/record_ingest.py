@@ -1,4 +1,4 @@
-"""`p2pledger record ingest` and `deposit`: FHIR files become sealed records that the ledger is committed to."""
+"""`p2pledger record ingest` and `record deposit`: turn FHIR files into encrypted records, committed on the chain."""
 
 import csv
 import sys
@@ -29,16 +29,19 @@ if TYPE_CHECKING:
     from p2pledger.wallet.keyring import Patient
 
 ONE_TIME = click.option(
-    "--one-time", is_flag=True, help="Share each record's key by itself among the validators, without a joint key."
+    "--one-time",
+    is_flag=True,
+    help="Split each record's key among the validators separately, instead of using the threshold key.",
 )
 WITHOUT_RELEASE = click.option(
     "--without-release",
     is_flag=True,
-    help="Seal to custodian and patient only. Nobody else can ever read these records.",
+    help="Encrypt only for the custodian and the patient. Nobody else can ever read these records.",
 )
 _LIST_HEADING = "left out,place\r\n"
 _FILES = click.Path(path_type=Path)
-_FILES.name = "file"  # what programs that read our interface know it as; a folder of them is one more form
+# The released type name, which programs that inspect our options rely on. Folders are accepted too.
+_FILES.name = "file"
 
 
 @click.command("ingest")
@@ -48,14 +51,20 @@ _FILES.name = "file"  # what programs that read our interface know it as; a fold
     "patients",
     multiple=True,
     metavar="[FHIR-ID=]PID[:BOXKEY]|[FHIR-ID=]CARD",
-    help="The patient's card or pid. For files about several patients, repeat it with their FHIR ids.",
+    help="The patient card, or the patient's id. If the files cover several patients, repeat it with each FHIR id.",
 )
-@click.option("--patients", "table", type=FILE, help="A CSV table of many patients: FHIR id, card or pid.")
-@click.option("--source", metavar="URL", help="The FHIR server that has exported the files, if they do not say it.")
-@click.option("--left-out", "list_file", type=FILE, help="Write a CSV list of everything that is left out here.")
+@click.option(
+    "--patients", "table", type=FILE, help="A CSV file for many patients, with the columns FHIR id and card or pid."
+)
+@click.option("--source", metavar="URL", help="The FHIR server that exported the files, if they do not name it.")
+@click.option(
+    "--left-out", "list_file", type=FILE, help="Write a CSV list of everything that was left out to this file."
+)
 @ONE_TIME
 @WITHOUT_RELEASE
-@click.option("--yes", is_flag=True, help="Do not ask whether records with another FHIR id are the same patient's.")
+@click.option(
+    "--yes", is_flag=True, help="Do not ask whether records with a different FHIR id belong to the same patient."
+)
 @with_connection
 def ingest(
     connection: Connection,
@@ -68,15 +77,21 @@ def ingest(
     without_release: bool,
     yes: bool,
 ) -> None:
-    """Seal the records of FHIR FILES or folders of them, keep them in the vault, commit to them.
+    """Encrypt the records in FHIR FILES, store them in the vault and commit them on the chain.
 
-    Files are resources, Bundles or bulk exports of any size, packed with gzip or not. Nothing is kept before all were
-    read. After an interruption the same command goes on. What is no record of these patients is left out and listed.
-    What the vault has already is not taken in again.
+    FILES are resources, Bundles, bulk exports or folders of these, of any size, optionally compressed with gzip.
+    Nothing is stored until all files have been read. Anything that is not a record of the given patients is left out
+    and listed. Records that are already in the vault are skipped, so you can run an interrupted command again.
 
-    Each record's key is also sealed to the validators' joint key, for permitted readers. This cannot be added later, so
-    without a joint key you must choose --one-time or --without-release. One-time secrets are then deposited with the
-    validators. Custodians in vault.replicas are registered as holders first, so that erasures reach them.
+    Each record's key is also encrypted to the validators' threshold key, so that they can release it to permitted
+    readers. This cannot be added later: if there is no threshold key, you must choose --one-time or --without-release.
+    With --one-time, the key shares are deposited with the validators afterwards. Members in vault.replicas are first
+    registered as holders of copies, so that erasures reach them.
+
+    \b
+    Examples:
+      p2pledger record ingest bundle.json --patient alice.card
+      p2pledger record ingest export/ --patients patients.csv
     """
     from p2pledger.cli.records.vault import enter_keepers
     from p2pledger.custodian.daemon import replicas_of
@@ -84,7 +99,7 @@ def ingest(
     from p2pledger.custodian.ingest.split_by_patient import Charts
     from p2pledger.fhir.identity import server_named
 
-    _demand_one(one_time, without_release)
+    _reject_both_modes(one_time, without_release)
     given = patients_given(patients, table)
     charts = Charts(connection.home().layout.root, click.get_current_context().with_resource(_listing(list_file)))
     with progress_bar("reading") as report:
@@ -95,7 +110,7 @@ def ingest(
     custodian = connection.organisation()
     vault = vault_of(connection, custodian).listed()
     for name, (pid, _) in chosen.items():
-        _ask_who(_other_person(vault, pid, name, charts.server(name) or source or ""), yes)
+        _confirm_same_patient(_patient_mismatch(vault, pid, name, charts.server(name) or source or ""), yes)
     origin, people = origin_of(connection, vault, chosen, one_time, without_release)
     origin = replace(origin, source=server_named(source) if source else "")
     taking = Taking(charts, origin, vault, replicas_of(connection.home(), vault))
@@ -107,7 +122,7 @@ def ingest(
 
     connection.ask(custodian.account, commit)
     _show(connection, charts, taking)
-    _tell_heirs(vault, origin, taking)
+    _warn_about_inherited_labels(vault, origin, taking)
     tell_outgrown(connection, vault, {operation.pid for operation, _ in taking.committed})
     if one_time:
         deposit_all(connection, vault, [*(one.batch_id for one, _ in taking.committed), *taking.known])
@@ -115,9 +130,10 @@ def ingest(
 
 @contextmanager
 def _listing(path: Path | None) -> "Iterator[Callable[[str, str], object]]":
-    """Writes reasons and places into a CSV file, if one is wanted; raises InvalidInput.
+    """Yield a function that writes what was left out, and why, to a CSV file if one was requested.
 
-    It replaces the list of an earlier run, so that the same command goes on after an interruption, but no other file.
+    The list from an earlier run is replaced, so that an interrupted command can be repeated. Any other existing file
+    raises InvalidInput.
     """
     if path is None:
         yield lambda why, place: None
@@ -125,7 +141,7 @@ def _listing(path: Path | None) -> "Iterator[Callable[[str, str], object]]":
     try:
         file = path.open("w" if _is_listing(path) else "x", encoding="utf-8", newline="")
     except OSError as error:
-        raise InvalidInput(f"{path} cannot be written: {error.strerror}") from error
+        raise InvalidInput(f"cannot write {path}: {error.strerror}") from error
     with file:
         table = csv.writer(file)
         file.write(_LIST_HEADING)
@@ -140,20 +156,21 @@ def _is_listing(path: Path) -> bool:
         return file.read(len(_LIST_HEADING)) == _LIST_HEADING.encode()
 
 
-def _tell_heirs(vault: "Vault", origin: "Origin", taking: "Taking") -> None:
-    """Say where records of earlier files have become sensitive by those that came now."""
+def _warn_about_inherited_labels(vault: "Vault", origin: "Origin", taking: "Taking") -> None:
+    """Warn if the new records have made earlier records more sensitive than their labels say."""
     from p2pledger.custodian.ingest.relabelling import may_need_labels
 
     for pid in sorted(taking.sensitive_additions):
         if may_need_labels(vault, pid, origin.judges):
             say(
-                "warning: earlier records may be more sensitive now than their labels say, and open by consents for "
-                f"less: run 'record relabel {pid.hex()} --{'renew' if origin.tells_reasons else 'withhold'}'"
+                "warning: earlier records may now be more sensitive than their labels say, so consents that exclude "
+                f"sensitive records may still cover them. Run 'record relabel {pid.hex()} "
+                f"--{'renew' if origin.tells_reasons else 'withhold'}'"
             )
 
 
-def _other_person(vault: "Vault", pid: bytes, name: str, server: str) -> str | None:
-    """Why records may be about somebody else than a chart so far: another FHIR id, or that of another server."""
+def _patient_mismatch(vault: "Vault", pid: bytes, name: str, server: str) -> str | None:
+    """Describe why the records may belong to another person (a different FHIR id or server), or return None."""
     from p2pledger.fhir.identity import is_another
 
     known = {
@@ -166,17 +183,17 @@ def _other_person(vault: "Vault", pid: bytes, name: str, server: str) -> str | N
     if not known or not is_another(server, sources):
         return None
     was, now = (f"{name} of {min(sources)}", f"{name} of {server}") if sources else (min(known)[0], name)
-    return f"the chart of {pid.hex()} is about Patient/{was} so far, and these records are about {now}"
+    return f"the chart of {pid.hex()} is about Patient/{was} so far, but these records are about {now}"
 
 
-def _ask_who(said: str | None, yes: bool) -> None:
-    """Make sure before a chart gets records of a FHIR patient whom it has not been about. Programs are only warned."""
+def _confirm_same_patient(said: str | None, yes: bool) -> None:
+    """Ask before adding records of a different FHIR patient to a chart. Without a terminal, only warn."""
     if said is None:
         return
     if yes or not sys.stdin.isatty():
         say(f"warning: {said}")
     elif not click.confirm(f"{said[0].upper()}{said[1:]}. Is this the same person?", err=True):
-        raise InvalidInput("nothing was taken in")
+        raise InvalidInput("cancelled; nothing was ingested")
 
 
 def origin_of(
@@ -186,12 +203,12 @@ def origin_of(
     one_time: bool,
     without_release: bool,
 ) -> "tuple[Origin, dict[str, Patient]]":
-    """What this house seals records with and judges them by, and the given patients as the chain knows them."""
+    """Return this custodian's encryption and labelling context, and the given patients as the chain knows them."""
     from p2pledger.custodian.ingest.commit import capsules_of, one_time_of, patient_of
     from p2pledger.custodian.ingest.context import house_origin
     from p2pledger.custodian.ingest.labelling import Judges
 
-    _demand_one(one_time, without_release)
+    _reject_both_modes(one_time, without_release)
     custodian = connection.organisation()
     judges = Judges.of_folder(connection.home().layout.labels)
 
@@ -199,8 +216,8 @@ def origin_of(
         capsules = None if without_release else await (one_time_of if one_time else capsules_of)(ledger)
         if capsules is None and not without_release:
             raise Unavailable(
-                "E_KEY_EPOCH: there is no joint key yet, so no reader could ever open these records. "
-                "Wait for the validators' key ceremony, or use --one-time or --without-release"
+                "E_KEY_EPOCH: there is no threshold key yet, so no reader could ever decrypt these records. Wait for "
+                "the validators' key ceremony, or use --one-time or --without-release"
             )
         people = {name: await patient_of(ledger, pid, box) for name, (pid, box) in given.items()}
         return await house_origin(ledger, vault, custodian.custodian, judges, people.values(), capsules), people
@@ -208,13 +225,13 @@ def origin_of(
     return connection.ask(custodian.account, known)
 
 
-def _demand_one(one_time: bool, without_release: bool) -> None:
+def _reject_both_modes(one_time: bool, without_release: bool) -> None:
     if one_time and without_release:
         raise InvalidInput("use either --one-time or --without-release")
 
 
 def _chosen(charts: "Charts", given: Given) -> "dict[str, tuple[bytes, bytes | None]]":
-    """Whose charts are taken in, by FHIR id; raises InvalidInput where the files do not say which patient is meant."""
+    """Return the patients to ingest, by FHIR id. Raise InvalidInput if it is unclear which patient is meant."""
     from p2pledger.fhir.subjects import UNKNOWN
 
     about = set(charts.patients)
@@ -227,8 +244,8 @@ def _chosen(charts: "Charts", given: Given) -> "dict[str, tuple[bytes, bytes | N
             raise InvalidInput("no record in these files refers to a patient")
         if meant == [UNKNOWN]:
             raise InvalidInput(
-                "these files name nobody by id or identifier whom their records are about. If all of them are about "
-                f"this patient, say so: --patient '{UNKNOWN}=CARD'"
+                "these files do not identify their patient by id or identifier. If all their records are about this "
+                f"patient, use --patient '{UNKNOWN}=CARD'"
             )
         return {meant[0]: given[None]}
     chosen = {name: who for name, who in given.items() if name in about}
@@ -241,7 +258,7 @@ def _chosen(charts: "Charts", given: Given) -> "dict[str, tuple[bytes, bytes | N
 
 
 def _show(connection: Connection, charts: "Charts", taking: "Taking") -> None:
-    """What was taken in, and all that was not."""
+    """Show what was ingested, and report everything that was not."""
     rows = []
     for operation, receipt in taking.committed:
         rows.append(
@@ -258,27 +275,28 @@ def _show(connection: Connection, charts: "Charts", taking: "Taking") -> None:
     say(f"{taking.restricted} of {counted(records, 'record is', 'records are')} restricted")
     if taking.unjudged:
         say(
-            f"{counted(taking.unjudged, 'has', 'have')} codes that no table of sensitive codes knows: "
-            "such records are normal unless marked"
+            f"{counted(taking.unjudged, 'has', 'have')} codes that no sensitivity table covers. Such records are "
+            "labelled normal unless they are marked as sensitive"
         )
     if taking.unchanged or taking.revised:
         say(
-            f"{counted(taking.unchanged, 'record is unchanged and was', 'records are unchanged and were')} "
-            f"not taken in again, {counted(taking.revised, 'is a new version', 'are new versions')}"
+            f"{counted(taking.unchanged, 'record is unchanged and was', 'records are unchanged and were')} not "
+            f"ingested again, {counted(taking.revised, 'is a new version', 'are new versions')}"
         )
     if taking.beside:
         say(
-            f"{counted(taking.beside, 'record has changed and stands', 'records have changed and stand')} "
-            "beside earlier versions, which readers still see: the chain's rules know no new versions yet"
+            f"{counted(taking.beside, 'record has changed and is', 'records have changed and are')} stored alongside "
+            "the earlier versions, which readers still see, because the chain's protocol version does not support "
+            "record versions yet"
         )
     if taking.unclear:
         say(
-            f"{counted(taking.unclear, 'record has an id', 'records have ids')} "
-            "that the chart has from several servers. Nobody says from which such "
-            "records come, so they stand beside the others: use --source"
+            f"{counted(taking.unclear, 'record has an id', 'records have ids')} that the chart already has from "
+            "several servers. The files do not name their server, so such records are stored alongside the others. "
+            "Use --source to name the server"
         )
     if taking.known:
-        say(f"{counted(len(taking.known), 'batch was', 'batches were')} taken in before")
+        say(f"{counted(len(taking.known), 'batch was', 'batches were')} ingested before")
     for why, reason in charts.left_out.items():
         say(f"left out: {why}: {reason}")
     say("committed, proven. 'record list BATCH --compartments' shows what a consent can name")
@@ -288,9 +306,10 @@ def _show(connection: Connection, charts: "Charts", taking: "Taking") -> None:
 @click.argument("batch", type=Hex(16))
 @with_connection
 def deposit(connection: Connection, batch: bytes) -> None:
-    """Continue to deposit the one-time secrets of BATCH, until enough validators have acknowledged.
+    """Resume depositing the one-time secrets of BATCH with the validators.
 
-    For use after an interruption, or when validators were away. Status 75: too few have acknowledged.
+    Use this after an interruption, or if some validators were down. Exits with status 75 if too few of them have
+    acknowledged their shares.
     """
     custodian = connection.organisation()
     vault = vault_of(connection, custodian)
@@ -305,14 +324,14 @@ def deposit(connection: Connection, batch: bytes) -> None:
 
 
 def deposit_all(connection: Connection, vault: "Vault", batches: "Iterable[bytes]") -> None:
-    """Deposit those with one-time secrets, as `_deposit` does."""
+    """Deposit the shares of those batches that use one-time secrets."""
     from p2pledger.custodian.ingest.deposits import with_one_time_secrets
 
     _deposit(connection, vault, with_one_time_secrets(vault, batches))
 
 
 def _deposit(connection: Connection, vault: "Vault", batches: "list[bytes]") -> "list[Deposited]":
-    """Deposit them, and say who has not acknowledged. Raises Unavailable where they are too few."""
+    """Deposit the shares, and report who has not acknowledged them. Raise Unavailable if too few have."""
     from p2pledger.custodian.ingest.deposits import demand_enough, deposit
 
     async def work(ledger: "LedgerClient") -> "list[Deposited]":
@@ -324,8 +343,8 @@ def _deposit(connection: Connection, vault: "Vault", batches: "list[bytes]") -> 
         missing = [one for one in done.custody if one.reason]
         say(
             f"batch {done.batch_id.hex()}: "
-            f"{counted(len(done.custody) - len(missing), 'validator has', 'validators have')} acknowledged the "
-            f"shares of {counted(done.records, 'record')}; any {done.threshold} of them open one"
+            f"{counted(len(done.custody) - len(missing), 'validator has', 'validators have')} acknowledged the shares "
+            f"of {counted(done.records, 'record')}; any {done.threshold} of them can release a record"
         )
         for one in missing:
             say(f"warning: {one.organisation} has acknowledged {one.acknowledged}: {one.reason}")

@@ -1,4 +1,4 @@
-"""`p2pledger record index`, `ask`, `get`: from a chart's table of contents to its records in the clear."""
+"""Commands that read records: `record index`, `ask` and `get` for readers, `handover` and `export` for patients."""
 
 import sys
 from contextlib import suppress
@@ -25,28 +25,46 @@ if TYPE_CHECKING:
     from p2pledger.wallet.keyring import Persona
 
 DENIED = 4
-_SAID_BY = {"--declare": "classes", "--name-records": "records"}
-"""Options, and what a request lacks without them."""
+_FIELD_SET_BY = {"--declare": "classes", "--name-records": "records"}
+"""For each option, the field of the access request that is empty without it."""
 FOLDER = click.Path(file_okay=False, path_type=Path)
 
 
 @click.command("index")
 @click.argument("pid", type=Hex(16))
-@click.option("--class", "classes", multiple=True, metavar="NAME", help="A class like allergy; repeat. [default: all]")
-@click.option("--earlier", "with_earlier", is_flag=True, help="Also earlier versions, for RECORDMGT and HLEGAL only.")
-@click.option("--to", "target", type=FILE, help="Write it here. [default: stdout]")
+@click.option(
+    "--class",
+    "classes",
+    multiple=True,
+    metavar="NAME",
+    help="Only records of this class, such as allergy. Can be repeated. [default: all]",
+)
+@click.option(
+    "--earlier",
+    "with_earlier",
+    is_flag=True,
+    help="Include earlier versions, which can be read only for the purposes RECORDMGT and HLEGAL.",
+)
+@click.option("--to", "target", type=FILE, help="Write the index to this file. [default: stdout]")
 @with_connection
 def index(
     connection: Connection, pid: bytes, classes: tuple[str, ...], with_earlier: bool, target: Path | None
 ) -> None:
-    """Write the table of contents of a patient's chart. Readers need it beside the consent card."""
+    """Write the index (table of contents) of a patient's chart.
+
+    A reader needs the index as well as the consent card.
+
+    \b
+    Example:
+      p2pledger record index $PID --to chart.index
+    """
     from p2pledger.node.home.home import write_new
     from p2pledger.records.chart_index import ChartIndex
 
     vault = vault_of(connection, connection.organisation())
     manifests = list(vault.chart(pid))
     if not manifests:
-        raise InvalidInput(f"the vault has no batch of patient {pid.hex()}")
+        raise InvalidInput(f"the vault has no batch for patient {pid.hex()}")
     found = ChartIndex.of(manifests, with_earlier=with_earlier)
     if classes:
         found = found.of_classes(*classes)
@@ -54,30 +72,49 @@ def index(
         sys.stdout.write(found.dump())
     else:
         write_new(target, found.dump().encode(), 0o600)
-    say(f"{counted(len(found.entries), 'record')} that permitted readers can open")
+    say(f"{counted(len(found.entries), 'record')} that permitted readers can decrypt")
 
 
-def _asking_options(command: "Callable[..., Any]") -> "Callable[..., Any]":
-    """Which records, as whom and how: the options that `ask` and `get` share."""
+def _request_options(command: "Callable[..., Any]") -> "Callable[..., Any]":
+    """Add the options that `ask` and `get` share, which select the records and describe the request."""
     options = [
-        click.option("--index", "index_file", type=FILE, help="The chart's table of contents, from 'record index'."),
-        click.option("--card", "card_file", type=FILE, help="The consent card from the patient."),
-        click.option("--class", "classes", multiple=True, metavar="NAME", help="Records of this class; repeat."),
-        click.option("--record", "refs", multiple=True, metavar="BATCH/INDEX", help="This record; repeat."),
-        click.option("--all", "is_all", is_flag=True, help="All records of the index."),
-        click.option("--purpose", "purpose_text", help="Why, like treatment or TREAT."),
+        click.option("--index", "index_file", type=FILE, help="The chart's index, from 'record index'."),
+        click.option("--card", "card_file", type=FILE, help="The consent card that the patient gave you."),
         click.option(
-            "--for", "span_ms", type=Span(), default="1h", show_default=True, help="How long the records can be read."
-        ),
-        click.option("--reason", help="The written reason for breaking the glass. Only a commitment to it is sent."),
-        click.option(
-            "--slip", "slip_file", type=FILE, help="Write a slip that shows record list and reason of this access."
+            "--class", "classes", multiple=True, metavar="NAME", help="Only records of this class. Can be repeated."
         ),
         click.option(
-            "--declare", "is_declared", is_flag=True, help="Also declare classes, months, authors and encounters."
+            "--record", "refs", multiple=True, metavar="BATCH/INDEX", help="Only this record. Can be repeated."
+        ),
+        click.option("--all", "is_all", is_flag=True, help="All records in the index."),
+        click.option("--purpose", "purpose_text", help="The purpose of use, such as treatment or TREAT."),
+        click.option(
+            "--for",
+            "span_ms",
+            type=Span(),
+            default="1h",
+            show_default=True,
+            help="How long the access stays valid, such as 30m or 1h.",
         ),
         click.option(
-            "--name-records", is_flag=True, help="Name each record on the chain. Consents to single records need it."
+            "--reason", help="Your reason for breaking the glass. Only a commitment to the text goes on the chain."
+        ),
+        click.option(
+            "--slip",
+            "slip_file",
+            type=FILE,
+            help="Write an access statement to this file. It discloses the record list and the reason.",
+        ),
+        click.option(
+            "--declare",
+            "is_declared",
+            is_flag=True,
+            help="Also declare the records' classes, months, authors and encounters in the request.",
+        ),
+        click.option(
+            "--name-records",
+            is_flag=True,
+            help="Name each record on the chain. Required if the consent covers individual records.",
         ),
     ]
     for option in reversed(options):
@@ -86,12 +123,20 @@ def _asking_options(command: "Callable[..., Any]") -> "Callable[..., Any]":
 
 
 @click.command("ask")
-@_asking_options
-@click.option("--with", "colleague", metavar="NAME|KEY", help="Who else signs to break the glass; makes a draft.")
-@click.option("--to", "target", type=FILE, help="With --with: write the draft here. [default: stdout]")
+@_request_options
+@click.option(
+    "--with",
+    "colleague",
+    metavar="NAME|KEY",
+    help="The organisation or colleague who cosigns an emergency access. Writes a draft.",
+)
+@click.option("--to", "target", type=FILE, help="With --with: write the draft to this file. [default: stdout]")
 @with_connection
 def ask(connection: Connection, colleague: str | None, target: Path | None, **asked: "Any") -> None:
-    """Ask for records and keep the key to them; 'record get --access' reads them. Status 0: ALLOWED, 4: DENIED."""
+    """Request access to records, and keep the key for reading them later.
+
+    Read them with 'record get --access'. Exits with status 0 if access is allowed and 4 if it is denied.
+    """
     from p2pledger.cli.governance.tx import make_draft
 
     reader = connection.persona()
@@ -100,16 +145,18 @@ def ask(connection: Connection, colleague: str | None, target: Path | None, **as
         _tickets(connection).keep(ticket)
         make_draft(connection, reader.signing, operation, [cosigner(connection, colleague)], target)
     else:
-        ticket = _allowed(connection, reader, **asked)
-    say(f"after it is allowed: p2pledger record get --access {ticket.access_id.hex()}")
+        ticket = _obtain_access(connection, reader, **asked)
+    say(f"once access is allowed, run: p2pledger record get --access {ticket.access_id.hex()}")
 
 
 @click.command("get")
-@_asking_options
-@click.option("--access", "access_id", type=Hex(16), help="Use an access from 'record ask', or one that was kept.")
-@click.option("--keep", is_flag=True, help="Keep the key, to read again until the access ends.")
-@click.option("--to", "folder", type=FOLDER, help="A file for each record in this folder. [default: stdout]")
-@click.option("--proofs", "proofs_file", type=FILE, help="Write here where the records stand, for 'record check'.")
+@_request_options
+@click.option(
+    "--access", "access_id", type=Hex(16), help="Use an existing access, from 'record ask' or an earlier --keep."
+)
+@click.option("--keep", is_flag=True, help="Keep the key, so that you can read again until the access expires.")
+@click.option("--to", "folder", type=FOLDER, help="Write each record to a file in this folder. [default: stdout]")
+@click.option("--proofs", "proofs_file", type=FILE, help="Write the records' proofs to this file, for 'record check'.")
 @click.option(
     "--vault", metavar="HOST:PORT=NAME", help="The custodian's vault service. [default: the vault in the home]"
 )
@@ -124,10 +171,19 @@ def get(
     refs: tuple[str, ...],
     **asked: "Any",
 ) -> None:
-    """Read records: ask, wait for the receipt, fetch, collect shares, open, and compare with the commitments.
+    """Request access to records, then fetch, decrypt and verify them.
 
-    On stdout, one record is printed as it is, several as one line each. Status 4: denied or refused. Status 75: too few
-    validators helped; the message names those that are missing or lied.
+    Select the records with --class, --record or --all. On stdout, a single record is printed as it is, and several are
+    printed one per line.
+
+    Exits with status 4 if access is denied or refused. Exits with status 75 if too few validators supplied valid key
+    shares; the message names those that did not.
+
+    \b
+    Example:
+      p2pledger record get --wallet doctor.wallet --at "City Hospital" \\
+          --index chart.index --card consent.card --purpose treatment \\
+          --class allergy
     """
     from p2pledger.node.home.home import write_new
     from p2pledger.records.lost_labels import dump
@@ -135,7 +191,7 @@ def get(
 
     reader, tickets = connection.persona(), _tickets(connection)
     if access_id is None:
-        ticket, wanted = _allowed(connection, reader, refs=refs, **asked), None
+        ticket, wanted = _obtain_access(connection, reader, refs=refs, **asked), None
     else:
         ticket = tickets.load(access_id)
         wanted = [ref_of(text) for text in refs] or None
@@ -145,13 +201,14 @@ def get(
         try:
             with progress_bar("opening") as report:
                 return await read_records(ledger, source, ticket, wanted, report)
-        except Changed as error:  # F-36: whom it concerns hears of it, whatever the custodian says
+        # Put an alert on the chain, so that the patient hears of it whatever the custodian says.
+        except Changed as error:
             await tell(ledger, ticket, error)
             say(f"an integrity alert about record {error.ref} is on the chain")
             raise
 
     reading = connection.ask(reader.signing, work)
-    _written(reading, folder)
+    _write_records(reading, folder)
     if proofs_file is not None:
         held = [(one.ref, one.proof) for one in reading.records if one.proof is not None]
         write_new(proofs_file, dump(held).encode(), 0o600)
@@ -164,10 +221,13 @@ def get(
 
 @click.command("handover")
 @click.argument("pid", type=Hex(16))
-@click.option("--to", "folder", type=FOLDER, required=True, help="A new folder for the sealed copies.")
+@click.option("--to", "folder", type=FOLDER, required=True, help="A new folder for the encrypted copies.")
 @with_connection
 def handover(connection: Connection, pid: bytes, folder: Path) -> None:
-    """Copy a patient's sealed records from the vault, for the patient to open."""
+    """Copy a patient's encrypted records from the vault, for the patient to decrypt.
+
+    The patient decrypts them with 'record export'.
+    """
     from p2pledger.records.patient_export import hand_over
     from p2pledger.vault.objects import DirectoryStore
 
@@ -175,15 +235,24 @@ def handover(connection: Connection, pid: bytes, folder: Path) -> None:
     if not records:
         raise InvalidInput(f"the vault has no record of patient {pid.hex()}")
     connection.session.show({"pid": pid, "records": records, "folder": folder})
-    say("the patient opens them with: p2pledger record export")
+    say("the patient decrypts them with: p2pledger record export")
 
 
 @click.command("export")
-@click.option("--from", "store", type=FOLDER, required=True, help="The sealed copies that the custodian handed over.")
-@click.option("--to", "folder", type=FOLDER, required=True, help="A new folder.")
+@click.option(
+    "--from",
+    "store",
+    type=FOLDER,
+    required=True,
+    help="The folder of encrypted copies from the custodian's 'record handover'.",
+)
+@click.option("--to", "folder", type=FOLDER, required=True, help="A new folder for the export.")
 @with_connection
 def export(connection: Connection, store: Path, folder: Path) -> None:
-    """Open all your own records, and write them with proofs, access log and a script that checks them."""
+    """As a patient, decrypt all your records and export them.
+
+    The export includes proofs, your access log, and a script that verifies them.
+    """
     from p2pledger.records.patient_export import own_batches, write_export
     from p2pledger.vault.objects import DirectoryStore
 
@@ -192,7 +261,7 @@ def export(connection: Connection, store: Path, folder: Path) -> None:
     with progress_bar("opening") as report:
         batches = own_batches(DirectoryStore(store), persona.did, boxes, report)
     if not batches:
-        raise InvalidInput(f"{store} has nothing that was sealed to patient {persona.did.hex()}")
+        raise InvalidInput(f"{store} contains nothing that is encrypted for patient {persona.did.hex()}")
 
     async def work(ledger: "LedgerClient") -> int:
         return await write_export(ledger, folder, persona.did, batches)
@@ -200,23 +269,24 @@ def export(connection: Connection, store: Path, folder: Path) -> None:
     records = connection.ask(persona.signing, work)
     absent = sum(len(batch.absent) for batch in batches)
     connection.session.show({"folder": folder, "batches": len(batches), "records": records, "absent": absent})
-    say(f"check it anywhere: python3 {folder / 'cli/access_log/verify.py'} {connection.founding().chain.hex()}")
+    say(f"anyone can verify it with: python3 {folder / 'verify.py'} {connection.founding().chain.hex()}")
 
 
 def source_of(connection: Connection, ticket: "Ticket", vault: str | None = None) -> "Source":
-    """Where the sealed records come from: the custodian's vault service, or the vault in the custodian's own home."""
+    """Return the source of the encrypted records: the vault service in --vault, or else this home's own vault."""
     from p2pledger.cli.records.vault import vault_address
     from p2pledger.records.reader import OwnVault
     from p2pledger.records.vault_service import VaultSource
 
     if vault is not None:
         return VaultSource(vault_address(connection, vault), connection.signer(), connection.founding().chain)
-    house = connection.organisation()
-    if house.organisation != ticket.custodian:
+    keys = connection.organisation()
+    if keys.organisation != ticket.custodian:
         raise InvalidInput(
-            f"the records are kept by {ticket.custodian.hex()}, not by this home's organisation: use --vault"
+            f"the records are kept by {ticket.custodian.hex()}, not by this home's organisation. Specify its vault "
+            "service with --vault"
         )
-    return OwnVault(vault_of(connection, house))
+    return OwnVault(vault_of(connection, keys))
 
 
 def _request(
@@ -253,7 +323,8 @@ def _request(
         declared=is_declared,
         by_name=name_records,
     )
-    if slip_file is not None:  # before it is asked: an access on the log that nobody can open would be worse
+    # Write the statement first. Without it, nobody could ever disclose what the logged access covered.
+    if slip_file is not None:
         slip = Slip(ticket.access_id, ticket.salt, ticket.scope, reason)
         write_new(slip_file, slip.dump().encode(), 0o600)
     return operation, ticket
@@ -264,9 +335,9 @@ def _chosen(index_file: Path | None, classes: tuple[str, ...], refs: tuple[str, 
     from p2pledger.records.chart_index import CHARACTERS_MAX, ChartIndex
 
     if index_file is None:
-        raise InvalidInput("--index FILE is needed: the chart's table of contents, from its custodian")
+        raise InvalidInput("--index FILE is required. The custodian creates the chart's index with 'record index'")
     if sum((bool(classes), bool(refs), is_all)) != 1:
-        raise InvalidInput("choose records: --class NAME, --record BATCH/INDEX or --all")
+        raise InvalidInput("choose the records with exactly one of --class NAME, --record BATCH/INDEX and --all")
     found = ChartIndex.load(read_text(index_file, CHARACTERS_MAX))
     if is_all:
         return found
@@ -278,47 +349,53 @@ def _tickets(connection: Connection) -> "Tickets":
 
     wallet = connection.wallet_file
     if wallet is None:
-        raise InvalidInput("only people read records: use --wallet FILE and --at ORGANISATION")
+        raise InvalidInput("only a person can read records: use --wallet FILE and --at ORGANISATION")
     return Tickets(wallet.with_name(f"{wallet.name}.accesses"))
 
 
-def _allowed(connection: Connection, reader: "Persona", **asked: "Any") -> "Ticket":
-    """Ask, and end with status 4 where the chain says no.
+def _obtain_access(connection: Connection, reader: "Persona", **asked: "Any") -> "Ticket":
+    """Request access and return its ticket. Exit with status 4 if it is denied.
 
-    Without a card nobody knows which consent it will be judged by: if that is about what was not said, it is asked once
-    more, and all is said.
+    Without a consent card, we cannot know which attributes the consent depends on. So if the request is denied as out
+    of scope, ask once more and declare them all.
     """
     from p2pledger.cli.consents.consent import read_card
 
     operation, ticket = _request(connection, reader, **asked)
-    code = _decided(connection, reader, operation, ticket)
-    unsaid = [flag for flag, said in _SAID_BY.items() if not getattr(operation, said)]
+    code = _submit_request(connection, reader, operation, ticket)
+    unsaid = [flag for flag, said in _FIELD_SET_BY.items() if not getattr(operation, said)]
     if code == Code.E_SCOPE and unsaid and asked["card_file"] is None and asked["slip_file"] is None:
-        more = _saying_more(connection, reader, **asked)
+        more = _fuller_request(connection, reader, **asked)
         if more is not None:
-            say("a consent may be about what this request does not say: asking once more, and saying it")
+            say(
+                "a consent may depend on details that this request did not declare; asking once more, with those "
+                "details"
+            )
             ticket = more[1]
-            code, unsaid = _decided(connection, reader, *more), []
+            code, unsaid = _submit_request(connection, reader, *more), []
     if code == Code.OK:
         return ticket
     says_enough = not unsaid or (asked["card_file"] is not None and read_card(asked["card_file"]).document is not None)
     if code == Code.E_SCOPE and not says_enough:
-        say(f"if the consent covers this, the request has to say so: try it with {' and '.join(unsaid)}")
+        say(
+            "if the consent covers these records, the request must declare more about them: try it with "
+            f"{' and '.join(unsaid)}"
+        )
     elif code == Code.E_SCOPE and len(ticket.scope) > 1:
-        say("a consent may leave out some of these records, and then the whole request is denied: ask for fewer")
+        say("a consent may exclude some of these records, and then the whole request is denied: ask for fewer")
     raise click.exceptions.Exit(DENIED)
 
 
-def _saying_more(connection: Connection, reader: "Persona", **asked: "Any") -> "tuple[AccessRequest, Ticket] | None":
-    """The same request with all that it has room to say; a long chart has too many records to name, or authors."""
+def _fuller_request(connection: Connection, reader: "Persona", **asked: "Any") -> "tuple[AccessRequest, Ticket] | None":
+    """Return the request with as much declared as fits, or None. A long chart can have too many records or authors."""
     for names_records in (True, False):
         with suppress(InvalidInput):
             return _request(connection, reader, **asked | {"is_declared": True, "name_records": names_records})
     return None
 
 
-def _decided(connection: Connection, reader: "Persona", operation: "AccessRequest", ticket: "Ticket") -> int:
-    """Submit and say what the chain says; if that is no, the ticket opens nothing and goes."""
+def _submit_request(connection: Connection, reader: "Persona", operation: "AccessRequest", ticket: "Ticket") -> int:
+    """Submit the request, print the decision and return its code. Delete the ticket if access is denied."""
     from p2pledger.audit import words
     from p2pledger.wallet.consents import decision_of
 
@@ -337,7 +414,7 @@ def _decided(connection: Connection, reader: "Persona", operation: "AccessReques
     return decided.decision
 
 
-def _written(reading: "Reading", folder: Path | None) -> None:
+def _write_records(reading: "Reading", folder: Path | None) -> None:
     from p2pledger.node.home.home import write_new
     from p2pledger.records.media import ending_of, line_of
     from p2pledger.storage.files import make_private_folder

@@ -1,4 +1,4 @@
-"""`p2pledger record relabel`: which records have become more sensitive than they were taken for."""
+"""`p2pledger record relabel` and `record reseal`: commit new versions of records with new labels or new keys."""
 
 from typing import TYPE_CHECKING
 
@@ -21,26 +21,35 @@ if TYPE_CHECKING:
 
 @click.command("relabel")
 @click.argument("pid", required=False, type=Hex(16))
-@click.option("--withhold", is_flag=True, help="Give no reader anything of them from now on.")
-@click.option("--renew", is_flag=True, help="Make new versions of them, with the labels of today.")
+@click.option("--withhold", is_flag=True, help="Stop serving these records to readers.")
+@click.option("--renew", is_flag=True, help="Create new versions of these records with the current labels.")
 @click.option(
-    "--less", "also_less", is_flag=True, help="Also records that would be less sensitive. Look at them before --renew."
+    "--less",
+    "also_less",
+    is_flag=True,
+    help="Include records that would become less sensitive. Check the list before you add --renew.",
 )
 @with_connection
 def relabel(connection: Connection, pid: bytes | None, withhold: bool, renew: bool, also_less: bool) -> None:
-    """List records that would be more sensitive if they were taken in today, of one patient or of all.
+    """List records that would be labelled as more sensitive if they were ingested today.
 
-    So it is with records of release 0.1.0, and after a change of your tables. What the ledger knows of a record stays,
-    so that it opens by a consent for less until you renew or withhold it. Only chains of rules 2 know new versions.
-    Labels that a record loses stand in the patient's log. The patient still gets a withheld record with a hand-over.
+    This affects records from release 0.1.0, and records ingested before you changed your sensitivity tables. Without
+    PID, the command checks all patients.
+
+    A record's labels on the ledger never change, so consents that exclude sensitive records still cover it until you
+    use --renew or --withhold. --renew needs protocol version 2. Any label that a record loses is noted in the patient's
+    log. 'record handover' still gives withheld records to the patient.
     """
     from p2pledger.custodian.ingest import relabelling
     from p2pledger.custodian.ingest.labelling import Judges
     from p2pledger.health.records.versions import RecordSupersede
 
-    knows_versions = _knows_versions(connection) if renew else connection.epochs().can(RecordSupersede)
+    knows_versions = _supports_versions(connection) if renew else connection.epochs().can(RecordSupersede)
     if renew and not knows_versions:
-        raise InvalidInput("the chain's rules know no new versions of records yet: use --withhold")
+        raise InvalidInput(
+            "--renew needs protocol version 2, which supports record versions. Until the chain is upgraded, use "
+            "--withhold"
+        )
     vault = vault_of(connection, connection.organisation()).listed()
     layout = connection.home().layout
     judges, known = Judges.of_folder(layout.labels), vault.withheld()
@@ -69,13 +78,13 @@ def relabel(connection: Connection, pid: bytes | None, withhold: bool, renew: bo
     open_ones = sum(one.is_more_sensitive and not row["withheld"] for one, row in zip(found, rows, strict=True))
     if open_ones:
         say(
-            f"{counted(open_ones, 'of them opens', 'of them open')} by consents for less: "
-            f"--{'renew' if knows_versions else 'withhold'} stops that"
+            f"{counted(open_ones, 'of them is', 'of them are')} still covered by consents for less sensitive records. "
+            f"Use --{'renew' if knows_versions else 'withhold'} to stop that"
         )
 
 
-def _knows_versions(connection: Connection) -> bool:
-    """As the chain's nodes say."""
+def _supports_versions(connection: Connection) -> bool:
+    """Ask the nodes whether the chain's protocol version supports record versions."""
     from p2pledger.health.records.versions import RecordSupersede
 
     async def work(ledger: "LedgerClient") -> bool:
@@ -88,16 +97,16 @@ def _renew(
     connection: Connection, vault: "Vault", people: "Sequence[bytes]", found: "Sequence[Relabelled]", also_less: bool
 ) -> None:
     is_released = any(one.entry.capsule is not None for one in found)
-    renewed = _commit_kept(connection, vault, people)
+    renewed = _commit_interrupted(connection, vault, people)
     renewed |= _new_versions(connection, vault, found, also_less, one_time=False, without_release=not is_released)
     say(
-        f"{counted(sum(renewed.values()), 'record has a new version', 'records have new versions')} "
-        "with the labels of today, proven"
+        f"{counted(sum(renewed.values()), 'record has a new version', 'records have new versions')} with the current "
+        "labels, proven"
     )
 
 
-def _commit_kept(connection: Connection, vault: "Vault", people: "Sequence[bytes]") -> dict[bytes, int]:
-    """Commit to new versions that an interruption has left in the vault; records by their batch."""
+def _commit_interrupted(connection: Connection, vault: "Vault", people: "Sequence[bytes]") -> dict[bytes, int]:
+    """Commit new versions that an interrupted run left in the vault. Return the number of records in each batch."""
     from p2pledger.custodian.daemon import replicas_of
     from p2pledger.custodian.ingest.commit import commit_missing
 
@@ -114,7 +123,7 @@ def _commit_kept(connection: Connection, vault: "Vault", people: "Sequence[bytes
 def _undeposited(
     connection: Connection, vault: "Vault", people: "Sequence[bytes]", but: "Collection[bytes]"
 ) -> "list[bytes]":
-    """Of what was sealed anew earlier, the batches whose deposit was interrupted."""
+    """Return the batches from earlier runs whose deposit was interrupted."""
     from p2pledger.custodian.ingest.deposits import undeposited
 
     chart = (one for pid in people for one in vault.chart(pid))
@@ -136,7 +145,10 @@ def _new_versions(
     without_release: bool,
     excluding: int | None = None,
 ) -> dict[bytes, int]:
-    """Seal these records anew and commit to them; how many by their batch. `excluding` is as in `prepared_for`."""
+    """Encrypt and commit new versions of the records. Return the number of records in each new batch.
+
+    `excluding` is passed to `prepared_for`.
+    """
     from p2pledger.custodian.daemon import replicas_of
     from p2pledger.custodian.ingest.commit import keep_and_commit
     from p2pledger.custodian.ingest.resealing import prepared_for, sealed_anew
@@ -167,23 +179,34 @@ def _new_versions(
 
 @click.command("reseal")
 @click.argument("pid", required=False, type=Hex(16))
-@click.option("--one-time", is_flag=True, help="To one-time secrets again, of those who have seats now.")
-@click.option("--all", "everything", is_flag=True, help="Also what the joint key opens: after 'refound' it is gone.")
+@click.option("--one-time", is_flag=True, help="Use one-time secrets again, shared among the current validators.")
+@click.option(
+    "--all",
+    "everything",
+    is_flag=True,
+    help="Include records under the threshold key. Use this after 'chain recover', which loses that key.",
+)
 @click.option(
     "--excluding",
     "months",
     type=MonthsValue(),
     metavar="FROM..TO",
-    help="Instead, what had begun before these months and lasted into them: consents can then exclude them exactly.",
+    help=(
+        "Instead, reseal records that began before these months and lasted into them, so that consents can exclude "
+        "the months exactly."
+    ),
 )
 @with_connection
 def reseal(
     connection: Connection, pid: bytes | None, one_time: bool, everything: bool, months: tuple[int, int] | None
 ) -> None:
-    """Seal records with one-time secrets anew, as new versions, before validators leave that hold their shares.
+    """Re-encrypt records that use one-time secrets, as new versions.
 
-    Of one patient or of all; to the joint key, unless you choose --one-time. Earlier versions that said something else
-    stay as they are: once too few holders are left, only you and the patient can open them.
+    Do this before the validators that hold their key shares leave. Without PID, the command covers all patients. It
+    encrypts to the threshold key unless you pass --one-time.
+
+    Earlier versions with different content are not re-encrypted. Once too few of their shares are left, only you and
+    the patient can decrypt them.
     """
     from p2pledger.client.threshold_keys import newest_table
     from p2pledger.custodian.ingest.resealing import (
@@ -193,8 +216,11 @@ def reseal(
         with_shares,
     )
 
-    if not _knows_versions(connection):
-        raise InvalidInput("the chain's rules know no new versions of records: its members must adopt rules 2 first")
+    if not _supports_versions(connection):
+        raise InvalidInput(
+            "resealing needs protocol version 2, which supports record versions. Upgrade the chain first; see 'chain "
+            "upgrade'"
+        )
     vault = vault_of(connection, connection.organisation()).listed()
     newest = connection.ask(connection.organisation().account, newest_table) if one_time else None
     table = None if newest is None else newest.number
@@ -205,17 +231,17 @@ def reseal(
         found = [one for each in people for one in with_shares(vault, each)]
     else:
         found = [one for each in people for one in with_one_time_secrets(vault, each, table)]
-    renewed = _commit_kept(connection, vault, people)
+    renewed = _commit_interrupted(connection, vault, people)
     first = None if months is None else months[0]
     renewed |= _new_versions(connection, vault, found, True, one_time=one_time, without_release=False, excluding=first)
     if one_time:
         deposit_all(connection, vault, [*renewed, *_undeposited(connection, vault, people, renewed)])
     say(
-        f"{counted(sum(renewed.values()), 'record is', 'records are')} sealed anew, proven"
+        f"{counted(sum(renewed.values()), 'record is', 'records are')} resealed, proven"
         if renewed
-        else "no record needs it"
+        else "no record needs to be resealed"
     )
     earlier = [{"earlier version": ref} for each in people for ref in earlier_with_one_time_secrets(vault, each, table)]
     connection.session.show_all(earlier, ["earlier version"])
     if earlier:
-        say("these earlier versions said something else, and stay sealed as they were")
+        say("these earlier versions have different content, and stay encrypted as they were")

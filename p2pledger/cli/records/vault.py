@@ -1,4 +1,4 @@
-"""`p2pledger vault`: where sealed records lie; copies at other custodians; who proves to hold what."""
+"""`p2pledger vault`: serve, audit and repair the store of encrypted records and its replicas."""
 
 from functools import partial
 from pathlib import Path
@@ -24,18 +24,25 @@ if TYPE_CHECKING:
     from p2pledger.vault.replicas import Replicas
 
 SAMPLE = 100
-"""A holder that has lost one object in fifty is found out by a hundred questions in 87 of 100 audits."""
+"""Objects checked per audit. A holder that has lost one object in fifty is caught in 87% of such audits."""
 
 
 @click.group(cls=CommandGroup, commands=[backup])
 def vault() -> None:
-    """Serve, copy, audit and repair the vault of sealed records."""
+    """Serve, back up, audit and repair the vault, which stores the encrypted records."""
 
 
 @vault.command("serve")
 @with_connection
 def serve(connection: Connection) -> None:
-    """Serve this home's vault to permitted readers, and keep copies for other custodians. SIGTERM stops it."""
+    """Run the vault service.
+
+    It serves this home's vault to permitted readers, and keeps copies for other custodians. SIGTERM stops it.
+
+    \b
+    Example:
+      p2pledger vault serve
+    """
     import trio
 
     from p2pledger.custodian.daemon import serve_vault
@@ -54,7 +61,7 @@ def serve(connection: Connection) -> None:
 @click.argument("files", nargs=-1, required=True, type=FILE)
 @with_connection
 def put(connection: Connection, files: tuple[Path, ...]) -> None:
-    """Put FILES, sealed objects or capsules from a backup, into the vault and its replicas."""
+    """Put encrypted objects or key capsules from a backup into the vault and its replicas."""
     from p2pledger.node.home.home import read_bounded
     from p2pledger.primitives.crypto import sha256
     from p2pledger.vault.objects import OBJECT_BYTES_MAX
@@ -76,21 +83,21 @@ def put(connection: Connection, files: tuple[Path, ...]) -> None:
 
 @vault.command("get")
 @click.argument("name", type=Hex(16, 32))
-@click.option("--to", "target", type=FILE, required=True, help="Write the sealed bytes here.")
+@click.option("--to", "target", type=FILE, required=True, help="Write the encrypted bytes to this file.")
 @with_connection
 def get(connection: Connection, name: bytes, target: Path) -> None:
-    """Fetch the sealed object or manifest NAME from this vault or any copy, and check it."""
+    """Fetch the encrypted object or manifest NAME from this vault or a replica, and check it."""
     from p2pledger.node.home.home import write_new
 
     data = _run(_replicas(connection).get, name)
     write_new(target, data, 0o600)
-    say(f"{name.hex()}: {len(data)} sealed bytes")
+    say(f"{name.hex()}: {len(data)} encrypted bytes")
 
 
 @vault.command("list")
 @with_connection
 def list_(connection: Connection) -> None:
-    """List this vault's manifests, and the objects and capsules that they name."""
+    """List this vault's manifests, and the objects and key capsules that they refer to."""
     from p2pledger.records.vault import names_of
 
     ours = home_vault(connection, connection.home())
@@ -114,13 +121,17 @@ def list_(connection: Connection) -> None:
 
 @vault.command("audit")
 @click.option(
-    "--sample", type=click.IntRange(1, 4096), default=SAMPLE, show_default=True, help="How many objects to ask for."
+    "--sample", type=click.IntRange(1, 4096), default=SAMPLE, show_default=True, help="Number of objects to check."
 )
 @with_connection
 def audit(connection: Connection, sample: int) -> None:
-    """Have this vault and all replicas prove that they hold random objects. Status 1: one did not.
+    """Ask this vault and all its replicas to prove that they hold randomly chosen objects.
 
-    Batches that are on the chain but not in the vault count as lost.
+    Exits with status 1 if any of them fails. A batch that is on the chain but not in the vault counts as lost.
+
+    \b
+    Example:
+      p2pledger vault audit --sample 200
     """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.custodian.daemon import committed_batches, note_audit
@@ -129,7 +140,7 @@ def audit(connection: Connection, sample: int) -> None:
     ours = home_vault(connection, home)
     committed = committed_batches(home)
     if committed is None:
-        say("this home has no node's state, so missing batches cannot be found")
+        say("this home has no state store, so the audit cannot detect missing batches")
     unlisted = sorted(set(committed or ()).difference(ours.batches()))
     findings = _run(_replicas(connection).audit, ours.wanted(), sample, unlisted)
     note_audit(home, findings, now_ms())
@@ -148,18 +159,22 @@ def audit(connection: Connection, sample: int) -> None:
         for name in one.missing:
             say(f"{one.holder} does not hold {name.hex()}")
     if not all(one.is_good for one in findings):
-        restore = " --restore, or p2pledger vault backup restore: whole batches are gone" if unlisted else ""
+        restore = " --restore, or p2pledger vault backup restore, because whole batches are missing" if unlisted else ""
         say(f"to repair it: p2pledger vault repair{restore}")
         raise click.exceptions.Exit(1)
 
 
 @vault.command("repair")
-@click.option("--restore", is_flag=True, help="After the vault was lost, fetch everything that replicas keep for it.")
+@click.option(
+    "--restore",
+    is_flag=True,
+    help="Fetch everything that the replicas hold for this vault. Use this if the vault was lost.",
+)
 @with_connection
 def repair(connection: Connection, restore: bool) -> None:
-    """Restore missing objects, here and at all replicas, from any whole copy.
+    """Restore missing objects, here and at all replicas, from any intact copy.
 
-    Erased records stay erased: the chain is asked about each batch first.
+    The command first checks each batch on the chain, so erased records stay erased.
     """
     from p2pledger.custodian.repair import mend, nothing_erased, proven_erased
 
@@ -187,11 +202,11 @@ def repair(connection: Connection, restore: bool) -> None:
     )
     if done.erased:
         say(
-            f"erased records still have {counted(len(done.erased), 'object')}: 'erase recheck' here, "
-            "'erase replica' there"
+            f"erased records still have {counted(len(done.erased), 'object')}. Run 'erase recheck' here, and ask the "
+            "holders of copies to run 'erase replica'"
         )
     if done.unnamed:
-        say(f"{counted(done.unnamed, 'object')} without a manifest stayed at replicas")
+        say(f"{counted(done.unnamed, 'object')} without a manifest stayed at the replicas")
     _say_failures(mended.failures)
     if mended.lost:
         raise Unavailable(
@@ -205,7 +220,7 @@ def repair(connection: Connection, restore: bool) -> None:
 
 
 async def enter_keepers(connection: Connection, ledger: "LedgerClient") -> None:
-    """Have those who keep copies for this house entered as holders, and say who was entered."""
+    """Register this custodian's replicas as holders of copies, and report those that are new."""
     from p2pledger.custodian.daemon import keepers_of
     from p2pledger.custodian.ingest.commit import register_holders
 
@@ -216,7 +231,7 @@ async def enter_keepers(connection: Connection, ledger: "LedgerClient") -> None:
 
 
 def home_vault(connection: Connection, home: "Home") -> "Vault":
-    """The vault of a home, in its folder or bucket."""
+    """Open a home's vault, in its folder or bucket."""
     from p2pledger.custodian.daemon import own_store
     from p2pledger.records.vault import Vault
 
@@ -224,7 +239,7 @@ def home_vault(connection: Connection, home: "Home") -> "Vault":
 
 
 def vault_address(connection: Connection, text: str) -> "VaultAddress":
-    """The vault service in HOST:PORT=NODE, which answers with the key of its member's node; raises InvalidInput."""
+    """Parse the HOST:PORT=NODE address of a vault service, which authenticates with its member's node key."""
     from p2pledger.vault.connection import VaultAddress
 
     epochs = connection.epochs()

@@ -1,4 +1,4 @@
-"""`p2pledger gateway`: FHIR over HTTP for the systems that a hospital has."""
+"""`p2pledger gateway`: set up and run the FHIR gateway for a hospital's existing systems."""
 
 import gc
 from importlib.util import find_spec
@@ -26,7 +26,10 @@ _LIBRARIES = ("anycorn", "starlette", "httpx2")
 
 @click.group(cls=CommandGroup)
 def gateway() -> None:
-    """Serve FHIR R4 in front of a hospital's own server: consents are enforced and accesses logged."""
+    """Run a FHIR R4 gateway that enforces consents and logs every access.
+
+    The gateway sits in front of a hospital's own FHIR server or its vault. To see one at work, run 'gateway try'.
+    """
     missing = [name for name in _LIBRARIES if find_spec(name) is None]
     if missing:
         raise ConfigError(f"the gateway needs {', '.join(missing)}: pip install 'p2pledger[gateway]'")
@@ -34,22 +37,36 @@ def gateway() -> None:
 
 @gateway.command("init")
 @FOLDER
-@click.option("--base", required=True, metavar="URL", help="By which clients will know the gateway.")
-@click.option("--upstream", required=True, metavar="URL", help="The FHIR R4 server behind.")
-@click.option("--issuer", required=True, metavar="URL", help="The identity provider, as its tokens name it.")
+@click.option("--base", required=True, metavar="URL", help="The URL at which clients reach the gateway.")
+@click.option("--upstream", required=True, metavar="URL", help="The URL of the upstream FHIR R4 server.")
+@click.option(
+    "--issuer",
+    required=True,
+    metavar="URL",
+    help="The identity provider's issuer URL, exactly as it appears in its tokens.",
+)
 @with_connection
 def init(connection: Connection, folder: Path, base: str, upstream: str, issuer: str) -> None:
-    """Make FOLDER with settings and keys for a gateway of this home's member. It may go to another machine."""
+    """Create FOLDER with the settings and keys of a gateway for this home's member.
+
+    You can move the folder to another machine.
+
+    \b
+    Example:
+      p2pledger gateway init gw --base https://fhir.example.org \\
+          --upstream http://127.0.0.1:8080/fhir \\
+          --issuer https://login.example.org
+    """
     from p2pledger.gateway.folder import Addresses, create
 
     home = connection.home()
-    name = home.card.name if home.is_founder else home.node.hex()  # by which others find it
+    name = home.card.name if home.is_founder else home.node.hex()  # A member that joined later is addressed by node id.
     listen = home.config.client_listen
     where = Addresses(base, upstream, issuer, f"{listen}={name}", f"{home.config.vault_listen}={name}")
     account = create(folder, where, home.layout.genesis.read_bytes(), home.card.organisation)
     say(
-        f"{folder} is ready. Let it ask the vault service: in {home.layout.config}, under [vault.gateways], write\n"
-        f'  fhir = "{account.hex()}"\nand in the staff list the line gateway,clerk,'
+        f"{folder} is ready. To let it use the vault service, add this line under [vault.gateways] in "
+        f'{home.layout.config}:\n  fhir = "{account.hex()}"\nand add this line to the staff list:\n  gateway,clerk,'
     )
 
 
@@ -57,7 +74,14 @@ def init(connection: Connection, folder: Path, base: str, upstream: str, issuer:
 @FOLDER
 @with_session
 def check(session: CommandContext, folder: Path) -> None:
-    """Check the settings in FOLDER, and whoever the gateway needs. Status 1: something is wrong."""
+    """Check the settings in FOLDER, and the services that the gateway depends on.
+
+    Exits with status 1 if something is wrong.
+
+    \b
+    Example:
+      p2pledger gateway check gw
+    """
     import trio
 
     from p2pledger.gateway.health import check_house
@@ -73,25 +97,43 @@ def check(session: CommandContext, folder: Path) -> None:
 @click.argument("cards", nargs=-1, required=True, type=FILE)
 @with_session
 def store_cards(session: CommandContext, folder: Path, cards: tuple[Path, ...]) -> None:
-    """Hand CARDS, consent cards of patients, to the house's office, which shows them for its staff."""
+    """Store patients' consent CARDS with the custodian service, which presents them on behalf of staff."""
     import trio
 
     from p2pledger.cli.consents.consent import read_card
     from p2pledger.gateway.wiring import hand_over
 
     trio.run(hand_over, house_in(session, folder), [read_card(path) for path in cards])
-    say(f"{counted(len(cards), 'consent card is', 'consent cards are')} kept")
+    say(f"{counted(len(cards), 'consent card is', 'consent cards are')} stored")
 
 
 @gateway.command("start")
 @click.argument("folder", required=False, type=click.Path(file_okay=False, path_type=Path))
-@click.option("--vault", "vaults", multiple=True, metavar="HOST:PORT=NAME", help="With --wallet: who has your records.")
 @click.option(
-    "--port", type=click.IntRange(0, 65_535), default=8443, show_default=True, help="With --wallet: on this machine."
+    "--vault",
+    "vaults",
+    multiple=True,
+    metavar="HOST:PORT=NAME",
+    help="With --wallet: a vault service that holds your records. Can be repeated.",
+)
+@click.option(
+    "--port",
+    type=click.IntRange(0, 65_535),
+    default=8443,
+    show_default=True,
+    help="With --wallet: the local port to listen on.",
 )
 @with_connection
 def start(connection: Connection, folder: Path | None, vaults: tuple[str, ...], port: int) -> None:
-    """Run the gateway in FOLDER, or one for the owner of --wallet alone. SIGTERM stops it."""
+    """Run the gateway that is configured in FOLDER.
+
+    Patients can instead run a personal gateway to their own records, with --wallet and --vault. SIGTERM stops the
+    gateway.
+
+    \b
+    Example:
+      p2pledger gateway start gw
+    """
     import trio
 
     from p2pledger.gateway.serve import run
@@ -101,15 +143,15 @@ def start(connection: Connection, folder: Path | None, vaults: tuple[str, ...], 
     if folder is None:
         _start_own(connection, vaults, port)
         return
-    house = house_in(connection.session, folder)
+    setup = house_in(connection.session, folder)
     become_daemon()
-    configure_logs(house.config.log_level, house.config.log_format)
-    gc.freeze()  # or each full collection walks through all modules, while every answer waits
-    trio.run(run, house)
+    configure_logs(setup.config.log_level, setup.config.log_format)
+    gc.freeze()  # Otherwise every full garbage collection scans all modules, and delays every response.
+    trio.run(run, setup)
 
 
 def _start_own(connection: Connection, vaults: tuple[str, ...], port: int) -> None:
-    """A patient's, for the programs on this machine."""
+    """Run a patient's personal gateway, for programs on this machine."""
     import tempfile
 
     import trio
@@ -120,13 +162,16 @@ def _start_own(connection: Connection, vaults: tuple[str, ...], port: int) -> No
     from p2pledger.node.monitoring.logs import configure_logs
 
     if connection.wallet_file is None or not vaults:
-        raise InvalidInput("name the gateway's FOLDER; patients use --wallet FILE and --vault HOST:PORT=NAME")
+        raise InvalidInput(
+            "specify the gateway's FOLDER. For a patient's personal gateway, use --wallet FILE and --vault "
+            "HOST:PORT=NAME"
+        )
     wallet, custodians = connection.wallet(), list[OwnCustodian]()
     for text in vaults:
         where = vault_address(connection, text)
         member = _member_of(connection, where.node)
         if member is None:
-            raise InvalidInput(f"--vault {text} names no member's node")
+            raise InvalidInput(f"--vault {text} does not name a member's node")
         custodians.append(OwnCustodian(member.name, wallet.at(member.organisation), where))
     token = connection.wallet_file.with_name(f"{connection.wallet_file.name}.token")
     configure_logs("warning", "console")
@@ -141,10 +186,17 @@ def _start_own(connection: Connection, vaults: tuple[str, ...], port: int) -> No
 
 
 @gateway.command("try")
-@click.option("--once", is_flag=True, help="End after the examples have been tried.")
-@click.option("--vault", is_flag=True, help="With records in a vault, and no FHIR server.")
+@click.option("--once", is_flag=True, help="Exit after running the examples.")
+@click.option("--vault", is_flag=True, help="Serve records from a vault instead of an upstream FHIR server.")
 def try_(once: bool, vault: bool) -> None:
-    """Run a consortium, a hospital's systems and the gateway here, and print requests to try. Demonstration only."""
+    """Run a demo consortium, hospital systems and gateway, and print requests to try.
+
+    This is for demonstration only.
+
+    \b
+    Example:
+      p2pledger gateway try
+    """
     import trio
 
     from p2pledger.demo.gateway import try_out
@@ -155,9 +207,10 @@ def try_(once: bool, vault: bool) -> None:
 
 
 def own_token(path: Path) -> str:
-    """What programs show to a patient's gateway, in a file that curl reads as a header; made where there is none.
+    """Return the bearer token for a patient's personal gateway, creating its file if needed.
 
-    Delete it for another one. Raises ConfigError where others can read it.
+    The file has the form of a header, for `curl -H @FILE`. Delete it to get a new token. Raise ConfigError if other
+    users can read it.
     """
     import secrets
 
@@ -169,7 +222,7 @@ def own_token(path: Path) -> str:
 
 
 def house_in(session: CommandContext, folder: Path) -> "GatewaySetup":
-    """What the settings in a folder name."""
+    """Load the gateway's settings from a folder, and resolve the members and addresses in them."""
     from p2pledger.cli.records.vault import vault_address
     from p2pledger.gateway.config import load_config
     from p2pledger.gateway.federation.client import OtherHouse
@@ -182,12 +235,12 @@ def house_in(session: CommandContext, folder: Path) -> "GatewaySetup":
     office, others = vault_address(connection, config.ledger.office), list[Neighbour]()
     card = _member_of(connection, nodes[0].key)
     if card is None:
-        raise ConfigError(f"ledger.nodes begins with {config.ledger.nodes[0]!r}, which is no member's node")
+        raise ConfigError(f"ledger.nodes begins with {config.ledger.nodes[0]!r}, which is not a member's node")
     for name, one in config.vault.custodians.items():
         where = vault_address(connection, one.office)
         neighbour = _member_of(connection, where.node)
         if neighbour is None:
-            raise ConfigError(f"vault.custodians.{name}.office = {one.office!r} names no member's node")
+            raise ConfigError(f"vault.custodians.{name}.office = {one.office!r} does not name a member's node")
         others.append(Neighbour(name, neighbour.organisation, where, one.people))
     houses = [
         OtherHouse(name, _named(connection, f"houses.{name}.member", one.member), one.base.rstrip("/"), one.people)
@@ -202,17 +255,17 @@ def house_in(session: CommandContext, folder: Path) -> "GatewaySetup":
 
 
 def _named(connection: Connection, setting: str, name: str) -> bytes:
-    """The organisation of this name. Raises ConfigError, and Unreachable as `_all_members` does."""
+    """Return the id of the member that a setting names. Raise ConfigError, or Unreachable if no node answers."""
     known = {one.name: one.organisation for one in connection.founding().genesis.cards}
     if name not in known:
         known |= {one.name: one.organisation for one in _all_members(connection)}
     if name not in known:
-        raise ConfigError(f"{setting} = {name!r} names no member")
+        raise ConfigError(f"{setting} = {name!r} does not name a member")
     return known[name]
 
 
 def _all_members(connection: Connection) -> "list[KeyedMember]":
-    """Also those whom the genesis does not have: the nodes are asked. Raises Unreachable."""
+    """Return all members, asking the nodes for those that joined after the genesis. May raise Unreachable."""
     import secrets
 
     from p2pledger.client.organisations import later_members
@@ -226,7 +279,7 @@ def _all_members(connection: Connection) -> "list[KeyedMember]":
 
 
 def _member_of(connection: Connection, node: "NodeId") -> "KeyedMember | None":
-    """Whose node this is. The nodes are asked about those whom the genesis does not have; raises Unreachable."""
+    """Return the member that runs a node, or None. Ask the nodes if it is not a founder; this may raise Unreachable."""
     cards, epochs = connection.founding().genesis.cards, connection.epochs()
 
     def organisation() -> bytes | None:

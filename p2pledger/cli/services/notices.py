@@ -1,4 +1,4 @@
-"""`p2pledger portal notices`: e-mail for patients who want to hear when somebody has asked for their records."""
+"""`p2pledger portal notices`: e-mail patients who want to know when somebody has asked for their records."""
 
 import os
 import re
@@ -22,7 +22,7 @@ USER, PASSWORD = "P2PLEDGER_SMTP_USER", "P2PLEDGER_SMTP_PASSWORD"
 
 @click.group(cls=CommandGroup)
 def notices() -> None:
-    """E-mail that tells patients of accesses."""
+    """Notify patients by e-mail of accesses to their records."""
 
 
 @notices.command("serve")
@@ -33,20 +33,29 @@ def notices() -> None:
     type=click.Choice(["starttls", "tls", "none"]),
     default="starttls",
     show_default=True,
-    help="'none' only for a server on this machine.",
+    help="How to encrypt the connection. Use 'none' only for a mail server on this machine.",
 )
-@click.option("--smtp-ca", "authorities", type=FILE, help="Trust these certificates instead of the system's.")
-@click.option("--sender", required=True, metavar="ADDRESS", help="Whom the e-mails are from.")
-@click.option("--pages", "link", required=True, metavar="URL", help="Where patients find the pages.")
+@click.option(
+    "--smtp-ca", "authorities", type=FILE, help="Trust the CA certificates in this file instead of the system's."
+)
+@click.option("--sender", required=True, metavar="ADDRESS", help="The sender address of the e-mails.")
+@click.option(
+    "--pages", "link", required=True, metavar="URL", help="The URL of the patient portal, for the link in the e-mails."
+)
 @click.option(
     "--bundle-seconds",
     "bundle_s",
     type=click.IntRange(1, 86_400),
     default=900,
     show_default=True,
-    help="A patient gets at most one notice in this time.",
+    help="Send each patient at most one notice in this many seconds.",
 )
-@click.option("--listen", default="127.0.0.1:7429", show_default=True, help="For 'portal serve --notices'.")
+@click.option(
+    "--listen",
+    default="127.0.0.1:7429",
+    show_default=True,
+    help="The address to listen on. Pass it to 'portal serve --notices'.",
+)
 @with_connection
 def serve(
     connection: Connection,
@@ -58,10 +67,10 @@ def serve(
     bundle_s: int,
     listen: str,
 ) -> None:
-    """Send notices until Ctrl-C.
+    """Send e-mail notices until you press Ctrl-C.
 
-    Patients switch them on under "This device". It needs the organisation's keys. User and password for the mail
-    server come from P2PLEDGER_SMTP_USER and P2PLEDGER_SMTP_PASSWORD.
+    Patients turn notices on in the portal, under "This device". The command needs the organisation's keys. It reads the
+    mail server's user name and password from P2PLEDGER_SMTP_USER and P2PLEDGER_SMTP_PASSWORD.
     """
     from p2pledger.node.config import Address
     from p2pledger.node.monitoring.logs import configure_logs
@@ -69,9 +78,11 @@ def serve(
     from p2pledger.portal.notices.smtp import MailServer
 
     if not Address.parse(listen).is_loopback:
-        raise ConfigError(f"--listen {listen} would carry addresses unencrypted: use 127.0.0.1, behind an HTTPS proxy")
+        raise ConfigError(
+            f"--listen {listen} would carry e-mail addresses unencrypted. Listen on 127.0.0.1, behind an HTTPS proxy"
+        )
     if not re.fullmatch(r"https?://[!-~]{1,500}", link):
-        raise ConfigError(f"--pages {link!r} is no web address")
+        raise ConfigError(f"--pages {link!r} is not an http or https URL")
     server = MailServer(Address.parse(smtp), security, sender, _login(), authorities)
     home = connection.home()
     configure_logs(home.config.node.log_level, home.config.node.log_format)
@@ -82,7 +93,7 @@ def serve(
 @click.argument("pid", type=Hex(16))
 @with_connection
 def end(connection: Connection, pid: bytes) -> None:
-    """Delete a patient's address. For those who cannot do it themselves any more."""
+    """Delete the e-mail address of a patient who can no longer do it in the portal."""
     from p2pledger.portal.notices.addresses import open_addresses
 
     custodian = connection.organisation().custodian
@@ -106,22 +117,22 @@ def _run(connection: Connection, server: "MailServer", head: "Letterhead", bundl
     from p2pledger.portal.notices.server import notices_app
     from p2pledger.storage.home_lock import exclusive_lock
 
-    house, folder = connection.organisation(), _folder(connection)
+    keys, folder = connection.organisation(), _folder(connection)
 
     async def work(ledger: LedgerClient) -> None:
-        feed = partial(open_feed, ledger.founding, ledger.nodes, house.account, ["access"], epochs=ledger.epochs)
+        feed = partial(open_feed, ledger.founding, ledger.nodes, keys.account, ["access"], epochs=ledger.epochs)
         sender = NoticeSender(ledger, feed, book, server, head, bundle_s)
         async with trio.open_nursery() as nursery:
-            desk = WishDesk(house.organisation, ledger, book, server, head, sender.look_at, nursery)
+            desk = WishDesk(keys.organisation, ledger, book, server, head, sender.look_at, nursery)
             (address, *_) = await nursery.start(serve_pages, notices_app(desk), listen)
             say(f"notices: {address}")
             await sender.run()
 
     with (
-        open_addresses(folder, house.custodian) as book,
+        open_addresses(folder, keys.custodian) as book,
         exclusive_lock(folder / "lock", "a second sender would write to each patient twice"),
     ):
-        connection.ask(house.account, work)
+        connection.ask(keys.account, work)
 
 
 def _folder(connection: Connection) -> Path:

@@ -1,4 +1,4 @@
-"""`p2pledger portal`: the web pages of patients and staff, and what the desk does for them."""
+"""`p2pledger portal`: serve the web portal, and run the front-desk tasks that support it."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING, TextIO
@@ -23,23 +23,40 @@ _DAY_MS = 24 * 3600 * 1000
 
 @click.group(cls=CommandGroup, commands=[notices, staff])
 def portal() -> None:
-    """Web pages for patients, privacy officers and operators."""
+    """Run the web portal for patients, staff, privacy officers and operators."""
 
 
 @portal.command("serve")
-@click.option("--listen", default="127.0.0.1:7428", show_default=True, help="Where the browser finds them.")
+@click.option("--listen", default="127.0.0.1:7428", show_default=True, help="The address to listen on.")
 @click.option(
     "--names",
     "files",
     type=FILE,
     multiple=True,
-    help="A file from 'portal sign-names' or 'portal staff names'; repeat.",
+    help="A file of staff names from 'portal sign-names' or 'portal staff names'. Can be repeated.",
 )
 @click.option("--operator", is_flag=True, help="Also serve the operator's console, at a secret address.")
-@click.option("--proxied", is_flag=True, help="All come through one proxy, which adds X-Forwarded-For.")
-@click.option("--vault", "vaults", multiple=True, metavar="HOST:PORT=NAME", help="Where patients fetch their records.")
-@click.option("--server", "servers", multiple=True, metavar="NAME=URL", help="A member's server of pages; repeat.")
-@click.option("--notices", "sender", metavar="URL", help="Offer e-mail: where 'portal notices serve' listens.")
+@click.option("--proxied", is_flag=True, help="All requests come through one proxy, which adds X-Forwarded-For.")
+@click.option(
+    "--vault",
+    "vaults",
+    multiple=True,
+    metavar="HOST:PORT=NAME",
+    help="A vault service from which patients fetch their records. Can be repeated.",
+)
+@click.option(
+    "--server",
+    "servers",
+    multiple=True,
+    metavar="NAME=URL",
+    help="A member's name and the URL of its portal. Can be repeated.",
+)
+@click.option(
+    "--notices",
+    "sender",
+    metavar="URL",
+    help="Offer e-mail notices, using the 'portal notices serve' process at this URL.",
+)
 @with_connection
 def serve(
     connection: Connection,
@@ -51,10 +68,14 @@ def serve(
     servers: tuple[str, ...],
     sender: str | None,
 ) -> None:
-    """Serve the pages until Ctrl-C.
+    """Serve the portal for patients and privacy officers until you press Ctrl-C.
 
-    Keys stay in the browser, and it checks what it shows. Other machines need a server with HTTPS in front. A
-    server for the public needs no keys: give it --genesis and every --node instead of a home.
+    Users' keys stay in their browsers, which verify everything that they show. To serve other machines, put an HTTPS
+    proxy in front. A public portal needs no keys: give it --genesis and every --node instead of a home.
+
+    \b
+    Example:
+      p2pledger portal serve --operator
     """
     from p2pledger.portal.assets_path import require_pages
 
@@ -93,7 +114,7 @@ def _reach(connection: Connection, vaults: tuple[str, ...], servers: tuple[str, 
     for text in servers:
         name, _, address = text.rpartition("=")
         if not name:
-            raise InvalidInput(f"--server {text[:100]!r} is not NAME=URL")
+            raise InvalidInput(f"--server {text[:100]!r} does not have the form NAME=URL")
         origins[connection.organisation_id(name)] = origin_of(address)
     return PagesReach([node_at(text, connection.epochs().charters, "vault") for text in vaults], origins)
 
@@ -103,37 +124,41 @@ def _reach(connection: Connection, vaults: tuple[str, ...], servers: tuple[str, 
 @click.option(
     "--auditor-days",
     type=click.IntRange(1, 3650),
-    help="Admit a privacy officer's device instead of a patient, for so many days.",
+    help="Register a privacy officer's device for this many days, instead of a patient.",
 )
 @with_connection
 def admit(connection: Connection, slip: TextIO, auditor_days: int | None) -> None:
-    """Register the person whose browser made SLIP. Check first who they are.
+    """Register the person whose browser created the registration request in SLIP.
 
-    Without SLIP it reads one line, as a scanner types the QR code.
+    Check the person's identity first. Without SLIP, the command reads one line from stdin, as typed by a QR code
+    scanner.
     """
     from p2pledger.portal.registration_requests import SLIP_CHARACTERS_MAX, read_slip
     from p2pledger.wallet.consents import issue_credential
 
-    house, chain = connection.organisation(), connection.founding().chain
+    keys, chain = connection.organisation(), connection.founding().chain
     text = slip.readline(SLIP_CHARACTERS_MAX)
-    draft, entry = read_slip(text, chain, house.organisation, "patient" if auditor_days is None else "auditor")
+    draft, entry = read_slip(text, chain, keys.organisation, "patient" if auditor_days is None else "auditor")
 
     async def work(ledger: "LedgerClient") -> None:
-        await ledger.send(draft.signed(house.account).transaction().data)
+        await ledger.send(draft.signed(keys.account).transaction().data)
         if auditor_days is not None:
             from_ms = (await ledger.status()).block_time_ms
             await ledger.submit(issue_credential(entry.did, "auditor", from_ms, from_ms + auditor_days * _DAY_MS))
 
-    connection.ask(house.account, work)
+    connection.ask(keys.account, work)
     connection.session.show({"registered": entry.kind, "id": entry.did})
 
 
 @portal.command("copy")
 @click.argument("pid", type=Hex(16))
-@click.option("--to", "target", type=FILE, required=True, help="Write the sealed copy here.")
+@click.option("--to", "target", type=FILE, required=True, help="Write the encrypted copy to this file.")
 @with_connection
 def copy(connection: Connection, pid: bytes, target: Path) -> None:
-    """Copy a patient's sealed records into one file. The patient opens it under "My records"."""
+    """Copy a patient's encrypted records into one file.
+
+    The patient opens the file in the portal, under "My records".
+    """
     from p2pledger.node.home.home import write_new
     from p2pledger.portal.record_copies import sealed_copy
 
@@ -143,14 +168,14 @@ def copy(connection: Connection, pid: bytes, target: Path) -> None:
 
 @portal.command("reason")
 @click.argument("access_id", metavar="ACCESS", type=Hex(16))
-@click.option("--tickets", "folder", type=_FOLDER, required=True, help="The reader's tickets: WALLET.accesses.")
-@click.option("--reason", "text", required=True, help="Exactly as it was given with the request.")
-@click.option("--to", "target", type=FILE, required=True, help="Write the file here.")
+@click.option("--tickets", "folder", type=_FOLDER, required=True, help="The reader's ticket folder, WALLET.accesses.")
+@click.option("--reason", "text", required=True, help="The reason, exactly as it was given in the request.")
+@click.option("--to", "target", type=FILE, required=True, help="Write the result to this file.")
 def reason(access_id: bytes, folder: Path, text: str, target: Path) -> None:
-    """Write the reason of an emergency access into a file. It is for the patient and the reviewer, unencrypted.
+    """Write the reason for an emergency access to a file, for the patient and the reviewer.
 
-    Their browsers show it only if the chain has the commitment to these very words. It needs the ticket, which
-    'record get' deletes unless it has --keep.
+    The file is not encrypted. The portal shows the reason only if it matches the commitment on the chain. The command
+    needs the ticket of the access, which 'record get' deletes unless you pass --keep.
     """
     from p2pledger.node.home.home import write_new
     from p2pledger.portal.reasons import reason_file
@@ -162,20 +187,21 @@ def reason(access_id: bytes, folder: Path, text: str, target: Path) -> None:
 
 @portal.command("sign-names")
 @click.argument("table", type=FILE)
-@click.option("--to", "target", type=FILE, required=True, help="Write the signed names here.")
+@click.option("--to", "target", type=FILE, required=True, help="Write the signed names to this file.")
 @with_connection
 def sign(connection: Connection, table: Path, target: Path) -> None:
-    """Sign the names of this organisation's staff. Patients then see who looked. TABLE has CSV rows: id,name.
+    """Sign the names of this organisation's staff, so that patients can see who read their records.
 
-    Give the file to every member that serves pages. Whoever knows an id can ask there for its name.
+    TABLE is a CSV file with the columns id and name. Give the signed file to every member that runs a portal. Anyone
+    who knows an id can then look up its name there.
     """
     from p2pledger.node.home.home import write_new
     from p2pledger.portal.names import FILE_BYTES_MAX, people_in, sign_names
     from p2pledger.primitives.text import text_of
 
-    house = connection.organisation()
+    keys = connection.organisation()
     people = dict(people_in(text_of(_read(table), str(table), FILE_BYTES_MAX)))
-    write_new(target, sign_names(house.account, house.organisation, connection.founding().chain, people.items()), 0o600)
+    write_new(target, sign_names(keys.account, keys.organisation, connection.founding().chain, people.items()), 0o600)
     say(f"written to {target}; serve it with 'portal serve --names'")
 
 

@@ -1,4 +1,4 @@
-"""`p2pledger portal staff`: the consoles of one organisation, behind its identity provider."""
+"""`p2pledger portal staff`: serve one organisation's staff consoles, with sign-in through its identity provider."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -24,28 +24,50 @@ _SECRET_BYTES_MAX = 4096
 
 @click.group(cls=CommandGroup)
 def staff() -> None:
-    """Serve the consoles of practitioners, privacy officers and operators."""
+    """Serve the consoles for practitioners, privacy officers and operators, with single sign-on."""
 
 
 @staff.command("serve")
-@click.option("--listen", default="127.0.0.1:7419", show_default=True, help="Where the proxy or browser finds them.")
-@click.option("--base", metavar="URL", help="By which browsers know this server. [default: http://LISTEN]")
-@click.option("--issuer", required=True, metavar="URL", help="The identity provider, as its tokens name it.")
-@click.option("--client-id", required=True, help="What the provider calls this server.")
-@click.option("--client-secret", "secret_file", type=FILE, help="A private file with the secret, if it has one.")
-@click.option("--operator", "operators", multiple=True, metavar="SUBJECT", help="Who approves devices; repeat.")
-@click.option("--vault", "vaults", multiple=True, metavar="HOST:PORT=NAME", help="A vault to read from; repeat.")
+@click.option("--listen", default="127.0.0.1:7419", show_default=True, help="The address to listen on.")
+@click.option("--base", metavar="URL", help="The URL at which browsers reach this server. [default: http://LISTEN]")
 @click.option(
-    "--people", default="", metavar="SYSTEM", help="Of patients' numbers, as in 'identity import-identifiers'."
+    "--issuer",
+    required=True,
+    metavar="URL",
+    help="The identity provider's issuer URL, exactly as it appears in its tokens.",
+)
+@click.option("--client-id", required=True, help="This server's client id at the identity provider.")
+@click.option(
+    "--client-secret", "secret_file", type=FILE, help="A private file with the client secret, if there is one."
+)
+@click.option(
+    "--operator",
+    "operators",
+    multiple=True,
+    metavar="SUBJECT",
+    help="The token subject of a person who may approve devices. Can be repeated.",
+)
+@click.option(
+    "--vault",
+    "vaults",
+    multiple=True,
+    metavar="HOST:PORT=NAME",
+    help="A vault service to read records from. Can be repeated.",
+)
+@click.option(
+    "--people",
+    default="",
+    metavar="SYSTEM",
+    help="The identifier system of patient numbers, as in 'identity import-identifiers'.",
 )
 @click.option(
     "--names",
     "files",
     type=FILE,
     multiple=True,
-    help="A file from 'portal sign-names' or 'portal staff names'; repeat.",
+    help="A file of staff names from 'portal sign-names' or 'portal staff names'. Can be repeated.",
 )
-@click.option("--proxied", is_flag=True, help="All come through one proxy, which adds X-Forwarded-For.")
+@click.option("--proxied", is_flag=True, help="All requests come through one proxy, which adds X-Forwarded-For.")
 @CERTIFICATES
 @with_connection
 def serve(
@@ -62,10 +84,11 @@ def serve(
     proxied: bool,
     certificates: tuple[str, ...],
 ) -> None:
-    """Serve the consoles until Ctrl-C. It uses the organisation's keys: keep it inside the house.
+    """Serve the staff consoles until you press Ctrl-C.
 
-    The provider sends people back to BASE/staff/signed-in. The staff list says who is a practitioner, and who a
-    privacy officer (role auditor). Name every member's node in --node: records open with the shares of most.
+    This server uses the organisation's keys, so run it only on the internal network. The identity provider must
+    redirect to BASE/staff/signed-in. The staff list determines who is a practitioner and who is a privacy officer (role
+    auditor). Pass every member's node with --node, because decrypting a record needs key shares from most of them.
     """
     from p2pledger.portal.assets_path import require_pages
 
@@ -87,14 +110,14 @@ def serve(
     names = [name for file in files for name in read_names(_read(file, FILE_BYTES_MAX, is_private=False))]
     home, nodes, custodians = connection.home(), connection.nodes(), _vaults(connection, vaults)
     node = OwnNode(home, partial(own_node, home), connection.organisation().account)
-    house, vault = _employer(connection, node, people), vault_of(connection, connection.organisation())
+    employer, vault = _employer(connection, node, people), vault_of(connection, connection.organisation())
     watched = [*certificates, *(url for url in (party.base, issuer) if url.startswith("https://"))]
     configure_logs("info", "json")
 
     async def main() -> None:
         async with node.reached(), client(_PROVIDER_S) as http, trio.open_nursery() as nursery:
             flow, doctor = CodeFlow(party, http), partial(examine, connection, watched)
-            routes = staff_routes(house, flow, operators, custodians, vault, doctor)
+            routes = staff_routes(employer, flow, operators, custodians, vault, doctor)
             visitor = forwarded_visitor_of if proxied else None
             app = pages_app(connection.founding(), nodes, names, visitor=visitor, further=routes.all())
             await nursery.start(serve_pages, app, listen)
@@ -107,9 +130,9 @@ def serve(
 @staff.command("key")
 @with_connection
 def key(connection: Connection) -> None:
-    """Show the key by which vault services know these consoles.
+    """Show the key with which these consoles authenticate to vault services.
 
-    Enter it under [vault.gateways] in this home's config.toml, and under [vault.partners] at other hospitals.
+    Add it under [vault.gateways] in this home's config.toml, and under [vault.partners] at other hospitals.
     """
     from p2pledger.portal.staff.organisation import console_key
 
@@ -117,19 +140,19 @@ def key(connection: Connection) -> None:
 
 
 @staff.command("names")
-@click.option("--to", "target", type=FILE, required=True, help="Write the signed names here.")
+@click.option("--to", "target", type=FILE, required=True, help="Write the signed names to this file.")
 @with_connection
 def names(connection: Connection, target: Path) -> None:
-    """Sign the names of all who had a device approved. Patients then see who looked."""
+    """Sign the names of all staff with an approved device, so that patients can see who read their records."""
     from p2pledger.custodian.service.database import Tables
     from p2pledger.node.home.home import write_new
     from p2pledger.portal.names import sign_names
     from p2pledger.portal.staff.devices import all_devices
 
-    house, chain = connection.organisation(), connection.founding().chain
-    devices = all_devices(Tables(connection.home().layout.office_tables, house.custodian))
+    keys, chain = connection.organisation(), connection.founding().chain
+    devices = all_devices(Tables(connection.home().layout.office_tables, keys.custodian))
     people = [(one.did, one.name) for one in devices if one.state != "waiting"]
-    write_new(target, sign_names(house.account, house.organisation, chain, people), 0o600)
+    write_new(target, sign_names(keys.account, keys.organisation, chain, people), 0o600)
     say(f"written to {target}; serve it with 'portal serve --names'")
 
 
@@ -154,7 +177,7 @@ def _employer(connection: Connection, node: "OwnNode", people: str) -> "Employer
 
 
 def _vaults(connection: Connection, texts: Sequence[str]) -> "dict[bytes, VaultAddress]":
-    """By custodian; raises InvalidInput."""
+    """Parse the --vault options into addresses by custodian. Raise InvalidInput for an unknown node."""
     from p2pledger.cli.records.vault import vault_address
     from p2pledger.custodian.daemon import custodians
 
@@ -162,7 +185,7 @@ def _vaults(connection: Connection, texts: Sequence[str]) -> "dict[bytes, VaultA
     for text in texts:
         address = vault_address(connection, text)
         if address.node not in members:
-            raise InvalidInput(f"--vault {text} names no member's node")
+            raise InvalidInput(f"--vault {text} does not name a member's node")
         found[members[address.node]] = address
     return found
 

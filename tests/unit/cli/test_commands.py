@@ -1,6 +1,7 @@
 """The visible commands are easy to find and hard to confuse, and every released command still works."""
 
 import re
+import shlex
 from itertools import combinations
 from pathlib import Path
 
@@ -9,7 +10,7 @@ import pytest
 from click.shell_completion import ShellComplete
 from click.testing import CliRunner
 
-from p2pledger.cli.commands import ALIASES, SECTIONS
+from p2pledger.cli.commands import ALIASES, COMMANDS, SECTIONS
 from p2pledger.cli.main import root
 
 RELEASED = dict(
@@ -59,6 +60,33 @@ def test_no_summary_of_a_command_is_cut_off():
     for path, context in visible():
         if isinstance(context.command, click.Group):
             assert re.findall(r"\w+\.\.\.", context.get_help()) == [], path
+
+
+def test_every_command_and_option_has_help():
+    for path, context in visible():
+        assert context.command.help, path
+        options = [parameter for parameter in context.command.params if isinstance(parameter, click.Option)]
+        assert [option.opts for option in options if not option.help] == [], path
+
+
+def examples(command):
+    """Return the command lines in a command's help as lists of words, with an id in place of each shell variable."""
+    text = re.sub(r"\$[A-Z]+", "a1" * 16, f"{command.help}\n{command.epilog or ''}".replace("\\\n", " "))
+    return [shlex.split(line) for line in re.findall(r"^ +p2pledger (.+)$", text.partition("Example")[2], re.MULTILINE)]
+
+
+@pytest.mark.parametrize("name", [name for name in COMMANDS if name not in ("version", "completion")])
+def test_the_examples_in_the_help_are_valid_command_lines(name, tmp_path, monkeypatch):
+    """Each top-level command has at least one example, in its own help or in that of a subcommand."""
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "my-study").mkdir()  # The parser checks that a study's folder exists.
+    found = [(path, words) for path, context in visible(name) for words in examples(context.command)]
+    assert found
+    commands = dict(visible(name))
+    for path, words in found:
+        assert " ".join(words).startswith(path)
+        typed = max((one for one in commands if words[: len(one.split())] == one.split()), key=len)
+        commands[typed].command.make_context(typed, words[len(typed.split()) :]).close()
 
 
 def test_no_two_names_in_a_group_differ_by_one_letter():

@@ -116,7 +116,7 @@ def test_the_last_word_counts(town, names):
     ask(town, "--card", allowed["cards"][0], *asked)
     refused = import_(town, "nothing", "--to", cards)
     assert "nobody may break the glass, not even in an emergency" in refused.stderr
-    assert f"consent {allowed['consent']}" in refused.stderr and "an earlier version, ends" in refused.stderr
+    assert f"consent {allowed['consent']}" in refused.stderr and "earlier version and will be revoked" in refused.stderr
     assert "E_REVOKED" in json.loads(ask(town, "--card", allowed["cards"][0], *asked, expect=4).stdout)["decision"]
     inactive = town.file("inactive.json", json.dumps(KINDS["nothing"] | {"status": "inactive"}))
     end = ("consent", "import", inactive, "--patient", "Patient/ann", *town.as_person("patient.wallet"))
@@ -156,7 +156,7 @@ def test_a_newer_copy_of_a_record_is_excluded_or_told(town):
     granted(permit(deny(**alcohol)))
     assert "warning" not in taken_in("a glass a day")
     only = granted(permit(**alcohol))
-    assert f"consent {only} names records that have newer copies now" in taken_in("two glasses")
+    assert f"consent {only} names records that now have newer copies" in taken_in("two glasses")
 
 
 def test_what_a_new_consent_contradicts_is_said_and_can_be_kept(town):
@@ -165,9 +165,12 @@ def test_what_a_new_consent_contradicts_is_said_and_can_be_kept(town):
     whose = ("--patient", "Patient/ann", *town.as_person("patient.wallet"), "--output", "json")
     first = json.loads(run("consent", "import", one, *whose).stdout)["consent"]
     both = run("consent", "import", other, *whose, "--keep")
-    assert f"consent {first}" in both.stderr and "goes on" in both.stderr
+    assert f"consent {first}" in both.stderr and "stays in force" in both.stderr
     again = run("consent", "import", one, *whose)
-    assert "the new one counts" in again.stderr and json.loads(both.stdout)["consent"] in again.stderr
+    assert (
+        "contradicts the new one and will be revoked" in again.stderr
+        and json.loads(both.stdout)["consent"] in again.stderr
+    )
 
 
 def test_a_grant_says_what_stands_against_it_before_it_is_signed(town):
@@ -182,10 +185,10 @@ def test_a_grant_says_what_stands_against_it_before_it_is_signed(town):
 
     permitted = imported("treatment")
     narrower = run(*grant, "--nothing-sensitive").stderr
-    assert f"consent {permitted}" in narrower and "permits what this one leaves out, and goes on" in narrower
+    assert f"consent {permitted}" in narrower and "permits what the new one leaves out, and stays in force" in narrower
     assert narrower.index("permits what") < narrower.index("is in force")
     refused = imported("nothing")
-    assert f"consent {refused}" in (said := run(*grant).stderr) and "denies part of this" in said
+    assert f"consent {refused}" in (said := run(*grant).stderr) and "denies part of the new one" in said
 
 
 @pytest.mark.slow

@@ -166,7 +166,7 @@ def test_who_keeps_copies_has_to_certify(town: Town, batch: str) -> None:
         assert f"{NAMES[1]} is registered as a holder of copies" in decided.stderr
         assert sorted(status(town, erasure)["missing"]) == sorted(NAMES[:2])
         again = run("erase", "holder", NAMES[1], *town.as_organisation())
-        assert f"{NAMES[1]} is registered already" in again.stderr
+        assert f"{NAMES[1]} is already registered" in again.stderr
         mended = run("vault", "repair", *town.as_organisation(), expect=75)
         assert "1 replica is not complete" in said(mended) and "is entered" not in mended.stderr
     finally:
@@ -188,4 +188,4 @@ def test_other_copies_of_an_erased_record_are_told(town: Town) -> None:
     receipt = shown("erase", "request", "--record", f"{batches[0]}/0", "--letter", letter, *who)
     erasure = receipt["events"][0]["erase_id"]
     decided = run("erase", "decide", erasure, "--letter", letter, *town.as_organisation())
-    assert f"stay, because nobody asked to erase them: {batches[1]}/0" in decided.stderr
+    assert f"remain, because nobody asked to erase them: {batches[1]}/0" in decided.stderr

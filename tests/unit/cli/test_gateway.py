@@ -55,7 +55,7 @@ def test_a_member_that_joined_later_has_a_gateway(tmp_path: Path, monkeypatch: p
         charter = NextCharter(1, chain._following, Height(chain.height + 2), seats, town.founding.parameters)
         node, base = f"127.0.0.1:{port}={clinic.node.hex()}", "http://127.0.0.1:1/r4"
         create(tmp_path / "new", Addresses(base, base, base, node, node), town.genesis.read_bytes(), id16("Hill"))
-        with pytest.raises(ConfigError, match="no member's node"):
+        with pytest.raises(ConfigError, match=r"not (name )?a member's node"):
             house_in(CommandContext(None, "text"), tmp_path / "new")
         chain._pass_on(charter)
         chain.tick()

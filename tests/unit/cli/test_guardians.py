@@ -112,11 +112,11 @@ def test_a_wallet_is_lost_and_recovered_past_a_thief(family: Town) -> None:
         assert "the lost wallet can veto" in started.stderr
         again = run("recovery", "start", *files, *owner(town, f"new-{number}"))
         assert again.stdout == started.stdout, "done again after an interruption it changes nothing"
-        assert "A RECOVERY WAITS" in run("wallet", "log", *owner(town, "patient.wallet")).stderr
+        assert "RECOVERY PENDING" in run("wallet", "log", *owner(town, "patient.wallet")).stderr
         early = run("recovery", "finalize", *owner(town, f"new-{number}"), expect=4)
         assert "the delay is not over" in said(early)
         run("recovery", "veto", *owner(town, "patient.wallet"), "--yes")
-        assert "there is no recovery to this wallet" in said(
+        assert "there is no recovery pending for this wallet" in said(
             run("recovery", "finalize", *owner(town, f"new-{number}"), expect=2)
         )
     assert status(town)["vetoes"] == 2
@@ -126,7 +126,7 @@ def test_a_wallet_is_lost_and_recovered_past_a_thief(family: Town) -> None:
     run("recovery", "start", *files, *owner(town, "newest"), "--beyond-veto", "--to", draft)
     run("tx", "sign", draft, *town.as_organisation(), "--to", signed)
     run("tx", "submit", signed, *town.as_person("newest"))
-    assert "no veto ends it" in status(town)["recovery"]
+    assert "it cannot be vetoed" in status(town)["recovery"]
     assert said(run("recovery", "veto", *owner(town, "patient.wallet"), "--yes", expect=4)) == "E_VETO"
     passes(town, 14 * DAY_MS)
     run("recovery", "finalize", *owner(town, "newest"))

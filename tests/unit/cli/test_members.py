@@ -66,7 +66,7 @@ def test_a_member_is_removed_by_the_others(governed: Town, word: str) -> None:
     assert row["waits for"] == f"the nodes of {CITY}, {LAKE}, {FUND}: 2 at least"
     are_ready(governed, 1, CITY, FUND)
     listed = run("members", "list", *governed.as_organisation())
-    assert f"by rules 2: {CITY}, {LAKE}, {FUND}" in listed.stderr
+    assert f"with protocol version 2: {CITY}, {LAKE}, {FUND}" in listed.stderr
     assert AGENCY in listed.stdout, "until the next epoch begins"
     assert shown(governed, "proposals", "list") == []
 
@@ -92,7 +92,7 @@ def test_a_new_member_is_admitted_by_its_card(governed: Town) -> None:
     run("proposals", "agree", "1", *governed.as_organisation(FUND))
     (row,) = shown(governed, "proposals", "list")
     assert row["change"] == "admit Hill Clinic"
-    assert row["waits for"].startswith("the notice to end, 20")
+    assert row["waits for"].startswith("the notice period to end, 20")
     governed.chain.now_ms += limits.PROPOSAL_NOTICE_MS
     (row,) = shown(governed, "proposals", "list")
     missing = f"the nodes of {CITY}, Hill Clinic, {LAKE}, {FUND}, {AGENCY}: 4 at least"
@@ -118,7 +118,7 @@ def test_a_burnt_machine_is_replaced_without_a_vote(governed: Town) -> None:
     run("member", "machine", old / "card.json", "--card", card, *new)
     run("member", "join", governed.genesis, *new)
     done = run("members", "replace", card, *governed.as_organisation(AGENCY))
-    assert "nobody votes on this" in done.stderr
+    assert "this needs no vote" in done.stderr
     (row,) = shown(governed, "proposals", "list")
     assert row["change"] == f"new keys for {AGENCY}"
 
@@ -138,7 +138,7 @@ def test_parameters_and_rules_are_proposed_in_words(governed: Town) -> None:
 def test_a_seat_is_given_up_without_a_vote(governed: Town) -> None:
     """It waits for nodes only."""
     done = run("members", "leave", *governed.as_organisation(AGENCY))
-    assert "nobody votes on this" in done.stderr
+    assert "this needs no vote" in done.stderr
 
 
 @pytest.mark.slow
@@ -193,6 +193,6 @@ def test_whose_records_a_proposal_waits_for_is_named(governed: Town) -> None:
     chain.tick()
     leaving = next(name for name in NAMES if name != governed.homes[0].card.name)
     done = run("members", "leave", *governed.as_organisation(leaving))
-    assert f"are left: 7 of {governed.homes[0].card.name}. It waits" in done.stderr
+    assert f"these records: 7 of {governed.homes[0].card.name}. The change waits" in done.stderr
     (row,) = shown(governed, "proposals", "list")
     assert row["waits for"] == f"'record reseal' by {governed.homes[0].card.name}: 7 records"

@@ -39,7 +39,7 @@ def test_a_table_as_spreadsheets_save_it(tmp_path: Path, text: str) -> None:
         ("id,card\n", "has no rows"),
         (f"id,card\n7,{ONE}\n8,\n", "line 3: the columns are id, card, and none may be empty"),
         ("7,,more\n", "line 1: the columns are id, card"),
-        (f"id,card\n7,{ONE}\n7,{TWO}\n", "line 3: patient '7' was given before"),
+        (f"id,card\n7,{ONE}\n7,{TWO}\n", "line 3: patient '7' is listed more than once"),
         ("id,card\n7,absent.card\n", "line 2: .*absent.card does not exist"),
         (f'id,card\n"7,{ONE}\n', "line 2: unexpected end of data"),
     ],

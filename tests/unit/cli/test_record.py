@@ -90,17 +90,17 @@ def test_records_that_are_more_sensitive_today_are_listed_and_withheld(town, bat
     labels.mkdir()
     (labels / "own.csv").write_text("http://snomed.info/sct,300916003,HIV\n")  # for the test, latex allergy
     batches = ("record", "list", *town.as_organisation())
-    assert "were judged by other tables than those of today" in run(*batches).stderr
+    assert "were labelled with other sensitivity tables than the current ones" in run(*batches).stderr
     command = ("record", "relabel", batch["pid"], *town.as_organisation(), "--output", "json")
     listing = run(*command)
     rows = json.loads(listing.stdout)
     assert rows and all("HIV" in row["today"] and not row["withheld"] for row in rows)
-    assert "--withhold stops that" in listing.stderr
-    assert "the chain's rules know no new versions of records yet" in said(run(*command, "--renew", expect=2))
+    assert "Use --withhold to stop that" in listing.stderr
+    assert "--renew needs protocol version 2" in said(run(*command, "--renew", expect=2))
     run(*command, "--withhold")
     assert all(row["withheld"] for row in json.loads(run(*command).stdout))
     (labels / "own.csv").unlink()
-    assert "other tables" not in run(*batches).stderr
+    assert "other sensitivity tables" not in run(*batches).stderr
     assert sum(row["withheld"] for row in listed(town, batch["batch"])) == len(rows)
 
 
@@ -155,7 +155,7 @@ def test_a_changed_record_stands_beside_the_earlier_one(town):
     (row,) = json.loads(again.stdout)
     assert row["records"] == 1
     assert f"{len(chart['entry']) - 1} records are unchanged" in again.stderr
-    assert "1 record has changed and stands beside" in again.stderr
+    assert "1 record has changed and is stored alongside" in again.stderr
     (record,) = listed(town, row["batch"])
     assert (record["version"], record["superseded by"]) == (1, None)
 
@@ -241,7 +241,7 @@ def test_after_an_interruption_the_same_command_goes_on(town):
     (first,) = json.loads(run(*ingest, given[0]).stdout)
     rest = run(*ingest, *given)
     assert [row["batch"] for row in json.loads(rest.stdout)] != [first["batch"]]
-    assert "1 batch was taken in before" in rest.stderr
+    assert "1 batch was ingested before" in rest.stderr
 
 
 def test_one_page_of_a_search_in_utf_16_is_taken_in(town):

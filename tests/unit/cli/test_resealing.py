@@ -53,9 +53,9 @@ def test_versions_that_an_interruption_has_left_are_committed(town: Town) -> Non
         patch.setattr(commit, "commit_kept", interrupted)
         run("record", "relabel", "--renew", *home, expect=75)
     done = run("record", "reseal", *home)
-    assert "1 record is sealed anew, proven" in done.stderr
+    assert "1 record is resealed, proven" in done.stderr
     town.chain.tick()
-    assert "no record needs it" in run("record", "reseal", *home).stderr
+    assert "no record needs to be resealed" in run("record", "reseal", *home).stderr
     rows = json.loads(run("record", "list", *home, "--output", "json").stdout)
     assert len(rows) == 2
 
@@ -75,8 +75,8 @@ def test_two_versions_of_a_record_are_compared(town: Town, monkeypatch: pytest.M
     files = [town.file(f"{one.batch_id.hex()}.proof", dump([(one.ref(0), one.prove(0))])) for one in chart]
     town.chain.tick()
     checked = run("record", "check", *files, *town.as_person("patient.wallet", NAMES[0]), expect=5)
-    assert "1 record has lost sensitive labels of which the patient's log says nothing" in said(checked)
-    assert "1 record stands on the chain" in run("record", "check", files[0], *home).stderr
+    assert "1 record has lost sensitive labels without an entry in the patient's log" in said(checked)
+    assert "1 record is on the chain" in run("record", "check", files[0], *home).stderr
 
 
 def decision(town: Town, monkeypatch: pytest.MonkeyPatch) -> tuple[str | Path, ...]:

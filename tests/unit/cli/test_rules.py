@@ -19,7 +19,7 @@ from tests.unit.execution.ledger import founding_of
 
 def test_without_newer_rules_each_says_so(tmp_path, monkeypatch):
     """In one sentence."""
-    sentence = "this program has no newer rules to adopt yet"
+    sentence = "this program has no newer protocol version for the chain to adopt"
     with town_in(tmp_path, monkeypatch, two.RULES) as town:
         assert run("upgrade", "status", "--home", town.home()).stderr == f"{sentence}\n"
         for word in ("promise", "adopt"):

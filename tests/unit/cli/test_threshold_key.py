@@ -31,7 +31,7 @@ def test_status_without_a_key_says_that_nothing_can_be_sealed(town: Town) -> Non
     done = run("sharing", "status", "--home", town.home(), "--output", "json")
     shown = json.loads(done.stdout)
     assert (shown["secrets_here"], shown["wished"], shown["validators"]) == (["seed-1-0-0"], [], [])
-    assert "there is no joint key yet" in done.stderr
+    assert "there is no threshold key yet" in done.stderr
     assert files_of(town).load() == {seed: bytes(32)}, "looking changes nothing"
     assert "secrets here" in run("sharing", "status", "--home", town.home()).stdout
 

@@ -33,7 +33,7 @@ def test_a_span_of_time(typed: str, milliseconds: int) -> None:
 
 @pytest.mark.parametrize("typed", ["", "5", "h", "0d", "-1d", "1.5h", "1 fortnight", "300y", "1d later", "500ms"])
 def test_what_is_no_span_is_refused(typed: str) -> None:
-    with pytest.raises(click.BadParameter, match="is not a span"):
+    with pytest.raises(click.BadParameter, match="is not a duration"):
         Span().convert(typed, None, None)
 
 
@@ -61,7 +61,7 @@ def test_a_day_is_one_of_the_machines_clock(in_zurich: None) -> None:
 
 @pytest.mark.parametrize("typed", ["01/02/2027", "31.1.2027", "2027-02-30", "2027-01-31 08:00", "9999-12-31"])
 def test_a_day_that_could_be_another_is_refused(typed: str) -> None:
-    with pytest.raises(click.BadParameter, match=r"is not a day like 2027-01-31|has no time zone"):
+    with pytest.raises(click.BadParameter, match=r"is not a date such as 2027-01-31|has no time zone"):
         Instant(is_end=True).convert(typed, None, None)
 
 
@@ -76,5 +76,7 @@ def test_a_purpose_in_words_or_as_its_code() -> None:
     assert [purpose_of(text) for text in ("treatment", "Payment", "treat", "HRESCH")] == [
         "TREAT", "HPAYMT", "TREAT", "HRESCH",
     ]  # fmt: skip
-    with pytest.raises(InvalidInput, match="'fun' is neither a PurposeOfUse code, like TREAT, nor one of treatment,"):
+    with pytest.raises(
+        InvalidInput, match="'fun' is neither a PurposeOfUse code, such as TREAT, nor one of treatment,"
+    ):
         purpose_of("fun")

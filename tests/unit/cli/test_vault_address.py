@@ -31,5 +31,5 @@ def test_a_vault_answers_with_the_key_of_its_members_present_node(tmp_path: Path
     epochs.charters.add(Charter(Epoch(1), founding.header, 1, ValidatorSet.of(tuple(seats)), founding.parameters))
     assert vault_address(connection, text) == VaultAddress(name, "vault.example", 7423, new)
     assert vault_address(connection, f"vault.example:7423={later.hex()}").node == later
-    with pytest.raises(InvalidInput, match="vault 'nowhere' is not HOST:PORT="):
+    with pytest.raises(InvalidInput, match="vault 'nowhere' does not have the form HOST:PORT="):
         vault_address(connection, "nowhere")

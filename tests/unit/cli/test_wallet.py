@@ -76,7 +76,7 @@ def test_a_draft_can_be_dated_by_the_ledger_s_time(town: Town, monkeypatch: pyte
         return town.file(f"early.{number}.signed", run("tx", "sign", draft, *town.as_organisation()).stdout)
 
     refused = said(run("tx", "submit", signed(1), *town.as_organisation(), expect=4))
-    option = re.search(r"ahead of the clocks. Make it again with 'p2pledger --ledger-time \"(.*)\" ...'", refused)
+    option = re.search(r"machine's clock. Create the draft again with 'p2pledger --ledger-time \"(.*)\" ...'", refused)
     assert option is not None, refused
     run("tx", "submit", signed(2, "--ledger-time", option[1]), *town.as_organisation())
 
@@ -85,7 +85,7 @@ def test_who_signs_a_draft_that_has_expired_is_warned(town, draft):
     """It can still be signed: programs of 0.1.0 get what they got."""
     assert "warning" not in run("tx", "sign", draft, *town.as_organisation()).stderr
     late = run("--ledger-time", "2100-01-01", "tx", "sign", draft, *town.as_organisation())
-    assert "no node takes it in" in late.stderr and late.stdout.startswith("{")
+    assert "no node will accept it" in late.stderr and late.stdout.startswith("{")
 
 
 def test_a_draft_is_read_before_it_is_signed(town, draft):

@@ -165,11 +165,11 @@ def test_who_may_see_what_until_when_and_one_step_back(town: Town, two_places: d
     assert "1 reader named on the consent card" in run("wallet", "consents", *owner).stdout
     assert "UTC" in shown[0]["until"]
 
-    assert "nothing was taken back" in said(run("wallet", "revoke", 1, *owner, input="n\n", expect=2))
+    assert "nothing was revoked" in said(run("wallet", "revoke", 1, *owner, input="n\n", expect=2))
     run("wallet", "revoke", 1, *owner, input="y\n")
     after = rows("wallet", "consents", *owner)
     assert after[0]["now"].startswith("taken back at height") and after[1]["now"] == "holds"
-    assert "cannot be taken back" in said(run("wallet", "revoke", 1, *owner, "--yes", expect=2))
+    assert "cannot be revoked" in said(run("wallet", "revoke", 1, *owner, "--yes", expect=2))
     assert "no number 3 among 2 consents" in said(run("wallet", "revoke", 3, *owner, "--yes", expect=2))
 
 
@@ -194,7 +194,7 @@ def test_practitioners_and_auditors_see_who_they_are(town: Town, doctor: str) ->
     assert (row["as"], row["id"]) == ("practitioner", doctor) and row["may act as"][0].startswith("physician until 20")
     (row,) = rows("wallet", "who", *as_owner(town, "audit.wallet"))
     assert (row["as"], row["organisation"], row["may act as"]) == ("auditor", NAMES[3], ["itself"])
-    assert "no patient" in said(run("wallet", "consents", *as_owner(town, "doctor.wallet"), expect=6))
+    assert "not a patient" in said(run("wallet", "consents", *as_owner(town, "doctor.wallet"), expect=6))
 
 
 def test_the_views_are_commands_of_the_wallet() -> None:
@@ -278,7 +278,7 @@ def test_an_organisations_key_comes_back_from_its_words(town: Town, name: str) -
     layout.key(name).unlink()
     run("keys", "check", *home, expect=78)
     other = json.loads(run("keys", "phrase", "node", *home, "--output", "json").stdout)["phrase"]
-    assert "the card's" in said(run("keys", "restore", name, *home, input=f"{other}\n", expect=2))
+    assert "on the member card" in said(run("keys", "restore", name, *home, input=f"{other}\n", expect=2))
     run("keys", "restore", name, *home, input=f"{words}\n")
     assert layout.key(name).read_bytes() == before
     run("keys", "check", *home)
@@ -326,7 +326,9 @@ def test_a_rotated_key_is_shown_and_comes_back_from_its_words(town: Town) -> Non
         assert (restored["public"], path.read_bytes()) == (shown[name], before)
     strange = json.loads(run("keys", "phrase", "account", "--home", town.home(NAMES[1]), "--output", "json").stdout)
     layout.account_now.rename(layout.account_now.with_suffix(".away"))
-    assert "the card's" in said(run("keys", "restore", "account", *home, input=f"{strange['phrase']}\n", expect=2))
+    assert "on the member card" in said(
+        run("keys", "restore", "account", *home, input=f"{strange['phrase']}\n", expect=2)
+    )
     layout.account_now.with_suffix(".away").rename(layout.account_now)
 
 
