@@ -241,7 +241,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "client.vitals.collecting": ("vitals.collector",),
     "client.vitals.minutes": ("vitals.minutes",),
     "client.vitals.mqtt": ("vitals.mqtt",),
-    "client.vitals.observations": ("vitals.observations",),
+    "client.vitals.observations": ("vitals.observations", "vitals.beds"),
     "client.vitals.samples": ("vitals.samples",),
     "client.vitals.serving": ("vitals.server",),
     "client.wallet": ("wallet",),

@@ -1,4 +1,4 @@
-"""Minutes on their way to the chain, and the proof that a sample was there in time."""
+"""Anchor closed minutes on the chain, and make and check proofs that a sample existed by a certain time."""
 
 from itertools import takewhile
 
@@ -15,14 +15,14 @@ from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused, Rejected
 from p2pledger.primitives.ids import ChainId, Millis
 from p2pledger.vitals.collector import StreamMinute
-from p2pledger.vitals.minutes import GatewayFolder, GatewayMinute, leaf_of
+from p2pledger.vitals.minutes import GatewayFolder, GatewayMinute, decode_any_release, leaf_of
 from p2pledger.vitals.observations import ProvenMinute
 
-PROOF_BYTES_MAX = 8 * 1024 * 1024
+PROOF_BYTES_MAX = 16 * 1024 * 1024
 
 
 class SampleProof(Record, frozen=True):
-    """That one stream said this in a minute, with nothing of the others."""
+    """The proof of one stream's minute. It reveals nothing about other streams."""
 
     genesis: bytes
     passages: tuple[Passage, ...]
@@ -31,9 +31,10 @@ class SampleProof(Record, frozen=True):
 
 
 async def anchor_all(ledger: LedgerClient, folder: GatewayFolder) -> int:
-    """Bring all closed minutes onto the chain, in their order; how many there were.
+    """Anchor all closed minutes on the chain in order, and return how many there were.
 
-    Raises Refused(E_DUP, E_STATE) where somebody else speaks for this gateway, Rejected and Unavailable as `send` does.
+    Raises Refused(E_DUP or E_STATE) if a copy of this gateway has sent anchors too, and Rejected or Unavailable as
+    `LedgerClient.send` does.
     """
     waiting = folder.unproven()
     for number in waiting:
@@ -44,7 +45,7 @@ async def anchor_all(ledger: LedgerClient, folder: GatewayFolder) -> int:
         except Rejected as error:
             if error.code is not Code.E_TX_EXPIRED:
                 raise
-            receipt = await ledger.send(await _signed(ledger, folder, minute))  # an expired one never executes
+            receipt = await ledger.send(await _signed(ledger, folder, minute))  # The expired one can never execute.
         if receipt.code != Code.OK:
             raise Refused(Code(receipt.code))
         folder.keep_proof(number, encode(receipt.evidence))
@@ -58,31 +59,35 @@ async def _signed(ledger: LedgerClient, folder: GatewayFolder, minute: GatewayMi
 
 
 def receipts_since(folder: GatewayFolder, since_ms: int) -> list[ReceiptEvidence]:
-    """Of a gateway's anchors, in their order."""
+    """Return the receipts of a gateway's anchors since a given block time, oldest first."""
     newest = (decode(ReceiptEvidence, folder.proof(number), PROOF_BYTES_MAX) for number in reversed(folder.proven()))
     return list(takewhile(lambda one: one.anchor.headers[0].time_ms >= since_ms, newest))[::-1]
 
 
 def prove(founding: Founding, passages: tuple[Passage, ...], folder: GatewayFolder, minute: ProvenMinute) -> bytes:
-    """The proof of one stream's minute, as a file; raises InvalidInput where its anchor is not on the chain yet."""
+    """Return the proof file for one stream's minute. Raises InvalidInput if its anchor is not on the chain yet."""
     if minute.gateway != folder.gateway:
-        raise InvalidInput(f"the samples are of gateway {minute.gateway.hex()}, whose folder has the rest of the proof")
+        raise InvalidInput(
+            f"these samples came through gateway {minute.gateway.hex()}; make the proof in that gateway's home"
+        )
+    if not minute.size:
+        raise InvalidInput("these samples are only a part of an anchored minute, and cannot be proven by themselves")
     evidence = decode(ReceiptEvidence, folder.proof(minute.number), PROOF_BYTES_MAX)
     return encode(SampleProof(encode(founding.signed), passages, evidence, minute))
 
 
 def check_proof(data: bytes, chain: ChainId | None = None) -> tuple[StreamMinute, Millis, ChainId]:
-    """What a proof shows: the samples, when the ledger had fixed them, and on which chain.
+    """Check a proof, and return the samples, the time by which they were anchored, and the chain's id.
 
-    Raises ProofError naming the step: text, chain, passages, receipt, samples.
+    Raises ProofError naming the step that failed: text, chain, passages, receipt or samples.
     """
     try:
-        proof = decode(SampleProof, data, PROOF_BYTES_MAX)
+        proof = decode_any_release(SampleProof, data, PROOF_BYTES_MAX)
         founding = Founding(parse_genesis(proof.genesis))
     except InvalidInput as error:
         raise ProofError(f"text: {error}") from error
     if chain is not None and founding.chain != chain:
-        raise ProofError(f"chain: the proof is of chain {founding.chain.hex()}")
+        raise ProofError(f"chain: the proof is for another chain, {founding.chain.hex()}")
     charters = Charters(founding)
     check_history(proof.passages, charters)
     try:
@@ -94,5 +99,5 @@ def check_proof(data: bytes, chain: ChainId | None = None) -> tuple[StreamMinute
     minute = proof.minute
     root = merkle.root_from_path(leaf_of(minute.salt, minute.stream), minute.place, minute.size, minute.path)
     if [(minute.gateway, minute.number, root)] != [(one.gateway, one.number, one.root) for one in anchored]:
-        raise ProofError("samples: they are not those that the ledger has fixed")
+        raise ProofError("samples: they are not the ones that were anchored on the ledger")
     return minute.stream, proof.evidence.anchor.headers[0].time_ms, founding.chain

@@ -1,91 +1,190 @@
-"""Samples on their way into minutes, and what is wrong with them.
+"""Group incoming samples into the units that are anchored, and count what was wrong with them.
 
-    repeated   the same number, or the same time, again: dropped     missing   numbers or times that were passed over
-    late       of a minute that is closed: kept in the present one   clock     far from the gateway's own clock: kept
-    reordered  older than the one before it: put in its place
+A stream is one code from one device. Its samples are cut into a `StreamMinute` for each minute of the clock, and again
+wherever their unit or details differ, so that each sample keeps what it said. An Observation is a `StreamMinute` of its
+own. These faults are counted:
 
-A repetition is dropped in its own minute and the next; after that it counts as late.
+    repeated     exactly the same sample again: kept once
+    conflicting  another value for the same time: both are kept
+    missing      sequence numbers or times that were skipped
+    late         from a minute that was already closed: anchored with the current one
+    clock        far from the gateway's own clock: kept
+    reordered    older than the sample before it: sorted into place
 
-Pure: whoever calls says what time it is.
+A repetition is recognised within its own anchor and the next one; after that it counts as late. This module does
+no I/O, and the caller supplies the time.
 """
 
 from bisect import bisect_left
-from collections.abc import Container, Iterable, Mapping
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import accumulate, pairwise
+from decimal import Decimal
+from itertools import accumulate, groupby, pairwise
+from operator import itemgetter
 from typing import TypeAlias
 
+from msgspec.structs import replace
+
 from p2pledger.primitives.codec import Record
+from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import U64, Millis
-from p2pledger.vitals.samples import Sample
+from p2pledger.vitals.samples import Sample, SampleDetails
 
 MINUTE_MS = 60_000
 GAP = 2.5
-"""Times the usual distance between two samples: then one is missing."""
+"""A sample counts as missing when the interval between two samples exceeds the usual one by this factor."""
 CLOCK_MS_MAX = 30_000
 LATE_MS = 5_000
-"""After a minute was closed: so long a sample may be on its way."""
-FAULTS = ("repeated", "missing", "late", "clock", "reordered")
+"""How long a sample may still be on its way after a minute was closed, without counting as late."""
+FAULTS = ("repeated", "missing", "late", "clock", "reordered", "conflicting")
 STREAMS_MAX = 50_000
+"""The most streams that are watched for gaps and silence between anchors. Samples of further streams are still kept."""
 MISSING_MAX = 2**32
-"""Of one stream in a minute: a device that counts wildly has no more, so that a gateway's sum has 64 bits."""
+"""The most that one stream's minute reports as missing, so that a wild counter cannot overflow the anchor's sum."""
+INTERVAL_CHANGES_MAX = 32
+"""A minute is cut after its sampling interval has changed this often.
+
+Each evenly spaced run becomes an Observation that carries a copy of its minute as proof. Without this cut, the records
+of an irregular stream would grow with the square of its rate.
+"""
+_SHARED_SCALE_MAX = 9
+"""Values with up to this many decimals fit into 64 bits at a common scale, given `samples.VALUE_MAX`."""
 
 StreamName: TypeAlias = tuple[str, str]
-"""Device and code."""
+"""A device and a code."""
+Reading: TypeAlias = tuple[int, float | None, int | None]
+"""A sample's time in milliseconds since 1970, its value, and its sequence number."""
+_Kind: TypeAlias = tuple[str, SampleDetails | None]
+"""A unit and details, which all samples of a `StreamMinute` share."""
 
 
 class StreamMinute(Record, frozen=True):
-    """What one stream has said between two anchors."""
+    """The samples of one stream within one minute. This is a leaf of an anchor's Merkle tree."""
 
     device: str
     code: str
     unit: str
     start_ms: Millis
     distances: tuple[U64, ...]
-    """Milliseconds from each sample to the next."""
+    """The milliseconds from each sample to the next."""
     scale: U64
-    """Digits after the point that each value has lost: 365 with one is 36.5."""
-    values: tuple[int, ...]
+    """The number of decimals in `values`: with a scale of 1, the value 365 means 36.5."""
+    values: tuple[int | None, ...]
     repeated: U64 = 0
     missing: U64 = 0
     late: U64 = 0
     clock: U64 = 0
     reordered: U64 = 0
+    # Release 0.2.0 had only the fields above; see `minutes.leaf_of`.
+    conflicting: U64 = 0
+    sequences: tuple[int, ...] = ()
+    """The first sequence number, then the difference to each next one. Empty if the device does not count."""
+    details: SampleDetails | None = None
+    observation: str = ""
+    """The Observation as it was received, if the samples came in one. `values` then lists only its first result."""
 
     @property
     def faults(self) -> str:
-        """What was wrong, for people; empty where nothing was."""
+        """The fault counts as text for people, or "" if there were none."""
         return ", ".join(f"{name}: {getattr(self, name)}" for name in FAULTS if getattr(self, name))
 
     @property
+    def readings(self) -> list[Reading]:
+        """All samples in order of time, including those without a value."""
+        times, divisor = accumulate(self.distances, initial=self.start_ms), 10**self.scale
+        values = [None if value is None else value / divisor for value in self.values]
+        sequences = accumulate(self.sequences) if self.sequences else [None] * len(values)
+        return list(zip(times, values, sequences, strict=True))
+
+    @property
     def samples(self) -> list[tuple[int, float]]:
-        """(milliseconds since 1970, value), in their order."""
-        times = accumulate(self.distances, initial=self.start_ms)
-        return [(time, value / 10**self.scale) for time, value in zip(times, self.values, strict=True)]
+        """The samples that have a value, as pairs of milliseconds since 1970 and value, in order of time."""
+        return [(time, value) for time, value, _ in self.readings if value is not None]
 
     @property
     def end_ms(self) -> int:
-        """When the last sample was taken."""
+        """The time of the last sample."""
         return self.start_ms + sum(self.distances)
 
 
 def minute_of(name: StreamName, unit: str, samples: Mapping[int, float], counts: tuple[int, ...] = ()) -> StreamMinute:
-    """Samples by time, at least one, in their short form."""
-    times = sorted(samples)
-    scale = max(map(_digits, samples.values()))
-    values = tuple(round(samples[time] * 10**scale) for time in times)
-    distances = tuple(after - before for before, after in pairwise(times))
-    return StreamMinute(*name, unit, Millis(times[0]), distances, scale, values, *counts)
+    """Pack at least one value, keyed by time. `counts` follows `FAULTS`.
+
+    Raises InvalidInput if the values differ so much in precision that they have no common scale.
+    """
+    minute = packed(name, unit, [(time, value, None) for time, value in sorted(samples.items())])
+    if any(abs(value or 0) >= 2**63 for value in minute.values):
+        raise InvalidInput("these values have too many decimals to be stored together; round them")
+    return replace(minute, **dict(zip(FAULTS, counts, strict=False)))
 
 
-def _digits(value: float) -> int:
-    """After the point, nine at most: no monitor measures more."""
-    return 0 if float(value).is_integer() else min(9, len(f"{value:.9f}".rstrip("0").partition(".")[2]))
+def packed(
+    name: StreamName, unit: str, readings: Sequence[Reading], details: SampleDetails | None = None
+) -> StreamMinute:
+    """Pack at least one reading, sorted by time, without rounding any value."""
+    times, values, sequences = zip(*readings, strict=True)
+    distinct = {value for value in values if value is not None}
+    scale = max(map(_decimals, distinct), default=0)
+    scaled = {value: int(Decimal(repr(value)).scaleb(scale)) for value in distinct}
+    return StreamMinute(
+        *name,
+        unit,
+        Millis(times[0]),
+        _differences(times),
+        scale,
+        tuple(map(scaled.get, values)),
+        sequences=() if sequences[0] is None else _differences((0, *sequences)),
+        details=details,
+    )
+
+
+def _differences(numbers: Iterable[int]) -> tuple[int, ...]:
+    return tuple(after - before for before, after in pairwise(numbers))
+
+
+def _decimals(value: float | None) -> int:
+    """Count the decimals of the shortest text that reads back as this value."""
+    return 0 if value is None or value == int(value) else -int(Decimal(repr(value)).as_tuple().exponent)
+
+
+def _split(readings: Iterable[Reading]) -> Iterator[list[Reading]]:
+    """Cut the readings of one kind into lists that each fit a `StreamMinute`, in order of time."""
+    for _, of_minute in groupby(sorted(readings, key=itemgetter(0)), key=lambda one: one[0] // MINUTE_MS):
+        groups: dict[tuple[int, bool], list[Reading]] = {}
+        for one in of_minute:
+            # A value with more decimals than _SHARED_SCALE_MAX fits into 64 bits only at its own scale.
+            is_long = one[1] is not None and round(one[1], _SHARED_SCALE_MAX) != one[1]
+            groups.setdefault((_decimals(one[1]) if is_long else 0, one[2] is None), []).append(one)
+        for group in groups.values():
+            yield from _split_irregular(group)
+
+
+def _split_irregular(readings: list[Reading]) -> Iterator[list[Reading]]:
+    start = changes = 0
+    for number, (before, after) in enumerate(pairwise(_differences(one[0] for one in readings)), start=2):
+        changes += before != after
+        if changes > INTERVAL_CHANGES_MAX:
+            yield readings[start:number]
+            start, changes = number, 0
+    yield readings[start:]
+
+
+def arrivals(samples: Iterable[Sample]) -> Iterator[list[Sample]]:
+    """Group samples as they arrived: each by itself, or together with the others of its Observation."""
+    group: list[Sample] = []
+    for one in samples:
+        if group and not (one.observation and one.observation is group[0].observation):
+            yield group
+            group = []
+        group.append(one)
+    if group:
+        yield group
 
 
 @dataclass(slots=True)
 class _Gap:
-    """So many samples are missing between two times."""
+    """The number of samples that are missing between two times."""
 
     after_ms: int
     before_ms: int
@@ -93,74 +192,108 @@ class _Gap:
 
 
 @dataclass(slots=True)
+class _Received:
+    """What one stream has sent between two anchors."""
+
+    readings: dict[_Kind, dict[Reading, None]] = field(default_factory=dict)
+    """Dictionaries serve as sets that remember the order of arrival."""
+    observations: dict[str, StreamMinute] = field(default_factory=dict)
+
+    def __bool__(self) -> bool:
+        return bool(self.readings or self.observations)
+
+    def has(self, one: Sample) -> bool:
+        if one.observation:
+            return one.observation in self.observations
+        readings = self.readings.get((one.unit, one.details), ())
+        # Minutes that release 0.2.0 closed have no sequence numbers.
+        return (one.time_ms, one.value, one.sequence) in readings or (one.time_ms, one.value, None) in readings
+
+
+@dataclass(slots=True)
 class _Stream:
-    """Where a stream stands."""
+    """The state of one stream."""
 
-    unit: str
     period_ms: float = 0.0
-    """The usual distance of its samples; 0: not known yet."""
+    """The usual interval between its samples, or 0 until that is known."""
     newest: Sample | None = None
-    """By its time."""
-    previous: Sample | None = None
-    """By its arrival."""
+    """The sample with the latest time."""
+    previous_ms: int = 0
+    """The time of the sample that arrived last."""
     heard_ms: int = 0
-    """When a sample came, by the gateway's clock."""
-    samples: dict[int, float] = field(default_factory=dict)
-    repeated: int = 0
+    """When a sample last arrived, by the gateway's clock."""
+    received: _Received = field(default_factory=_Received)
     gaps: list[_Gap] = field(default_factory=list)
-    late: int = 0
-    clock: int = 0
-    reordered: int = 0
+    faults: Counter[tuple[int, str]] = field(default_factory=Counter)
+    """Counts by minute of the clock and name of the fault."""
 
-
-def _times(streams: Iterable[StreamMinute]) -> dict[StreamName, Container[int]]:
-    return {(one.device, one.code): set(accumulate(one.distances, initial=one.start_ms)) for one in streams}
+    def count(self, fault: str, time_ms: int, number: int = 1) -> None:
+        self.faults[time_ms // MINUTE_MS, fault] += number
 
 
 class Collector:
-    """All streams of a gateway since its last anchor."""
+    """All samples that a gateway has received since its last anchor."""
 
     def __init__(self, closed: Iterable[StreamMinute] = ()) -> None:
-        """`closed`: the minute before."""
-        self._closed = _times(closed)
+        """Start collecting. `closed` holds the streams of the last anchor, so that repetitions are recognised."""
+        self._closed: dict[StreamName, _Received] = {}
+        for one in closed:
+            received = self._closed.setdefault((one.device, one.code), _Received())
+            if one.observation:
+                received.observations[one.observation] = one
+            else:
+                received.readings.setdefault((one.unit, one.details), {}).update(dict.fromkeys(one.readings))
         self._streams: dict[StreamName, _Stream] = {}
         self._closed_ms = 0
         self.repeated = 0
-        """Samples that were dropped as such, of all streams and minutes."""
+        """The number of repeated samples so far, over all streams and minutes."""
         self.refused = 0
-        """Samples of more streams than a gateway has."""
+        """Always 0, because no sample is refused here any more. Kept for programs that read it."""
 
     def add(self, samples: Iterable[Sample], now_ms: int) -> None:
-        """Take samples in, in the order in which they came."""
-        for one in samples:
-            stream = self._streams.get((one.device, one.code))
-            if stream is None:
-                if len(self._streams) >= STREAMS_MAX:
-                    self.refused += 1
-                    continue
-                stream = self._streams[one.device, one.code] = _Stream(one.unit)
-            self._add(stream, one, now_ms)
+        """Collect samples in the order in which they arrived."""
+        for group in arrivals(samples):
+            first = group[0]
+            name = first.device, first.code
+            stream = self._streams.get(name) or self._streams.setdefault(name, _Stream())
+            stream.heard_ms, closed = now_ms, self._closed.get(name)
+            if stream.received.has(first) or (closed is not None and closed.has(first)):
+                stream.count("repeated", first.time_ms, len(group))
+                self.repeated += len(group)
+            elif first.observation:
+                self._add_observation(stream, group, now_ms)
+            else:
+                self._count_faults(stream, group, now_ms)
+                readings = stream.received.readings.setdefault((first.unit, first.details), {})
+                readings[first.time_ms, first.value, first.sequence] = None
 
-    def _add(self, stream: _Stream, one: Sample, now_ms: int) -> None:
-        stream.heard_ms, previous = now_ms, stream.previous
-        is_known = one.time_ms in stream.samples or one.time_ms in self._closed.get((one.device, one.code), ())
-        if is_known or (previous is not None and one.sequence is not None and one.sequence == previous.sequence):
-            stream.repeated += 1
-            self.repeated += 1
-            return
-        if one.time_ms <= self._closed_ms - LATE_MS:
-            stream.late += 1
-        if abs(one.time_ms - now_ms) > CLOCK_MS_MAX:
-            stream.clock += 1
-        if previous is not None and one.time_ms < previous.time_ms:
-            stream.reordered += 1
-        if stream.newest is None or one.time_ms > stream.newest.time_ms:
-            self._note_gap(stream, one)
-            stream.newest = one
-        else:
-            self._fill_gap(stream.gaps, one.time_ms)
-        stream.previous = one
-        stream.samples[one.time_ms] = one.value
+    def _add_observation(self, stream: _Stream, samples: list[Sample], now_ms: int) -> None:
+        first = samples[0]
+        series = [one for one in samples if (one.code, one.unit) == (first.code, first.unit)]
+        series.sort(key=lambda one: one.time_ms)
+        self._count_faults(stream, series, now_ms)
+        # Rounding loses nothing here, because the Observation is kept too.
+        readings = [(one.time_ms, one.value and round(one.value, _SHARED_SCALE_MAX), None) for one in series]
+        minute = packed((first.device, first.code), first.unit, readings, first.details)
+        stream.received.observations[first.observation] = replace(minute, observation=first.observation)
+
+    def _count_faults(self, stream: _Stream, samples: Sequence[Sample], now_ms: int) -> None:
+        """Count the faults of samples that arrived together, sorted by time."""
+        first_ms, last_ms = samples[0].time_ms, samples[-1].time_ms
+        if last_ms <= self._closed_ms - LATE_MS:
+            stream.count("late", first_ms, len(samples))
+        if not first_ms - CLOCK_MS_MAX <= now_ms <= last_ms + CLOCK_MS_MAX:
+            stream.count("clock", first_ms, len(samples))
+        if first_ms < stream.previous_ms:
+            stream.count("reordered", first_ms)
+        stream.previous_ms = last_ms
+        for one in samples:
+            newest = stream.newest
+            if newest is None or one.time_ms > newest.time_ms or _follows_at_once(one, newest):
+                self._note_gap(stream, one)
+                stream.newest = one
+            else:
+                self._fill_gap(stream.gaps, one.time_ms)
 
     def _note_gap(self, stream: _Stream, one: Sample) -> None:
         newest = stream.newest
@@ -172,34 +305,58 @@ class Collector:
                 stream.gaps.append(_Gap(newest.time_ms, one.time_ms, one.sequence - newest.sequence - 1))
         elif stream.period_ms and distance > GAP * stream.period_ms:
             stream.gaps.append(_Gap(newest.time_ms, one.time_ms, round(distance / stream.period_ms) - 1))
-            return  # says nothing of the usual distance
+            return  # A gap says nothing about the usual interval.
         stream.period_ms = distance if not stream.period_ms else 0.9 * stream.period_ms + 0.1 * distance
 
     def _fill_gap(self, gaps: list[_Gap], time_ms: int) -> None:
-        """A sample that was only overtaken is not missing."""
+        """Take a sample that arrived out of order off the count of missing ones."""
         place = bisect_left(gaps, time_ms, key=lambda gap: gap.before_ms)
         if place < len(gaps) and gaps[place].after_ms < time_ms and gaps[place].missing:
             gaps[place].missing -= 1
 
     def close(self, now_ms: int) -> list[StreamMinute]:
-        """What has come since the last time, by stream; streams that said nothing are not in it."""
-        found = []
-        for (device, code), stream in sorted(self._streams.items()):
-            if stream.samples:
-                missing = min(MISSING_MAX, sum(gap.missing for gap in stream.gaps))
-                counts = (stream.repeated, missing, stream.late, stream.clock, stream.reordered)
-                found.append(minute_of((device, code), stream.unit, stream.samples, counts))
-                stream.samples, stream.gaps = {}, []
-                stream.repeated = stream.late = stream.clock = stream.reordered = 0
-        if found:
-            self._closed = _times(found)
-        self._closed_ms = now_ms
-        return found
+        """Return what has arrived since the last call, sorted by device, code and time."""
+        minutes, closed = [], {}
+        for number, (name, stream) in enumerate(sorted(self._streams.items())):
+            if stream.received:
+                minutes += _minutes_of(name, stream)
+                closed[name] = stream.received
+                stream.received, stream.gaps, stream.faults = _Received(), [], Counter()
+            if number >= STREAMS_MAX:
+                del self._streams[name]
+        self._closed, self._closed_ms = closed or self._closed, now_ms
+        return minutes
 
     def fell_silent(self, now_ms: int) -> list[StreamName]:
-        """Streams that have said nothing for a minute, each once: a sensor that fell off, or a network that did."""
-        found = [name for name, stream in sorted(self._streams.items()) if now_ms - stream.heard_ms > MINUTE_MS]
-        for name in found:
-            if not self._streams[name].samples:
+        """Return the streams that have sent nothing for a minute, and forget them so that each is reported once."""
+        silent = [name for name, stream in sorted(self._streams.items()) if now_ms - stream.heard_ms > MINUTE_MS]
+        for name in silent:
+            if not self._streams[name].received:
                 del self._streams[name]
-        return found
+        return silent
+
+
+def _follows_at_once(one: Sample, newest: Sample) -> bool:
+    """Check whether a sample has the same time as the newest one, but a later sequence number."""
+    if one.sequence is None or newest.sequence is None:
+        return False
+    return one.time_ms == newest.time_ms and one.sequence > newest.sequence
+
+
+def _minutes_of(name: StreamName, stream: _Stream) -> list[StreamMinute]:
+    """Pack what a stream has received, and record each fault in the minute in which it occurred."""
+    minutes = list(stream.received.observations.values())
+    for (unit, details), readings in stream.received.readings.items():
+        minutes += [packed(name, unit, some, details) for some in _split(readings)]
+        values_at = Counter(time for time, _ in {(time, value) for time, value, _ in readings})
+        for time, number in values_at.items():
+            if number > 1:
+                stream.count("conflicting", time, number - 1)
+    for gap in stream.gaps:
+        stream.count("missing", gap.before_ms, gap.missing)
+    minutes.sort(key=lambda one: one.start_ms)
+    for (minute, fault), number in stream.faults.items():
+        place = min(len(minutes) - 1, bisect_left(minutes, minute * MINUTE_MS, key=lambda one: one.start_ms))
+        total = min(MISSING_MAX, getattr(minutes[place], fault) + number)
+        minutes[place] = replace(minutes[place], **{fault: total})
+    return minutes

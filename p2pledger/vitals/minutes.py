@@ -1,11 +1,15 @@
-"""A gateway's minutes on disk: sealed to the house, until they are in their patients' records.
+"""Store a gateway's minutes on disk, encrypted to the organisation's key, until they are in patients' records.
 
-    N.waiting      what has come for minute N so far, written down before it is confirmed
-    N.minute       streams with their salts        N.sent    the signed anchor        N.proof    its receipt, proven
-    anchor         the newest anchor: the next one names it
+    N.waiting   the samples received so far for minute N, written before they are acknowledged
+    N.minute    the closed minute: its streams and their salt
+    N.sent      the signed transaction with its anchor, until the receipt arrives
+    N.proof     the proven receipt of that transaction
+    anchor      the newest anchor, whose hash goes into the next one
+    exports     keyed hashes of the exports that were taken
+    topics      the MQTT topics that the gateway has subscribed to
 
-After a crash everything that was confirmed is there, and an anchor that was under way is sent again as it was: the
-chain takes it once.
+After a crash, every acknowledged sample is still there. An anchor that was on its way is sent again unchanged, and the
+chain accepts it only once.
 """
 
 import os
@@ -15,36 +19,41 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from hashlib import blake2b
 from pathlib import Path
+from typing import TypeVar
 
 import msgspec
+from msgspec.structs import astuple
 
 from p2pledger.client.encryption import seal_to
 from p2pledger.health.vitals import VitalsAnchor, anchor_hash
 from p2pledger.primitives import merkle
-from p2pledger.primitives.codec import Record, decode, encode
+from p2pledger.primitives.codec import Record, decode, encode, prepared
 from p2pledger.primitives.crypto import BoxKey
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import U64, Bytes16, Bytes32, Millis
 from p2pledger.storage.files import create_private, make_private_folder, put_private, sync_folder
 from p2pledger.storage.home_lock import exclusive_lock
-from p2pledger.vitals.collector import Collector, StreamMinute
-from p2pledger.vitals.samples import Sample
+from p2pledger.vitals.collector import Collector, StreamMinute, arrivals
+from p2pledger.vitals.samples import Sample, samples_of_observation
 
 MINUTE_BYTES_MAX = 512 * 1024 * 1024
+T = TypeVar("T")
 _LENGTH = 4
+_FIELDS_OF_0_2_0 = 12
+"""How many fields a `StreamMinute` had in release 0.2.0."""
 _samples = msgspec.msgpack.Encoder()
 _read_samples = msgspec.msgpack.Decoder(list[Sample])
 
 
 class GatewayMinute(Record, frozen=True):
-    """Everything between two anchors of a gateway."""
+    """Everything that one anchor of a gateway commits to."""
 
     anchor: VitalsAnchor
     salt: Bytes32
     leaves: bytes
-    """The tree's leaves, 32 bytes each: they stay when streams are taken out."""
+    """The leaf hashes of the Merkle tree, 32 bytes each. They remain when streams are removed."""
     streams: tuple[tuple[U64, StreamMinute], ...]
-    """With their places in the tree; those that are not in a patient's record yet."""
+    """The streams that are not in a patient's record yet, each with its position in the tree."""
 
     @property
     def number(self) -> int:
@@ -58,10 +67,10 @@ class GatewayMinute(Record, frozen=True):
 def new_minute(
     gateway: Bytes16, before: VitalsAnchor | None, streams: Sequence[StreamMinute], now_ms: int
 ) -> GatewayMinute:
-    """What follows an anchor, at least one stream, with a fresh salt.
+    """Build the minute that follows the anchor `before`, from at least one stream and a fresh salt.
 
-    The chain takes no anchor from the future. So that one device whose clock is ahead does not hold up all others, the
-    anchor says that it ends now; the samples keep their times.
+    The chain refuses an anchor from the future. So that one device whose clock is ahead does not hold up all others,
+    the anchor's times are capped at `now_ms`. The samples keep their own times.
     """
     salt = secrets.token_bytes(32)
     leaves = [leaf_of(stream_salt(salt, place), one) for place, one in enumerate(streams)]
@@ -80,20 +89,37 @@ def new_minute(
 
 
 def stream_salt(salt: bytes, place: int) -> bytes:
-    """Of one stream in a minute; it says nothing of the others'."""
+    """Derive the salt of one stream in a minute. It reveals nothing about the salts of the others."""
     return blake2b(place.to_bytes(8, "big"), key=salt, digest_size=32, person=b"p2pl/vitals/1").digest()
 
 
 def leaf_of(salt: bytes, stream: StreamMinute) -> bytes:
-    """The leaf hash of one stream's minute."""
-    return merkle.leaf_hash(salt + encode(stream))
+    """Return the leaf hash of one stream's minute.
+
+    The fields that were added after release 0.2.0 are hashed only if one of them is set, so older anchors stay valid.
+    """
+    fields = astuple(stream)
+    return merkle.leaf_hash(salt + encode(fields if any(fields[_FIELDS_OF_0_2_0:]) else fields[:_FIELDS_OF_0_2_0]))
+
+
+def decode_any_release(kind: type[T], data: bytes, bytes_max: int = MINUTE_BYTES_MAX) -> T:
+    """Decode a value that contains `StreamMinute`s, which release 0.2.0 wrote with fewer fields. Raises InvalidInput.
+
+    Unlike `codec.decode`, this does not demand one spelling. That is safe because `leaf_of` hashes the decoded value.
+    """
+    if len(data) > bytes_max:
+        raise InvalidInput(f"{kind.__name__} of {len(data)} bytes is longer than the limit of {bytes_max}")
+    try:
+        return msgspec.msgpack.decode(data, type=prepared(kind))
+    except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:
+        raise InvalidInput(f"not a {kind.__name__}: {error}") from error
 
 
 class GatewayFolder:
-    """One gateway's files. Any process may read and file closed minutes; one at a time takes samples in."""
+    """One gateway's files. Any process may read and file closed minutes, but only one may collect samples."""
 
     def __init__(self, root: Path, box: BoxKey) -> None:
-        """Makes the folder where there is none; raises ConfigError."""
+        """Open the folder, creating it if necessary. Raises ConfigError."""
         make_private_folder(root)
         self._root, self._box = root, box
         if not (root / "gateway.id").exists():
@@ -101,41 +127,48 @@ class GatewayFolder:
         self.gateway = Bytes16(bytes.fromhex((root / "gateway.id").read_text().strip()))
         self._newest = self._last_anchor()
 
-    # Samples of now
+    # Samples of the current minute
 
     @property
     def _waiting(self) -> Path:
-        """Named after the minute that it becomes: once that is there, it is stale."""
+        """The file for incoming samples. It is stale once the minute with the same number exists."""
         return self._root / f"{self._next}.waiting"
 
     @contextmanager
     def taking(self) -> Iterator[Collector]:
-        """The only process that takes samples in, with a collector that has what waited; raises ConfigError."""
-        with exclusive_lock(self._root / "lock", "it takes samples in: send them there"):
+        """Lock the folder for collecting, and provide a collector that holds the waiting samples.
+
+        Raises ConfigError if another process holds the lock.
+        """
+        with exclusive_lock(self._root / "lock", "it is collecting samples: send them to it, or stop it first"):
             self._newest = self._last_anchor()
             self._cut_off()
             last = self._next - 1
             closed = self.minute(last).streams if last in self.minutes() else ()
             collector = Collector(stream for _, stream in closed)
             for samples in self.noted():
-                collector.add(samples, samples[-1].time_ms)
+                collector.add(samples, samples[-1].time_ms)  # The time of arrival was not stored.
             yield collector
 
     def note(self, samples: Sequence[Sample]) -> None:
-        """Write samples down, durably."""
-        sealed = seal_to(self._box.public, _samples.encode(samples))
+        """Write samples to disk durably."""
+        firsts = [group[0] for group in arrivals(samples)]  # An Observation's first sample holds all of it.
+        sealed = seal_to(self._box.public, _samples.encode(firsts))
         with self._waiting.open("ab") as file:
             file.write(len(sealed).to_bytes(_LENGTH, "big") + sealed)
             file.flush()
             os.fsync(file.fileno())
 
     def noted(self) -> Iterator[list[Sample]]:
-        """What was written down and is in no minute."""
+        """Yield the samples that were written to disk and are not in a closed minute yet."""
         for sealed in self._entries():
-            yield _read_samples.decode(self._box.open(sealed))
+            samples: list[Sample] = []
+            for first in _read_samples.decode(self._box.open(sealed)):
+                samples += samples_of_observation(first.observation) if first.observation else [first]
+            yield samples
 
     def _entries(self) -> Iterator[bytes]:
-        """The whole ones: one that a crash has cut off was never confirmed."""
+        """Yield the complete entries. An entry that a crash cut short was never acknowledged."""
         data = self._waiting.read_bytes() if self._waiting.exists() else b""
         at = 0
         while at + _LENGTH <= len(data):
@@ -146,19 +179,46 @@ class GatewayFolder:
             at = end
 
     def _cut_off(self) -> None:
-        """Take away what is no whole entry, before others stand behind it."""
+        """Remove an incomplete last entry, before new entries are appended after it."""
         if self._waiting.exists():
             os.truncate(self._waiting, sum(_LENGTH + len(entry) for entry in self._entries()))
+
+    # Sources of samples
+
+    def has_export(self, digest: bytes) -> bool:
+        """Check whether an export with this SHA-256 digest was taken before."""
+        return self._export_name(digest) in self._lines("exports")
+
+    def remember_exports(self, digests: Sequence[bytes]) -> None:
+        """Record that the exports with these SHA-256 digests were taken."""
+        self._add_lines("exports", [*map(self._export_name, digests)])
+
+    def _export_name(self, digest: bytes) -> str:
+        """Return a keyed hash, since the content of a short export could be guessed from a plain one."""
+        return blake2b(digest, key=self._box.seed, digest_size=16, person=b"p2pl/exports/1").hexdigest()
+
+    def remember_topic(self, topic: str) -> list[str]:
+        """Record that the gateway subscribes to this MQTT topic, and return the other topics that it has used."""
+        self._add_lines("topics", [topic])
+        return [one for one in self._lines("topics") if one != topic]
+
+    def _lines(self, name: str) -> list[str]:
+        path = self._root / name
+        return path.read_bytes().decode().splitlines() if path.exists() else []
+
+    def _add_lines(self, name: str, lines: Sequence[str]) -> None:
+        put_private(self._root / name, "\n".join(dict.fromkeys([*self._lines(name), *lines])).encode())
+        sync_folder(self._root)
 
     # Minutes and anchors
 
     def keep(self, minute: GatewayMinute) -> None:
-        """A new minute, or one that has lost streams."""
+        """Store a new minute, or one from which streams were removed."""
         put_private(self._root / f"{minute.number}.minute", seal_to(self._box.public, encode(minute)))
         sync_folder(self._root)
 
     def close(self, streams: Sequence[StreamMinute], now_ms: int) -> GatewayMinute:
-        """Make a minute of all that was noted."""
+        """Store these streams as the next minute, and delete the waiting samples that they came from."""
         minute = new_minute(self.gateway, self._newest, streams, now_ms)
         waiting = self._waiting
         self.keep(minute)
@@ -168,7 +228,7 @@ class GatewayFolder:
         return minute
 
     def _last_anchor(self) -> VitalsAnchor | None:
-        """Of the newest minute; its own file may lag behind after a crash, or be all that is left."""
+        """Return the newest anchor. Its own file may lag behind after a crash, or be all that filing has left."""
         file, minutes = self._root / "anchor", self.minutes()
         noted = decode(VitalsAnchor, file.read_bytes(), 256) if file.exists() else None
         if minutes and (noted is None or noted.number < minutes[-1]):
@@ -176,18 +236,21 @@ class GatewayFolder:
         return noted
 
     def minute(self, number: int) -> GatewayMinute:
-        """Raises InvalidInput where it is not there, or damaged."""
+        """Load a closed minute. Raises InvalidInput if it is missing or damaged."""
         try:
             sealed = (self._root / f"{number}.minute").read_bytes()
         except OSError as error:
             raise InvalidInput(f"minute {number} cannot be read: {error.strerror}") from error
-        return decode(GatewayMinute, self._box.open(sealed), MINUTE_BYTES_MAX)
+        return decode_any_release(GatewayMinute, self._box.open(sealed))
 
     @contextmanager
     def filing(self) -> Iterator[Path]:
-        """An empty folder for samples in the clear, for one process; what a crash has left there goes first."""
+        """Lock the folder for filing, and provide an empty scratch folder for unencrypted samples.
+
+        The scratch folder is deleted afterwards, and also beforehand in case a crash left it behind.
+        """
         scratch = self._root / "filing"
-        with exclusive_lock(self._root / "filing.lock", "it files these minutes"):
+        with exclusive_lock(self._root / "filing.lock", "it is filing these minutes: wait until it has finished"):
             shutil.rmtree(scratch, ignore_errors=True)
             make_private_folder(scratch)
             try:
@@ -196,7 +259,7 @@ class GatewayFolder:
                 shutil.rmtree(scratch)
 
     def drop(self, number: int) -> None:
-        """All its streams are in records."""
+        """Delete a minute whose streams are all in records."""
         (self._root / f"{number}.minute").unlink(missing_ok=True)
 
     @property
@@ -204,15 +267,15 @@ class GatewayFolder:
         return 1 if self._newest is None else self._newest.number + 1
 
     def minutes(self) -> list[int]:
-        """Those that are there, ascending."""
+        """Return the numbers of the stored minutes, in ascending order."""
         return self._numbers("minute")
 
     def proven(self) -> list[int]:
-        """Minutes whose anchors are on the chain, filed or not; ascending."""
+        """Return the numbers of the minutes that are anchored on the chain, filed or not, in ascending order."""
         return self._numbers("proof")
 
     def unproven(self) -> list[int]:
-        """Minutes whose anchors are not known to be on the chain."""
+        """Return the numbers of the stored minutes that are not known to be anchored."""
         done = set(self.proven())
         return [number for number in self.minutes() if number not in done]
 
@@ -220,22 +283,24 @@ class GatewayFolder:
         return sorted(int(path.stem) for path in self._root.glob(f"*.{kind}") if path.stem.isdigit())
 
     def sent(self, number: int) -> bytes | None:
-        """The anchor's transaction, as it was signed first."""
+        """Return the signed transaction with a minute's anchor, or None if none is pending."""
         path = self._root / f"{number}.sent"
         return path.read_bytes() if path.exists() else None
 
     def keep_sent(self, number: int, transaction: bytes) -> None:
+        """Store an anchor's signed transaction. Call this before sending it."""
         put_private(self._root / f"{number}.sent", transaction)
-        sync_folder(self._root)  # another one would be refused should this one arrive
+        sync_folder(self._root)  # If this transaction arrives, the chain would refuse a newly signed one.
 
     def proof(self, number: int) -> bytes:
-        """The proven receipt of an anchor; raises InvalidInput where there is none yet."""
+        """Return the proven receipt of a minute's anchor. Raises InvalidInput if there is none yet."""
         try:
             return (self._root / f"{number}.proof").read_bytes()
         except OSError as error:
             raise InvalidInput(f"the anchor of minute {number} is not on the chain yet") from error
 
     def keep_proof(self, number: int, evidence: bytes) -> None:
+        """Store the proven receipt of a minute's anchor, and delete the pending transaction."""
         put_private(self._root / f"{number}.proof", evidence)
         sync_folder(self._root)
         (self._root / f"{number}.sent").unlink(missing_ok=True)

@@ -1,11 +1,13 @@
-"""Samples from an MQTT 5 broker: each message has lines, as monitors would send them by TCP.
+"""Receive samples from an MQTT 5 broker. Each message holds the same lines that a monitor would send over TCP.
 
-A message is acknowledged once it is on disk, and the broker keeps our session while we are away: so what is published
-with QoS 1 survives a restart. Paho's calls block, and run in a worker thread, one at a time.
+A message is acknowledged once it is on disk, and the broker keeps our session while we are away, so messages published
+with QoS 1 survive a restart. Paho's calls block, so they run in a worker thread, one at a time.
 """
 
+import re
 import ssl
 import time
+from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -13,28 +15,33 @@ from typing import Any
 from urllib.parse import unquote, urlsplit
 
 import trio
-from paho.mqtt.client import Client, MQTTMessage, MQTTv5, error_string
+from paho.mqtt.client import Client, MQTTMessage, MQTTv5, error_string, topic_matches_sub
 from paho.mqtt.enums import CallbackAPIVersion
 from paho.mqtt.packettypes import PacketTypes
 from paho.mqtt.properties import Properties
 from paho.mqtt.reasoncodes import ReasonCode
 from paho.mqtt.subscribeoptions import SubscribeOptions
 
+from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import ConfigError, InvalidInput, Unavailable
-from p2pledger.vitals.samples import LINE_BYTES_MAX
 
 FORM = "mqtt[s]://[USER@]HOST[:PORT]/TOPIC"
 SESSION_S = 7 * 24 * 3_600
 MESSAGES_MAX = 500
-"""Written down together; the broker sends no more until they are acknowledged."""
+"""The most messages that are written to disk together. The broker sends no more until they are acknowledged."""
+MESSAGE_BYTES_MAX = 64 * 1024 * 1024
+"""The largest message, about 600,000 lines. A larger one is refused with a log line."""
 RETRY_S = 2.0
+_SHARED = re.compile(r"^(\$share/[^/]+|\$queue)/")
+"""The prefix of a shared subscription, which is not part of the topics that it matches."""
+_INDENTED = re.compile(rb"\s*\{[ \t]*\r?\n")
 _PORTS = {"mqtt": 1883, "mqtts": 8883}
 _IDLE_S, _GATHER_S, _ROUND_S = 0.5, 0.01, 1.0
 
 
 @dataclass(frozen=True, slots=True)
 class Broker:
-    """Where samples are published, and who we are there."""
+    """A broker's address, the topic to subscribe to, and our credentials."""
 
     host: str
     port: int
@@ -45,27 +52,32 @@ class Broker:
 
 
 def broker_at(url: str, password: str | None = None, authority: Path | None = None) -> Broker:
-    """`authority` has signed its certificate; None: one that this machine trusts. Raises InvalidInput, ConfigError."""
+    """Parse a broker's URL. Raises InvalidInput or ConfigError.
+
+    `authority` is the certificate of the CA that signed the broker's. Without it, this machine's trusted CAs are used.
+    """
     try:
-        parts = urlsplit(url, allow_fragments=False)  # "#" is a wildcard of topics
+        parts = urlsplit(url, allow_fragments=False)  # In a topic, "#" is a wildcard.
         port = parts.port
     except ValueError as error:
-        raise InvalidInput(f"a broker's address is {FORM}") from error
+        raise InvalidInput(f"a broker's address must have the form {FORM}") from error
     topic = unquote(parts.path[1:])
     if parts.scheme not in _PORTS or not parts.hostname or not topic or parts.query:
-        raise InvalidInput(f"a broker's address is {FORM}")
+        raise InvalidInput(f"a broker's address must have the form {FORM}")
     if "#" in topic[:-1] or any(len(level) > 1 and {"#", "+"} & set(level) for level in topic.split("/")):
-        raise InvalidInput(f"topic {topic!r}: + stands for a whole level, and # for all at the end")
+        raise InvalidInput(f"topic {topic!r}: + and # must each be a whole level, and # must come last")
     if parts.password is not None:
-        raise InvalidInput("other users of this machine can read a command line: use --mqtt-password FILE")
+        raise InvalidInput(
+            "do not put the password in the address, where other users can see it: use --mqtt-password FILE"
+        )
     if password is not None and not parts.username:
         raise InvalidInput(f"a password needs a user: {FORM}")
     if authority is not None and parts.scheme != "mqtts":
-        raise InvalidInput("a certificate is checked only with mqtts://")
+        raise InvalidInput("--mqtt-ca needs an address that begins with mqtts://")
     try:
         tls = ssl.create_default_context(cafile=authority) if parts.scheme == "mqtts" else None
     except OSError as error:
-        raise ConfigError(f"{authority} is no certificate in PEM: {error}") from error
+        raise ConfigError(f"{authority} is not a certificate in PEM format: {error}") from error
     user = unquote(parts.username) if parts.username else None
     return Broker(parts.hostname, port or _PORTS[parts.scheme], topic, user, password, tls)
 
@@ -73,15 +85,21 @@ def broker_at(url: str, password: str | None = None, authority: Path | None = No
 class BrokerFeed:
     """One gateway's subscription."""
 
-    def __init__(self, broker: Broker, gateway: bytes, tell: Callable[[str], None]) -> None:
-        self._broker, self._tell = broker, tell
-        self._name = f"p2pledger{gateway[:7].hex()}"  # every broker takes 23 letters and digits
+    def __init__(
+        self, broker: Broker, gateway: bytes, tell: Callable[[str], None], earlier: Sequence[str] = ()
+    ) -> None:
+        """Prepare the subscription. `earlier` lists topics that the gateway used before and now unsubscribes from."""
+        self._broker, self._tell, self._earlier = broker, tell, earlier
+        self._name = f"p2pledger{gateway[:7].hex()}"  # Every broker must accept 23 letters and digits.
         self._told = ""
 
     async def run(self, keep: Callable[[list[bytes]], None]) -> None:
-        """Until cancelled, whatever becomes of the broker. `keep` returns when its lines are durable."""
+        """Pass incoming lines to `keep` until cancelled, reconnecting as needed.
+
+        `keep` must not return before the lines are durable.
+        """
         while True:
-            link = _Link(self._broker, self._name)
+            link = _Link(self._broker, self._name, self._earlier)
             try:
                 await trio.to_thread.run_sync(link.open)
                 await self._follow(link, keep)
@@ -96,9 +114,24 @@ class BrokerFeed:
         while True:
             messages = await trio.to_thread.run_sync(link.exchange, messages)
             if link.is_subscribed:
-                self._say(f"subscribed to {self._broker.topic}")
-            if messages:
-                keep([line for message in messages for line in bytes(message.payload).split(b"\n")])
+                risk = "" if link.is_reliable else ", but only with QoS 0: messages may be lost"
+                self._say(f"subscribed to {self._broker.topic}{risk}")
+            if accepted := self._accepted(messages):
+                keep([line for message in accepted for line in _lines(bytes(message.payload))])
+
+    def _accepted(self, messages: Sequence[MQTTMessage]) -> list[MQTTMessage]:
+        """Return the messages to keep, and report the others. The session may still have an earlier subscription."""
+        topic, accepted, refused = _SHARED.sub("", self._broker.topic), [], Counter[str]()
+        for message in messages:
+            if not topic_matches_sub(topic, message.topic):
+                refused[f"from an earlier subscription, outside {topic}"] += 1
+            elif len(message.payload) > MESSAGE_BYTES_MAX:
+                refused[f"above the limit of {MESSAGE_BYTES_MAX} bytes; publish smaller messages"] += 1
+            else:
+                accepted.append(message)
+        for reason, number in refused.items():
+            self._tell(f"broker {self._broker.host}: refused {counted(number, 'message')} {reason}")
+        return accepted
 
     def _say(self, text: str) -> None:
         if text != self._told:
@@ -106,14 +139,19 @@ class BrokerFeed:
             self._tell(f"broker {self._broker.host}: {text}")
 
 
-class _Link:
-    """One connection. Its calls block, and raise Unavailable."""
+def _lines(payload: bytes) -> list[bytes]:
+    """Split a message into lines, unless it is one indented JSON object."""
+    return [payload] if _INDENTED.match(payload) else payload.split(b"\n")
 
-    def __init__(self, broker: Broker, name: str) -> None:
-        self._broker = broker
+
+class _Link:
+    """One connection to the broker. Its methods block, and raise Unavailable."""
+
+    def __init__(self, broker: Broker, name: str, earlier: Sequence[str]) -> None:
+        self._broker, self._earlier = broker, earlier
         self._client = client = Client(CallbackAPIVersion.VERSION2, name, protocol=MQTTv5, manual_ack=True)
         self._messages: list[MQTTMessage] = []
-        self.is_subscribed = False
+        self.is_subscribed = self.is_reliable = False
         client.on_connect, client.on_subscribe = self._connected, self._subscribed
         client.on_message = lambda _client, _data, message: self._messages.append(message)
         client.username_pw_set(broker.user, broker.password)
@@ -123,23 +161,25 @@ class _Link:
     def open(self) -> None:
         terms = Properties(PacketTypes.CONNECT)  # type: ignore[no-untyped-call]
         terms.SessionExpiryInterval, terms.ReceiveMaximum = SESSION_S, MESSAGES_MAX
-        terms.MaximumPacketSize = 2 * LINE_BYTES_MAX
+        # No Maximum Packet Size: the broker would discard larger messages without telling anybody [MQTT-3.1.2-25].
         try:
             self._client.connect(self._broker.host, self._broker.port, clean_start=False, properties=terms)
         except (OSError, ValueError) as error:
             raise Unavailable(str(error)) from error
 
     def exchange(self, kept: Sequence[MQTTMessage]) -> list[MQTTMessage]:
-        """Acknowledge these, and take what comes until the broker pauses."""
+        """Acknowledge the messages in `kept`, then receive new ones until the broker pauses."""
         for message in kept:
             self._client.ack(message.mid, message.qos)
         self._messages, seen, until_s = [], 0, time.monotonic() + _ROUND_S
         self._turn(_IDLE_S)
         while seen < len(self._messages) < MESSAGES_MAX and time.monotonic() < until_s:
             seen = len(self._messages)
+            if sum(len(message.payload) for message in self._messages) > MESSAGE_BYTES_MAX:
+                break
             try:
                 self._turn(_GATHER_S)
-            except Unavailable:  # those with QoS 0 do not come again; the next round finds the link closed
+            except Unavailable:  # Keep what has arrived, as QoS 0 is not resent. The next call fails.
                 self.close()
         return self._messages
 
@@ -149,18 +189,20 @@ class _Link:
     def _turn(self, wait_s: float) -> None:
         try:
             failure = self._client.loop(wait_s)
-        except Exception as error:  # paho raises whatever a malformed packet leads to; monitors on TCP must go on
+        except Exception as error:  # A malformed packet can make Paho raise anything, and TCP must carry on.
             raise Unavailable(str(error)) from error
         if failure:
             raise Unavailable(error_string(failure).rstrip(".").lower())
 
     def _connected(self, client: Client, _data: Any, _flags: Any, reason: ReasonCode, _terms: Any) -> None:
         if reason.is_failure:
-            raise Unavailable(f"it refuses the connection: {reason}")
+            raise Unavailable(f"it refused the connection: {reason}")
+        if self._earlier:
+            client.unsubscribe(list(self._earlier))
         options = SubscribeOptions(qos=1, retainHandling=SubscribeOptions.RETAIN_DO_NOT_SEND)
         client.subscribe(self._broker.topic, options=options)
 
     def _subscribed(self, _client: Client, _data: Any, _number: int, reasons: list[ReasonCode], _terms: Any) -> None:
         if reasons[0].is_failure:
-            raise Unavailable(f"it refuses the topic: {reasons[0]}")
-        self.is_subscribed = True
+            raise Unavailable(f"it refused the subscription: {reasons[0]}")
+        self.is_subscribed, self.is_reliable = True, reasons[0].value > 0

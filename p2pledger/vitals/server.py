@@ -1,7 +1,8 @@
-"""The running gateway: lines come in, are written down and confirmed, and each minute is fixed on the chain.
+"""The running gateway: receive lines, write them to disk, acknowledge them, and anchor them once a minute.
 
-A sender keeps its connection open and writes lines (`samples`). About once a second it gets a line with how many of its
-lines are safe now; after an interruption it sends again what was not. What comes twice is dropped.
+A sender keeps its connection open and writes lines in the format of `samples`. About once a second, the gateway replies
+with the number of lines that it has dealt with, and how many of those it refused. After an interruption, the sender
+resends the remaining lines. A sample that arrives twice is kept once.
 """
 
 import json
@@ -19,16 +20,21 @@ from p2pledger.vitals.samples import LINE_BYTES_MAX, Sample, read_line
 
 SENDERS_MAX = 1_000
 QUIET_S_MAX = 300.0
-"""A monitor that says nothing for so long is disconnected; it comes back by itself."""
+"""A monitor that sends nothing for this long is disconnected, and is expected to reconnect by itself."""
+_WAITING_MAX = 100_000
+"""The most samples that wait in memory for the next write."""
 
 
 @dataclass(slots=True)
 class _Refusals:
-    """Lines that were no samples."""
+    """A count of the lines that could not be read."""
 
     count: int = 0
     reason: str = ""
-    """Of the last one."""
+    """Why the last one was refused."""
+
+    def add(self, reason: str) -> None:
+        self.count, self.reason = self.count + 1, reason
 
 
 @dataclass(slots=True)
@@ -37,29 +43,31 @@ class _Sender:
 
     stream: trio.abc.Stream
     taken: int = 0
-    """Lines so far, bad ones included."""
+    """The number of lines so far, including refused ones."""
     confirmed: int = 0
     refused: _Refusals = field(default_factory=_Refusals)
 
 
 @dataclass(slots=True)
 class VitalsService:
-    """What stands between monitors and a gateway's folder."""
+    """The server that receives monitors' lines and stores them in a gateway's folder."""
 
     folder: GatewayFolder
     now_ms: Callable[[], int]
     anchor: Callable[[], Awaitable[object]]
-    """Brings closed minutes onto the chain; its failures are told and tried again."""
+    """Anchors the closed minutes on the chain. A failure is logged, and retried a minute later."""
     tell: Callable[[str], None]
     collector: Collector
     every_s: float = MINUTE_MS / 1000
     _senders: list[_Sender] = field(default_factory=list)
     _waiting: list[Sample] = field(default_factory=list)
     _refused: _Refusals = field(default_factory=_Refusals)
-    """Of senders that cannot be answered; the log has them once a minute."""
+    """Refused lines from all sources. They are logged once a minute, since a sender may not read its replies."""
+    _turned_away: int = 0
+    """Connections that were closed at once because there were too many."""
 
     async def run(self, listeners: list[trio.SocketListener]) -> None:
-        """Serve until it is cancelled; then what has come is still written down."""
+        """Serve until cancelled. Samples that have arrived by then are still written to disk."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._confirm)
             nursery.start_soon(self._fix_minutes)
@@ -67,46 +75,52 @@ class VitalsService:
                 await trio.serve_listeners(self._receive, listeners)
             finally:
                 self._write()
+                self._tell_refusals()
 
     async def _receive(self, stream: trio.abc.Stream) -> None:
         if len(self._senders) >= SENDERS_MAX:
+            self._turned_away += 1
             return
         sender = _Sender(stream)
         self._senders.append(sender)
-        rest = bytearray()
+        rest = bytearray()  # The beginning of a line whose end has not arrived yet.
         try:
             while True:
                 with trio.fail_after(QUIET_S_MAX):
                     data = await stream.receive_some(65_536)
                 if not data:
                     return
-                rest += data
-                *lines, last = bytes(rest).split(b"\n")
-                rest = bytearray(last)
-                sender.taken += len(lines)
-                self._take(lines, sender.refused)
-                if len(rest) > LINE_BYTES_MAX:
-                    return
+                *ends, beginning = data.split(b"\n")
+                for end in ends:
+                    sender.taken += 1
+                    self._take(bytes(rest + end), sender)
+                    rest.clear()
+                if len(rest) <= LINE_BYTES_MAX:  # Beyond that, the line is refused when it ends.
+                    rest += beginning
         except (trio.TooSlowError, trio.BrokenResourceError, trio.ClosedResourceError):
             return
         finally:
             self._senders.remove(sender)
+            self._take(bytes(rest))  # The last line may lack its newline. If it was cut off, it is refused.
 
     def keep(self, lines: list[bytes]) -> None:
-        """Take lines that a broker has brought; they are durable when this returns."""
-        self._take(lines, self._refused)
+        """Accept lines from a broker. They are durable when this returns."""
+        for line in lines:
+            self._take(line)
         self._write()
 
-    def _take(self, lines: list[bytes], refused: _Refusals) -> None:
-        for line in lines:
-            if line.strip():
-                try:
-                    self._waiting += read_line(line)
-                except InvalidInput as error:
-                    refused.count, refused.reason = refused.count + 1, str(error)
+    def _take(self, line: bytes, sender: _Sender | None = None) -> None:
+        try:
+            self._waiting += read_line(line) if line.strip() else ()
+        except InvalidInput as error:
+            self._refused.add(str(error))
+            if sender is not None:
+                sender.refused.add(f"line {sender.taken}: {error}")
+        if len(self._waiting) >= _WAITING_MAX:
+            self._write()
 
     def _write(self) -> None:
-        """Write down what has come, and count it; the two are never apart."""
+        """Write the waiting samples to disk and add them to the collector, with no chance of a task switch between."""
         if self._waiting:
             samples, self._waiting = self._waiting, []
             self.folder.note(samples)
@@ -122,7 +136,11 @@ class VitalsService:
                     nursery.start_soon(self._tell_safe, sender, taken)
 
     async def _tell_safe(self, sender: _Sender, taken: int) -> None:
-        """One that does not read is disconnected: half a line would spoil the next, and nobody else waits for it."""
+        """Acknowledge a sender's lines.
+
+        A sender that does not read is disconnected, because half a reply would corrupt the next one and others must not
+        wait.
+        """
         sender.confirmed, refused = taken, sender.refused
         said = {"safe": taken} | ({"refused": refused.count, "why": refused.reason} if refused.count else {})
         with suppress(trio.BrokenResourceError, trio.ClosedResourceError), trio.move_on_after(1.0) as waiting:
@@ -132,10 +150,11 @@ class VitalsService:
 
     async def _fix_minutes(self) -> None:
         while True:
-            await trio.sleep(self.every_s)
+            # Close just after the full minute, so that a stream's minute is rarely divided between two anchors.
+            await trio.sleep(self.every_s - self.now_ms() / 1000 % self.every_s + self.every_s / 1000)
             self._write()
             for device, code in self.collector.fell_silent(self.now_ms()):
-                self.tell(f"device {device!r} says nothing of {code}")
+                self.tell(f"device {device!r} has sent no {code!r} for a minute")
             now_ms = self.now_ms()
             streams = self.collector.close(now_ms)
             if streams:
@@ -144,15 +163,17 @@ class VitalsService:
             try:
                 await self.anchor()
             except P2PLedgerError as error:
-                self.tell(f"the ledger has not taken the last minutes yet: {error}")
+                self.tell(f"the latest minutes are not anchored yet, and will be tried again: {error}")
 
     def _tell_faults(self, streams: list[StreamMinute]) -> None:
         for one in streams:
             if one.faults:
                 self.tell(f"device {one.device!r}, {one.code!r}: {one.faults}")
-        if self._refused.count:  # without the reason, which may quote a patient's value
-            self.tell(
-                f"{counted(self._refused.count, 'line')} from the broker held no sample: "
-                "'vitals take' says why of a copy"
-            )
-            self._refused = _Refusals()
+        self._tell_refusals()
+
+    def _tell_refusals(self) -> None:
+        if self._refused.count:
+            self.tell(f"refused {counted(self._refused.count, 'line')}, the last one because: {self._refused.reason}")
+        if self._turned_away:
+            self.tell(f"refused {counted(self._turned_away, 'connection')}, because {SENDERS_MAX} were already open")
+        self._refused, self._turned_away = _Refusals(), 0

@@ -71,5 +71,30 @@ async def test_no_sample_is_lost_while_the_gateway_is_away_or_its_disk_is_full(p
     assert [len(one.values) for one in collector.close(START)] == [30, 30]
 
 
+async def test_a_large_message_arrives_and_an_earlier_topic_does_not(port: int) -> None:
+    """A broker silently drops what exceeds a subscriber's Maximum Packet Size, and keeps old subscriptions."""
+    await first_word(port, "secret")
+    large = b"".join(LINE % (bed, 0) for bed in range(30_000))
+    said, kept = [], []
+
+    def send(*messages: tuple[str, bytes]) -> None:
+        auth = {"username": "ward", "password": "secret"}
+        publish.multiple([(*one, 1, False) for one in messages], "127.0.0.1", port, auth=auth)
+
+    def tell(text: str) -> None:
+        said.append(text)
+        if "subscribed" in text:
+            send(("icu/bed", LINE % (2, 0)), ("ward/bed", large))
+
+    send(("icu/bed", LINE % (1, 0)))
+    broker = broker_at(f"mqtt://ward@127.0.0.1:{port}/ward/#", "secret")
+    with trio.CancelScope() as running:
+        await BrokerFeed(broker, bytes(16), tell, ["icu/#"]).run(lambda lines: (kept.extend(lines), running.cancel()))
+    assert b"\n".join(kept) == large
+    assert [text for text in said if "refused" in text] == [
+        "broker 127.0.0.1: refused 1 message from an earlier subscription, outside ward/#"
+    ]
+
+
 async def test_a_wrong_password_is_named(port: int) -> None:
-    assert "refuses the connection: Not authorized" in await first_word(port, "wrong")
+    assert "refused the connection: Not authorized" in await first_word(port, "wrong")

@@ -1,4 +1,4 @@
-"""`p2pledger vitals`: from monitors to the chain, and into patients' records."""
+"""`p2pledger vitals`: collect vital signs, anchor them on the chain, file them as records, and prove samples."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -15,29 +15,32 @@ from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import ConfigError, InvalidInput
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
+    from p2pledger.vitals.collector import StreamMinute
+    from p2pledger.vitals.exports import ExportSummary
+    from p2pledger.vitals.filing import VitalsFiling
     from p2pledger.vitals.minutes import GatewayFolder
     from p2pledger.vitals.mqtt import BrokerFeed
-    from p2pledger.vitals.observations import ProvenMinute, Stay
-    from p2pledger.vitals.samples import Sample
+
+_DEVICES_SHOWN = 5
 
 
 @click.group(cls=CommandGroup, epilog="\b\nExample:\n  p2pledger vitals take monitor.ndjson")
 def vitals() -> None:
-    """Take in vital signs, fix them on the chain, file them as records, prove samples."""
+    """Collect vital signs, anchor them on the chain, file them as records, and prove samples."""
 
 
 @vitals.command("serve")
-@click.option("--listen", default="127.0.0.1:7427", show_default=True, help="Where monitors send their lines.")
-@click.option("--mqtt", metavar="mqtt[s]://[USER@]HOST[:PORT]/TOPIC", help="Also take lines from this MQTT 5 broker.")
-@click.option("--mqtt-password", type=FILE, help="A file that only you can read, with USER's password.")
-@click.option("--mqtt-ca", type=FILE, help="PEM: who has signed the broker's certificate. [default: this machine's]")
+@click.option("--listen", default="127.0.0.1:7427", show_default=True, help="The address to which monitors connect.")
+@click.option(
+    "--mqtt", metavar="mqtt[s]://[USER@]HOST[:PORT]/TOPIC", help="Also receive lines from this MQTT 5 broker."
+)
+@click.option("--mqtt-password", type=FILE, help="A file with USER's password. Others must not be able to read it.")
+@click.option("--mqtt-ca", type=FILE, help="The broker's CA certificate, in PEM. [default: this machine's CAs]")
 @with_connection
 def serve(
     connection: Connection, listen: str, mqtt: str | None, mqtt_password: Path | None, mqtt_ca: Path | None
 ) -> None:
-    """Run the gateway: monitors send a line for each sample, and each minute is fixed on the chain."""
+    """Run the gateway, which receives samples from monitors and anchors them on the chain once a minute."""
     import trio
 
     from p2pledger.cli.common.clock import now_ms
@@ -49,7 +52,7 @@ def serve(
     address, folder, account = Address.parse(listen), _folder(connection), connection.organisation().account
     nodes, epochs = connection.nodes(), connection.epochs()
     if mqtt is None and (mqtt_password or mqtt_ca):
-        raise InvalidInput("name the broker with --mqtt")
+        raise InvalidInput("--mqtt-password and --mqtt-ca need --mqtt, which names the broker")
     feed = None if mqtt is None else _feed(folder, mqtt, mqtt_password, mqtt_ca)
 
     async def main() -> None:
@@ -77,134 +80,120 @@ def _feed(folder: "GatewayFolder", url: str, password_file: Path | None, authori
     try:
         from p2pledger.vitals.mqtt import BrokerFeed, broker_at
     except ImportError as error:
-        raise ConfigError("--mqtt needs more libraries: pip install 'p2pledger[mqtt]'") from error
+        raise ConfigError("--mqtt needs an optional library; run pip install 'p2pledger[mqtt]'") from error
     try:
         password = None if password_file is None else read_private(password_file, 4_096).decode().rstrip("\r\n")
     except (FileNotFoundError, UnicodeDecodeError) as error:
-        raise ConfigError(f"{password_file} is no file with a password") from error
-    return BrokerFeed(broker_at(url, password, authority), folder.gateway, say)
+        raise ConfigError(
+            f"{password_file} does not exist or is not text; it must hold the broker's password"
+        ) from error
+    broker = broker_at(url, password, authority)
+    return BrokerFeed(broker, folder.gateway, say, folder.remember_topic(broker.topic))
 
 
 @vitals.command("take")
 @click.argument("files", type=FILE, nargs=-1, required=True)
+@click.option("--again", is_flag=True, help="Also ingest files that this gateway has ingested before.")
 @with_connection
-def take(connection: Connection, files: tuple[Path, ...]) -> None:
-    """Take in FILES that monitors have exported (NDJSON, Observations, CSV), and fix them on the chain."""
+def take(connection: Connection, files: tuple[Path, ...], again: bool) -> None:
+    """Ingest FILES that monitors have exported, and anchor their samples on the chain.
+
+    A file is CSV, NDJSON with samples or Observations, or a FHIR Bundle of Observations. If any line is refused,
+    nothing is stored. Stop 'vitals serve' first.
+    """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.vitals.anchors import anchor_all
+    from p2pledger.vitals.exports import take_exports
 
     folder = _folder(connection)
-    count = 0
-    with folder.taking() as collector:
-        for path in files:
-            for samples in _read(path):
-                collector.add(samples, samples[0].time_ms)
-                count += len(samples)
-        closed_ms = now_ms()
-        streams = collector.close(closed_ms)
-        if streams:
-            folder.close(streams, closed_ms)
-        elif not count:
-            raise InvalidInput("there is no sample in these files")
+    summary = take_exports(folder, files, now_ms(), again=again)
+    _warn_of(summary)
     anchored = connection.ask(connection.organisation().account, lambda ledger: anchor_all(ledger, folder))
     connection.session.show(
         {
-            "samples": count,
-            "streams": len(streams),
-            "missing": sum(one.missing for one in streams),
-            "repeated": collector.repeated,
-            "reordered": sum(one.reordered for one in streams),
+            "samples": summary.samples,
+            "streams": len(summary.streams),
+            **{fault: summary.faults[fault] for fault in ("missing", "repeated", "reordered", "conflicting")},
+            "empty": summary.without_value,
             "anchors": anchored,
         }
     )
 
 
-def _read(path: Path) -> "Iterator[list[Sample]]":
-    """Batches of samples in the order of the file; raises InvalidInput naming the line."""
-    from p2pledger.vitals.samples import read_file
-
-    with path.open("rb") as file:
-        yield from read_file(file, path.name)
+def _warn_of(summary: "ExportSummary") -> None:
+    for name in summary.known_files:
+        say(f"{name} was ingested before, so its samples count as repeated; pass --again to ingest it once more")
+    if summary.notes:
+        say(f"warning: kept as notes, without interpreting them: {', '.join(map(repr, sorted(summary.notes)))}")
+    if conflicting := summary.faults["conflicting"]:
+        say(f"warning: {counted(conflicting, 'sample has', 'samples have')} the time of another; all values are kept")
+    if summary.in_future:
+        say(f"warning: {counted(summary.in_future, 'sample is', 'samples are')} dated in the future; check the clocks")
 
 
 @vitals.command("file")
-@click.option("--beds", type=FILE, required=True, help="CSV: device, patient (FHIR id), from, until.")
-@click.option("--patients", type=FILE, required=True, help="CSV: FHIR id, card or pid, as for 'record ingest'.")
+@click.option("--beds", type=FILE, required=True, help="A CSV table: device, patient (FHIR id), from, until.")
+@click.option(
+    "--patients",
+    type=FILE,
+    required=True,
+    help="A CSV table of FHIR id and patient card or pid, as for 'record ingest'.",
+)
 @ONE_TIME
 @WITHOUT_RELEASE
 @with_connection
 def file(connection: Connection, beds: Path, patients: Path, one_time: bool, without_release: bool) -> None:
-    """Put fixed minutes into the records of those who were measured. Run it once an hour."""
-    from p2pledger.cli.main import root
+    """File anchored samples in the records of the patients they were taken from. Run this once an hour."""
     from p2pledger.cli.records.patients import patients_given
     from p2pledger.node.home.home import read_text
-    from p2pledger.vitals.observations import observations, read_stays
+    from p2pledger.vitals.beds import read_stays, unused_columns
+    from p2pledger.vitals.filing import VitalsFiling
 
-    folder, stays = _folder(connection), read_stays(read_text(beds, 64 * 1024 * 1024), beds.name)
-    known = patients_given((), patients)
-    stays = [stay for stay in stays if stay.patient in known]
-    done = sorted(set(folder.minutes()) - set(folder.unproven()))
-    found, nobody = _by_patient(folder, done, stays)
-    if nobody:
-        say(
-            f"{counted(nobody, 'minute of a stream was', 'minutes of streams were')} "
-            "measured on nobody whom both tables name: such minutes stay here"
-        )
-    if not found:
-        say("there is nothing to file")
-        return
+    folder, bed_list = _folder(connection), read_text(beds, 64 * 1024 * 1024)
+    stays, known = read_stays(bed_list, beds.name), patients_given((), patients)
+    if unused := unused_columns(bed_list):
+        say(f"warning: these columns of {beds.name} are not used: {', '.join(map(repr, unused))}")
     with folder.filing() as scratch:
-        records, left_out = scratch / "Observation.ndjson", scratch / "left-out.csv"
-        records.write_bytes(b"\n".join(observations(found)) + b"\n")
-        options = [f"--home={connection.home().layout.root}", f"--output={connection.session.form}"]
-        options += [f"--node={one}" for one in connection.node_texts]
-        options += ["--one-time"] * one_time + ["--without-release"] * without_release
-        ingest = [
-            "record",
-            "ingest",
-            str(records),
-            f"--left-out={left_out}",
-            f"--patients={patients}",
-            "--yes",
-            *options,
-        ]
-        root.main(ingest, standalone_mode=False)
-        if left_out.read_bytes().splitlines()[1:]:
-            raise InvalidInput("some samples did not become records, so all minutes stay here")
-        _take_out(folder, done, stays)
+        filing = VitalsFiling(folder, [stay for stay in stays if stay.patient in known])
+        records = scratch / "Observation.ndjson"
+        with records.open("wb") as output:
+            key = connection.organisation().custodian.derived(b"vitals")
+            output.writelines(line + b"\n" for line in filing.observations(key))
+        _tell_unfiled(filing)
+        if not records.stat().st_size:
+            say("there is nothing to file")
+            return
+        options = [f"--patients={patients}", *["--one-time"] * one_time, *["--without-release"] * without_release]
+        _ingest(connection, records, options)
+        filing.remove_filed()
 
 
-def _by_patient(
-    folder: "GatewayFolder", numbers: list[int], stays: "list[Stay]"
-) -> "tuple[dict[str, list[ProvenMinute]], int]":
-    """Whose minutes these are, and how many are nobody's."""
-    from p2pledger.vitals.observations import proven_minutes, whose
-
-    found: dict[str, list[ProvenMinute]] = {}
-    nobody = 0
-    for number in numbers:
-        for one in proven_minutes(folder.minute(number)):
-            patient = whose(one.stream, stays)
-            if patient is None:
-                nobody += 1
-            else:
-                found.setdefault(patient, []).append(one)
-    return found, nobody
+def _tell_unfiled(filing: "VitalsFiling") -> None:
+    for reason in dict.fromkeys(reason for reason, _ in filing.unfiled):
+        by_device = {device: number for (why, device), number in filing.unfiled.items() if why is reason}
+        shown = ", ".join(map(repr, sorted(by_device)[:_DEVICES_SHOWN]))
+        more = f" and {len(by_device) - _DEVICES_SHOWN} more" if len(by_device) > _DEVICES_SHOWN else ""
+        samples = counted(sum(by_device.values()), "sample")
+        say(f"warning: not filed, and kept by the gateway: {samples} from {shown}{more}, {reason.value}")
+    if filing.unprovable:
+        say(
+            f"warning: {counted(filing.unprovable, 'sample is', 'samples are')} filed without a proof, because a stay "
+            "began or ended within the same anchored minute and the proof would reveal somebody else's samples"
+        )
 
 
-def _take_out(folder: "GatewayFolder", numbers: list[int], stays: "list[Stay]") -> None:
-    """What is in the records now stays nowhere else."""
-    from msgspec.structs import replace
+def _ingest(connection: Connection, records: Path, options: list[str]) -> None:
+    """Run `record ingest`. Raises InvalidInput if it left out anything other than an outdated version."""
+    from p2pledger.cli.main import root
+    from p2pledger.custodian.ingest.reingest import OLDER_VERSION
 
-    from p2pledger.vitals.observations import whose
-
-    for number in numbers:
-        minute = folder.minute(number)
-        left = tuple((place, stream) for place, stream in minute.streams if whose(stream, stays) is None)
-        if left:
-            folder.keep(replace(minute, streams=left))
-        else:
-            folder.drop(number)
+    left_out = records.with_name("left-out.csv")
+    words = ["record", "ingest", str(records), f"--left-out={left_out}", "--yes", *options]
+    words += [f"--home={connection.home().layout.root}", f"--output={connection.session.form}"]
+    words += [f"--node={one}" for one in connection.node_texts]
+    root.main(words, standalone_mode=False)
+    if any(not line.startswith(OLDER_VERSION) for line in left_out.read_text("utf-8").splitlines()[1:]):
+        raise InvalidInput("some samples did not become records (see above), so the gateway keeps all minutes")
 
 
 @vitals.command("prove")
@@ -213,7 +202,7 @@ def _take_out(folder: "GatewayFolder", numbers: list[int], stays: "list[Stay]") 
 @click.option("--to", "target", type=FILE, required=True, help="Write the proof here.")
 @with_connection
 def prove(connection: Connection, record: Path, taken: str, target: Path) -> None:
-    """Prove a sample of RECORD, an Observation that 'vitals file' has made and 'record open' has opened."""
+    """Write a proof of one sample in RECORD, an Observation made by 'vitals file' and saved by 'record open'."""
     from p2pledger.cli.common.values import Instant
     from p2pledger.consensus.anchor import ReceiptEvidence
     from p2pledger.node.home.home import read_text, write_new
@@ -226,13 +215,25 @@ def prove(connection: Connection, record: Path, taken: str, target: Path) -> Non
     time_ms = Instant().convert(taken, None, None)
     parts = read_json(read_text(record, PROOF_BYTES_MAX), "a record")
     minutes = (decode(ProvenMinute, data, PROOF_BYTES_MAX) for data in minutes_in(parts))
-    wanted = next((one for one in minutes if one.stream.start_ms <= time_ms <= one.stream.end_ms), None)
-    if wanted is None:
-        raise InvalidInput(f"{record} has no sample of {taken}")
+    covering = [one for one in minutes if _covers(one.stream, time_ms)]
+    if not covering:
+        raise InvalidInput(
+            f"{record} has no provable sample at {taken}. Check the time. Samples from the minute in which a stay "
+            "began or ended are filed without a proof"
+        )
+    wanted = min(covering, key=lambda one: min(abs(time - time_ms) for time, _, _ in one.stream.readings))
     folder, epochs = _folder(connection), connection.epochs()
     evidence = decode(ReceiptEvidence, folder.proof(wanted.number), PROOF_BYTES_MAX)
     write_new(target, write(connection.founding(), epochs.passages_to(evidence.anchor), folder, wanted), 0o600)
-    say(f"anybody can check it: p2pledger vitals verify {target.name}")
+    say(f"anybody can check the proof with: p2pledger vitals verify {target.name}")
+
+
+def _covers(stream: "StreamMinute", time_ms: int) -> bool:
+    """Check whether a time lies within a stream's minute. A whole second stands for every instant in it."""
+    from p2pledger.vitals.beds import span_of
+
+    start_ms, end_ms = span_of(stream)
+    return start_ms - (0 if time_ms % 1000 else 999) <= time_ms <= end_ms
 
 
 @vitals.command("verify")
@@ -247,11 +248,29 @@ def verify(session: CommandContext, proof: Path, chain: bytes | None) -> None:
 
     wanted = None if chain is None else ChainId(chain)
     stream, fixed_ms, found = check_proof(read_bounded(proof, PROOF_BYTES_MAX), wanted)
-    rows = [{"time": moment(time), "value": value, "unit": stream.unit} for time, value in stream.samples]
-    session.show_all(rows, ["time", "value", "unit"])
-    say(f"{stream.code} of device {stream.device}, fixed on chain {found.hex()} by {moment(fixed_ms)}")
+    rows = _rows(stream)
+    session.show_all(rows, list(dict.fromkeys(name for row in rows for name in row if name != "time_ms")))
+    say(f"{stream.code!r} from device {stream.device!r}, anchored on chain {found.hex()} by {moment(fixed_ms)}")
+    if stream.observation:
+        say(f"the proof covers the whole Observation: {stream.observation}")
     if stream.faults:
-        say(f"the gateway has noted samples as {stream.faults}")
+        say(f"the gateway counted these faults: {stream.faults}")
+
+
+def _rows(stream: "StreamMinute") -> list[dict[str, object]]:
+    """Return a row for each proven sample, with whatever details qualify its value."""
+    from msgspec.structs import asdict
+
+    from p2pledger.vitals.samples import Sample, SampleDetails, samples_of_observation
+
+    samples = [Sample(stream.device, stream.code, stream.unit, *one, stream.details) for one in stream.readings]
+    usual, rows = asdict(SampleDetails()), []
+    for one in samples_of_observation(stream.observation) if stream.observation else samples:
+        row = {"time": moment(one.time_ms), "value": one.value, "unit": one.unit, "code": one.code}
+        details = asdict(one.details or SampleDetails())
+        rows.append(row | {name: text for name, text in details.items() if text != usual[name]})
+        rows[-1]["time_ms"] = one.time_ms
+    return rows
 
 
 def _folder(connection: Connection) -> "GatewayFolder":

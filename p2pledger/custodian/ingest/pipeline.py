@@ -10,7 +10,7 @@ import trio
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.custodian.ingest.commit import commit_kept, commit_missing, keep_and_commit
 from p2pledger.custodian.ingest.labelling import Judged
-from p2pledger.custodian.ingest.reingest import ChartStanding
+from p2pledger.custodian.ingest.reingest import OLDER_VERSION, ChartStanding
 from p2pledger.custodian.ingest.seal import Origin, batch_id_of, batch_operation, judge, prepare_part
 from p2pledger.custodian.ingest.split_by_patient import Charts, Part
 from p2pledger.fhir.spans import Extracted
@@ -137,7 +137,7 @@ class Taking:
         self.beside += standing.beside
         self.unclear += standing.unclear
         for place in standing.older:
-            self._charts.leave_out("an older version of a record that the chart has", place)
+            self._charts.leave_out(OLDER_VERSION, place)
 
 
 def _from(progress: Progress, before: int, total: int, done: int, _: int) -> None:

@@ -31,6 +31,8 @@ from p2pledger.records.vault import Vault
 
 REVISIONS_IN_BATCH = 2 * limits.REVISIONS_MAX
 """The batch and all that it supersedes fit into one transaction."""
+OLDER_VERSION = "an older version of a record that the chart has"
+"""The reason under which a record is left out because the chart has a newer version of it."""
 _BATCHES_AT_HAND = 4
 
 Taken = tuple[int, RecordRef | None]

@@ -1,6 +1,7 @@
-"""F-42: minutes say what monitors have sent, and what of it was repeated, missing, late or by a wrong clock."""
+"""Minutes hold what monitors have sent, and count repeated, missing, late and wrongly timed samples."""
 
 import pytest
+from msgspec.structs import replace
 
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.vitals.collector import CLOCK_MS_MAX, LATE_MS, MISSING_MAX, STREAMS_MAX, Collector
@@ -34,16 +35,30 @@ def test_what_is_wrong_is_counted() -> None:
     (minute,) = collector.close(START + 11_000)
     assert (minute.repeated, minute.missing, minute.late, minute.clock) == (1, 4, 0, 0)
     collector.add([pulse(11 - LATE_MS / 1000 - 0.5), pulse(11 + CLOCK_MS_MAX / 1000 + 1)], START + 11_000)
-    (minute,) = collector.close(START + 12_000)
-    assert (minute.late, minute.clock) == (1, 1)
+    late, ahead = collector.close(START + 12_000)
+    assert (late.late, late.clock, ahead.late, ahead.clock) == (1, 0, 0, 1)
 
 
 def test_a_device_s_own_count_says_best_what_is_missing() -> None:
-    """Also where it measures now and then."""
+    """This also works for a device that measures at irregular intervals."""
     (minute,) = collected(pulse(0, sequence=1), pulse(30, sequence=2), pulse(31, sequence=5)).close(START)
     assert minute.missing == 2
     (minute,) = collected(pulse(0, sequence=1), pulse(1, sequence=1)).close(START)
-    assert minute.repeated == 1
+    assert (minute.repeated, len(minute.values)) == (0, 2), "a counter that is stuck does not make a repetition"
+
+
+def test_only_an_identical_sample_is_a_repetition() -> None:
+    samples = [pulse(0, 70, 1), pulse(0, 70, 1), pulse(0, 70, 2), pulse(0, 140, 3), pulse(1, 71, 4)]
+    (minute,) = collected(*samples).close(START)
+    assert minute.readings == [(START, 70, 1), (START, 70, 2), (START, 140, 3), (START + 1_000, 71, 4)]
+    assert minute.faults == "repeated: 1, conflicting: 1"
+
+
+def test_streams_beyond_the_limit_keep_their_samples(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("p2pledger.vitals.collector.STREAMS_MAX", 2)
+    collector = collected(*(Sample(f"bed-{bed}", "x", "", START, 1) for bed in range(5)))
+    assert len(collector.close(START)) == 5
+    assert len(collector.fell_silent(START + 61_000)) == 2
 
 
 def test_a_sample_that_was_overtaken_is_reordered_and_not_missing() -> None:
@@ -87,8 +102,9 @@ def test_lines_of_any_kind() -> None:
     code, device = '"code":{"coding":[{"system":"http://loinc.org","code":"8867-4"}]}', '"device":{"reference":"bed-1"}'
     head = f'{{"resourceType":"Observation",{code},{device},"effectiveDateTime":"2026-09-21T16:13:20+02:00",'
     value = '"valueQuantity":{"value":72,"unit":"beats","code":"/min"}'
-    assert read_line(f"{head}{value}}}".encode()) == [expected]
-    assert read_line(f'{head}"component":[{{{code},{value}}}]}}'.encode()) == [expected]
+    for rest in (f"{value}}}", f'"component":[{{{code},{value}}}]}}'):
+        (one,) = read_line((head + rest).encode())
+        assert replace(one, details=None, observation="") == expected
     sampled = '"valueSampledData":{"origin":{"value":70,"code":"/min"},"period":500,"factor":2,"data":"1 E 2"}'
     found = read_line(f"{head}{sampled}}}".encode())
     assert [(one.time_ms - expected.time_ms, one.value) for one in found] == [(0, 72), (1_000, 74)]
@@ -103,12 +119,17 @@ def test_lines_of_any_kind() -> None:
         (b'{"device":"\xff"}', "not JSON"),
         pytest.param(b'{"x":' + b"[" * 100_000, "not JSON", id="nested"),
         (b'{"resourceType":"Patient"}', "neither a sample"),
-        (b'{"resourceType":"Observation"}', "Observation: KeyError 'device'"),
+        (b'{"resourceType":"Observation"}', "Observation.code is missing"),
         (b'{"device":"b","code":"c","time":"2026-09-21T14:13:20","value":1}', "zone"),
-        (b'{"device":"b","code":"c","time":"2026-09-21T14:13:20Z","value":1e300}', "no number"),
+        (b'{"device":"b","code":"c","time":"2026-09-21T14:13:20Z","value":1e300}', "not a number"),
         (b'{"device":"","code":"c","time":"2026-09-21T14:13:20Z","value":1}', "characters"),
         (b'{"device":"b","code":"c","time":"1970-01-01T00:00:00+01:00","value":1}', "set the device's clock"),
-        (b" " * (LINE_BYTES_MAX + 1), "the limit"),
+        (b'{"device":"b","code":"c","time":"2026-09-21T14:13:20Z","value":1,"value":2}', "twice"),
+        (b'{"device":"b","code":"c","time":"2026-09-21T14:13:20Z","valeu":1}', "value is missing"),
+        (b'{"device":"b","code":"c","time":"2026-09-21T14:13:20Z","value":true}', "not a number"),
+        (b'{"device":"b","code":"c","time":"2026-09-21T14:13:20Z","value":1,"x":"\\ud800"}', "surrogate"),
+        (b'{"device":"b","code":"c","time":46082.3333,"value":1}', "time must be"),
+        pytest.param(b" " * (LINE_BYTES_MAX + 1), "the limit", id="long"),
     ],
 )
 def test_what_is_no_sample(line: bytes, words: str) -> None:
@@ -122,7 +143,7 @@ def test_what_is_no_sample(line: bytes, words: str) -> None:
     [
         ('"reference":"bed-1"', '"reference":["bed-1"]'),
         ('"reference":"bed-1"', f'"reference":"{"b" * 101}"'),
-        ('"unit":"/min"', '"unit":{}'),
+        ('"unit":"/min"', '"unit":{"a":1}'),
         ('"period":1000', '"period":1e30'),
         ('"period":1000', '"period":1e308'),
         ('"data":"1 2 3"', '"data":"1 nan"'),

@@ -1,4 +1,4 @@
-"""F-42: what was confirmed survives a crash, and each sample is proven with nothing of the others."""
+"""Acknowledged samples survive a crash, and a sample's proof reveals nothing about other streams."""
 
 import json
 from pathlib import Path
@@ -11,16 +11,10 @@ from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import BoxKey
 from p2pledger.primitives.errors import Code, ConfigError, InvalidInput, ProofError
 from p2pledger.vitals.anchors import SampleProof, check_proof, prove
+from p2pledger.vitals.beds import read_stays, whose
 from p2pledger.vitals.collector import Collector
 from p2pledger.vitals.minutes import GatewayFolder
-from p2pledger.vitals.observations import (
-    ProvenMinute,
-    minutes_in,
-    observations,
-    proven_minutes,
-    read_stays,
-    whose,
-)
+from p2pledger.vitals.observations import ProvenMinute, minutes_in, observations, proven_minutes
 from p2pledger.vitals.samples import Sample
 from tests.unit.client.chain import Chain
 from tests.unit.health.world import BERG
@@ -83,7 +77,7 @@ def test_one_process_takes_samples_in(tmp_path: Path) -> None:
     """Two would write over each other; others can still read and file."""
     with folder_in(tmp_path).taking():
         second = folder_in(tmp_path)
-        with pytest.raises(ConfigError, match="takes samples in"), second.taking():
+        with pytest.raises(ConfigError, match="is collecting samples"), second.taking():
             pass
         assert second.minutes() == []
 
@@ -107,7 +101,7 @@ def test_one_clock_that_is_ahead_holds_up_no_minute(tmp_path: Path) -> None:
     with folder.taking() as collector:
         collector.add([pulse(0), pulse(year_s)], START)
         minute = folder.close(collector.close(START + 1_000), START + 1_000)
-    assert minute.streams[0][1].end_ms == START + 1_000 * year_s, "the sample is as it was sent"
+    assert minute.streams[-1][1].end_ms == START + 1_000 * year_s, "the sample is as it was sent"
     assert chain.run(chain.signed(BERG, minute.anchor)).receipts[0].receipt.code == Code.OK
 
 
@@ -136,7 +130,7 @@ def test_records_carry_their_proofs(proven: tuple[GatewayFolder, Chain]) -> None
     (line,) = observations({"P1": [first]})
     shown: dict[str, Any] = json.loads(line)
     assert shown["subject"] == {"reference": "Patient/P1"}
-    assert shown["component"][0]["valueSampledData"]["data"] == "61 61"
+    assert shown["valueSampledData"]["data"] == "61 61"
     (data,) = minutes_in(shown)
     assert decode(ProvenMinute, data, 2**20) == first
 

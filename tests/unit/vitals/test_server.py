@@ -1,10 +1,12 @@
-"""F-42: what a sender hears, whatever others do."""
+"""A sender is told which of its lines are safe and which were refused, whatever other senders do."""
 
+import json
 from pathlib import Path
 
 import trio
 import trio.testing
 
+from p2pledger.vitals.samples import LINE_BYTES_MAX
 from p2pledger.vitals.server import VitalsService
 from tests.unit.vitals.test_collector import START
 from tests.unit.vitals.test_minutes import folder_in
@@ -41,3 +43,24 @@ async def test_monitors_that_do_not_read_keep_nobody_waiting(
                 assert [await one.receive_some(), await one.receive_some()] == [b'{"safe": 1}\n', b""]
             nursery.cancel_scope.cancel()
     assert sum(map(len, folder.noted())) == 23
+
+
+async def test_no_line_is_dropped_without_a_word(tmp_path: Path, autojump_clock: trio.testing.MockClock) -> None:
+    """An overlong line is refused by its number, and the last line needs no newline."""
+    folder, logged = folder_in(tmp_path), []
+    with folder.taking() as collector:
+        service = VitalsService(folder, lambda: START, trio.lowlevel.checkpoint, logged.append, collector)
+        ours, theirs = trio.testing.memory_stream_pair()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(service._receive, theirs)
+            nursery.start_soon(service._confirm)
+            nursery.start_soon(service._fix_minutes)
+            await ours.send_all(LINE % (1, 0) + b"x" * 2 * LINE_BYTES_MAX + b"\n" + LINE % (1, 1))
+            reply = json.loads(await ours.receive_some())
+            await ours.send_all(LINE.rstrip() % (1, 2))
+            await ours.aclose()
+            await trio.sleep(60)  # Virtual time.
+            nursery.cancel_scope.cancel()
+    assert (reply["safe"], reply["refused"], reply["why"][:26]) == (3, 1, "line 2: the line is longer")
+    assert folder.minute(1).anchor.samples == 3
+    assert any(text.startswith("refused 1 line") for text in logged)
