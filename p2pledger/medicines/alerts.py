@@ -1,4 +1,4 @@
-"""Reports of suspect packages and recalls, found in a member's own blocks (F-61)."""
+"""Find reports of suspect packages, and recalls, in a member's own blocks."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -20,17 +20,17 @@ _DOUBTS = {
 
 @dataclass(frozen=True, slots=True)
 class MedicineAlert:
-    """About a package or a lot."""
+    """An alert about a package or a lot."""
 
     time_ms: int
     what: str
     handle: bytes
     held: int
-    """How many packages of it we have now, or are to receive."""
+    """The number of affected packages that we hold or are about to receive."""
 
 
 def alert_heights(reader: BlockReader, since_ms: int) -> Iterator[int]:
-    """Of the blocks in which somebody has tried to raise one; a pruned batch may have had one."""
+    """Yield the heights of the blocks that may contain an alert, including those whose batches were pruned."""
     for header in reader.headers(since_ms, 2**63):
         if any(batch is None or any(map(_raises_alert, batch.transactions)) for batch in reader.batches(header)):
             yield header.height
@@ -44,7 +44,7 @@ def _raises_alert(data: bytes) -> bool:
 
 
 async def alerts_at(ledger: LedgerClient, height: int, trader: Trader, now_ms: int) -> list[MedicineAlert]:
-    """Those that the chain has accepted in a block, as our own node says."""
+    """Return the alerts that were accepted in a block, as reported by our own node."""
     block, found = await ledger.block(height), []
     for event in (decode_event(data) for executed in block.receipts for data in executed.known):
         if isinstance(event, UnitSuspected):

@@ -1,7 +1,7 @@
-"""Medicines for whoever makes, sells or dispenses them: codes on packages, keys to trade with, and what the chain says.
+"""The client library for medicines: handles for printed codes, trade keys, and checking a package against the ledger.
 
-All members that trade have one secret between them, the *naming key*. With it a code becomes the handle by which the
-chain calls a product, a lot, a pack or a unit; without it a handle says nothing.
+All trading members share one secret, the *naming key*. It turns a printed code into the handle that the ledger uses for
+a product, lot, pack or unit. Without the key, a handle reveals nothing.
 """
 
 import secrets
@@ -40,27 +40,31 @@ from p2pledger.wallet.keyring import OrganisationWallet
 
 _ID = 0
 _FIRST_PERIOD = 690
-"""September 2026: no chain had trade keys before."""
+"""The period of September 2026, before which no chain had trade keys."""
 _PERIODS_MIN = 24
-"""Looked through in any case, whatever this machine's clock says."""
+"""The number of past periods that are always searched, whatever this machine's clock says."""
 
 
 @dataclass(frozen=True, slots=True)
 class PackageNames:
-    """From what is printed to what the chain says."""
+    """The naming key, which turns printed codes into the ledger's handles."""
 
     key: bytes
 
     def product(self, gtin: str) -> Handle:
+        """Return the handle of a product."""
         return self._handle(16, "product", gtin)
 
     def lot(self, gtin: str, lot: str) -> ShortHandle:
+        """Return the handle of a product's lot."""
         return self._handle(8, "lot", gtin, lot)
 
     def unit(self, gtin: str, serial: str) -> Handle:
+        """Return the handle of a package."""
         return self._handle(16, "unit", gtin, serial)
 
     def pack(self, sscc: str) -> ShortHandle:
+        """Return the handle of a case or pallet, from its SSCC or from its GTIN and serial number joined by a space."""
         return self._handle(8, "pack", sscc)
 
     def _handle(self, size: int, *parts: str) -> bytes:
@@ -68,14 +72,14 @@ class PackageNames:
 
 
 def batches(units: Iterable[Handle]) -> Iterator[tuple[Handle, ...]]:
-    """In their order, each once, as many as fit one operation."""
+    """Yield the distinct units in ascending order, in groups that each fit into one operation."""
     ordered = iter(sorted(set(units)))
     while batch := tuple(islice(ordered, UNITS_MAX)):
         yield batch
 
 
 async def commission(ledger: LedgerClient, operations: Iterable[UnitsCommission]) -> None:
-    """Put units on the chain; those of an attempt that broke off are there already. Raises Refused."""
+    """Commission units, skipping those that an interrupted attempt has already commissioned. Raises Refused."""
     for operation in operations:
         try:
             await ledger.submit(operation)
@@ -88,7 +92,7 @@ async def commission(ledger: LedgerClient, operations: Iterable[UnitsCommission]
 
 
 async def _not_there(ledger: LedgerClient, operation: UnitsCommission) -> tuple[Handle, ...]:
-    """Raises Refused(E_DUP) where one is there as part of another lot."""
+    """Return the units that do not exist yet. Raises Refused(E_DUP) if one exists in another lot."""
     left = []
     for handle in operation.units:
         unit = await unit_of(ledger, handle)
@@ -99,24 +103,24 @@ async def _not_there(ledger: LedgerClient, operation: UnitsCommission) -> tuple[
     return tuple(left)
 
 
-# Keys to trade with
+# Trade keys
 
 
 @dataclass(frozen=True, slots=True)
 class Trader:
-    """A member with its own account, and the keys that hide whose they are: they follow from its box key."""
+    """A member with its own account and its anonymous trade keys, which are derived from its box key."""
 
     wallet: OrganisationWallet
 
     def key(self, period: int, number: int) -> SigningKey:
-        """The key of this number in a period."""
+        """Return the trade key with this number in a period."""
         halves = (self.wallet.custodian.derived(encode(("trade key", period, number, half))) for half in (0, 1))
         return SigningKey(b"".join(halves))
 
     def keys(self, time_ms: int) -> Iterator[SigningKey]:
-        """Its own account, and every trade key that it can have: a key holds a pack for as long as it lies there.
+        """Yield the member's own account and every trade key that it could have; an old key may still hold a pack.
 
-        Low numbers first, for most members use no others.
+        Low numbers come first, because most members use no others.
         """
         yield self.wallet.account
         newest = time_ms // PERIOD_MS
@@ -125,22 +129,22 @@ class Trader:
             yield from (self.key(period, number) for period in range(newest, oldest - 1, -1))
 
     def key_of(self, account: bytes, time_ms: int) -> SigningKey | None:
-        """The one with this public key; None for somebody else's."""
+        """Return our key for an account, or None if the account is somebody else's."""
         return next((one for one in self.keys(time_ms) if one.public == account), None)
 
 
 async def next_key(ledger: LedgerClient, trader: Trader, time_ms: int) -> tuple[int, int, SigningKey]:
-    """(period, number, key) of the first one that has no account yet; raises InvalidInput where all have."""
+    """Return (period, number, key) for our first unopened trade key. Raises InvalidInput if all are open."""
     period = time_ms // PERIOD_MS
     for number in range(KEYS_PER_PERIOD):
         key = trader.key(period, number)
         if await ledger.current(keys.trade_key(key.public)) is None:
             return period, number, key
-    raise InvalidInput(f"all {KEYS_PER_PERIOD} trade keys of these thirty days are open: use one of them")
+    raise InvalidInput(f"you have opened all {KEYS_PER_PERIOD} addresses of this 30-day period; reuse one of them")
 
 
 async def active_members(ledger: LedgerClient) -> list[Organisation]:
-    """All organisations that may act now, by id, as a node says; the chain refuses a key that names another."""
+    """Return the active organisations in order of id. The reply is not proven, but the ledger refuses a wrong ring."""
     found = []
     for identifier in sorted(await ledger.organisations()):
         data = await ledger.current(keys.organisation(identifier))
@@ -152,10 +156,11 @@ async def active_members(ledger: LedgerClient) -> list[Organisation]:
 def opening(
     trader: Trader, members: Iterable[Organisation], chain: ChainId, period: int, number: int
 ) -> tuple[SigningKey, TradeKeyOpen]:
-    """A new key and what it sends, signed as one of up to sixteen members; raises InvalidInput for too few of them.
+    """Return a new trade key and the operation that opens it, signed as one of up to sixteen members.
 
-    Where we may dispense, they are those who may, and else those who may not: they would open another kind of key, and
-    hide nobody.
+    The ring contains only members that may dispense if we may, and otherwise only members that may not. The others
+    would open a different kind of key, and so would not hide us. Raises InvalidInput if there is no such member besides
+    us.
     """
     own = trader.wallet.organisation
     everybody = list(members)
@@ -163,8 +168,11 @@ def opening(
     alike = [one for one in everybody if (one.kind in DISPENSERS) == may_dispense]
     others = [one for one in alike if one.id != own]
     if not others or len(others) == len(alike):
-        raise InvalidInput("nobody can be told from one alone: this takes another active member that trades as we do")
-    # The same ones when it is tried again: two rings of one key would have little in common but its owner.
+        raise InvalidInput(
+            "cannot create an anonymous address: you and at least one other active member must both be, or both not "
+            "be, a pharmacy or hospital"
+        )
+    # A retry must draw the same ring, because comparing two rings for one key would reveal its owner.
     draw = trader.wallet.custodian.derived
     others.sort(key=lambda one: draw(encode(("trade ring", period, number, one.id))))
     ring = sorted([*others[: KEYS_MAX - 1], *(one for one in alike if one.id == own)], key=lambda one: one.id)
@@ -175,16 +183,16 @@ def opening(
     return key, sign_terms(trader.wallet.account, accounts, terms, chain, account, secrets.token_bytes)
 
 
-# Who holds what, told to whoever may recall it
+# Telling those who may recall a lot who holds it
 
 
 def contact(organisation: bytes, box: bytes) -> bytes:
-    """Our id, for the owner of a box key alone."""
+    """Return an organisation's id, encrypted for the owner of a box key."""
     return seal_to(box, organisation)
 
 
 def opened_contact(contacts: Iterable[bytes], box: BoxKey) -> Bytes16 | None:
-    """The id in the one that is sealed to us; None where there is none, or nonsense."""
+    """Return the organisation id in the contact that is encrypted for us, or None if there is no valid one."""
     for one in contacts:
         try:
             found = box.open(one)
@@ -195,7 +203,7 @@ def opened_contact(contacts: Iterable[bytes], box: BoxKey) -> Bytes16 | None:
 
 
 async def holders(ledger: LedgerClient, lot: ShortHandle) -> list[LotHolder]:
-    """Whoever has some of a lot now, as f + 1 nodes say alike."""
+    """Return the current holders of a lot, as f + 1 nodes agree on them."""
     found: list[LotHolder] = []
     while True:
         after = found[-1].pack if found else None
@@ -205,15 +213,15 @@ async def holders(ledger: LedgerClient, lot: ShortHandle) -> list[LotHolder]:
             return found
 
 
-# A package in somebody's hands
+# Checking a package
 
 
 @dataclass(frozen=True, slots=True)
 class PackageCheck:
-    """What the chain says of a package, for whoever holds it."""
+    """The ledger's verdict on a package, for the member that has scanned it."""
 
     verdict: Code
-    """OK: it can be dispensed or sold; else what is wrong."""
+    """OK if the package can be dispensed or sold, and otherwise what is wrong with it."""
     detail: str
     lot: Lot | None = None
 
@@ -221,22 +229,22 @@ class PackageCheck:
 async def check(
     ledger: LedgerClient, names: PackageNames, printed: Printed, trader: Trader, time_ms: int
 ) -> PackageCheck:
-    """Judge a package by its code, for whoever has it in hand; as a node says that things are now."""
+    """Check a scanned package against the current state, as reported by one node."""
     if printed.gtin is None or printed.serial is None:
         raise InvalidInput("the code has no serial number (21): scan the square code on the package itself")
     unit = await unit_of(ledger, names.unit(printed.gtin, printed.serial))
     if unit is None:
-        return PackageCheck(Code.E_UNKNOWN_UNIT, "no maker has put this serial number on the chain")
+        return PackageCheck(Code.E_UNKNOWN_UNIT, "no manufacturer has commissioned this serial number")
     data = await ledger.current(keys.lot(unit.lot))
     if data is None:
-        raise Unavailable("the node shows a package without its lot; ask another one")
+        raise Unavailable("the node returned a package but not its lot; try another node")
     lot, whole = stock.decode_lot(data), await whole_pack(ledger, unit.pack)
-    verdict, detail = _judged(names, printed, unit, lot, whole, trader, time_ms)
+    verdict, detail = _verdict(names, printed, unit, lot, whole, trader, time_ms)
     return PackageCheck(verdict, detail, lot)
 
 
 async def is_with_us(ledger: LedgerClient, unit: Handle, trader: Trader, time_ms: int) -> bool:
-    """Whether the chain has a package in our hands, or on its way to us, under any of our keys."""
+    """Return whether any of our keys holds a package or is about to receive it."""
     found = await unit_of(ledger, unit)
     if found is None or found.fate > Fate.HELD_BACK:
         return False
@@ -245,13 +253,13 @@ async def is_with_us(ledger: LedgerClient, unit: Handle, trader: Trader, time_ms
 
 
 async def unit_of(ledger: LedgerClient, unit: Handle) -> Unit | None:
-    """None for one that no maker has put on the chain."""
+    """Return a unit, or None if it was never commissioned."""
     data = await ledger.current(keys.unit(unit))
     return None if data is None else stock.decode_unit(data)
 
 
 async def whole_pack(ledger: LedgerClient, pack: ShortHandle) -> Pack:
-    """The outermost pack around this one: it has a holder. Raises Refused(E_NOT_FOUND)."""
+    """Return the outermost pack around a pack, which is the one that has a holder. Raises Refused(E_NOT_FOUND)."""
     inside: ShortHandle | None = pack
     while inside is not None:
         data = await ledger.current(keys.pack(inside))
@@ -262,26 +270,26 @@ async def whole_pack(ledger: LedgerClient, pack: ShortHandle) -> Pack:
     return found
 
 
-def _judged(
+def _verdict(
     names: PackageNames, printed: Printed, unit: Unit, lot: Lot, whole: Pack, trader: Trader, time_ms: int
 ) -> tuple[Code, str]:
     assert printed.gtin is not None
     if lot.product != names.product(printed.gtin):
-        return Code.E_UNKNOWN_UNIT, "the serial number was put on the chain by somebody else than the product's maker"
+        return Code.E_UNKNOWN_UNIT, "the serial number was not commissioned by the product's manufacturer"
     if printed.lot is not None and unit.lot != names.lot(printed.gtin, printed.lot):
-        return Code.E_UNKNOWN_UNIT, "the package shows another lot than its maker has told the chain"
+        return Code.E_UNKNOWN_UNIT, "the lot on the package differs from the one that the manufacturer recorded"
     if printed.expires_ms is not None and printed.expires_ms != lot.expires_ms:
-        return Code.E_UNKNOWN_UNIT, "the package shows another date than its maker has told the chain"
+        return Code.E_UNKNOWN_UNIT, "the expiry date on the package differs from the one that the manufacturer recorded"
     if unit.fate > Fate.HELD_BACK:
-        return Code.E_UNIT_GONE, f"{unit.fate.name.lower()} before"
+        return Code.E_UNIT_GONE, f"already {unit.fate.name.lower()}"
     if unit.fate == Fate.HELD_BACK:
-        return Code.E_HELD_BACK, "somebody who may do so has held it back"
+        return Code.E_HELD_BACK, "put on hold by its holder, its manufacturer or an agency"
     if lot.is_recalled:
         return Code.E_RECALLED, "the lot is recalled"
     if lot.expires_ms <= time_ms:
-        return Code.E_OUT_OF_DATE, "past its date"
+        return Code.E_OUT_OF_DATE, "past its expiry date"
     if whole.owner is None or trader.key_of(whole.owner, time_ms) is None:
-        return Code.E_NOT_OWNER, "genuine, and in other hands for the chain: receive it first, or report it"
+        return Code.E_NOT_OWNER, "genuine, but on the ledger somebody else holds it: receive it first, or report it"
     if whole.to is not None:
-        return Code.E_STATE, "genuine, and sent by you: 'medicine cancel-shipment' takes its pack back"
+        return Code.E_STATE, "genuine, but you have shipped it: 'medicine cancel-shipment' takes its pack back"
     return Code.OK, "genuine, and yours"

@@ -1,4 +1,4 @@
-"""`p2pledger medicine`: the way of packages with serial numbers, from their makers to patients."""
+"""`p2pledger medicine`: track serialised packages from the manufacturer to the patient."""
 
 from functools import partial
 from pathlib import Path
@@ -31,7 +31,7 @@ PACK = click.argument("pack", metavar="SSCC")
 
 @click.group(cls=CommandGroup, epilog="\b\nExample:\n  p2pledger medicine check $CODE")
 def medicine() -> None:
-    """Make, ship, check, dispense and recall medicines. CODE is what a scanner types, or (01)…(21)…"""
+    """Commission, ship, check, dispense and recall medicines. CODE is what a scanner types, or (01)…(21)…"""
 
 
 medicine.add_command(alerts)
@@ -42,12 +42,14 @@ medicine.add_command(serve)
 
 
 @medicine.command("names")
-@click.option("--for", "partner", metavar="ORGANISATION", help="Seal the key for this member, into FILE.")
-@click.option("--take", is_flag=True, help="Take the key that a member has sealed for us, from FILE.")
+@click.option("--for", "partner", metavar="ORGANISATION", help="Write the key to FILE, encrypted for this member.")
+@click.option("--take", is_flag=True, help="Import the key from a FILE that a member has encrypted for you.")
 @click.argument("file", type=FILE, required=False)
 @with_connection
 def names(connection: Connection, partner: str | None, take: bool, file: Path | None) -> None:
-    """Make the key by which members name packages on the chain, or hand it on: all who trade need the same."""
+    """Create or share the naming key, which hides product codes on the ledger. All trading members need the
+    same key.
+    """
     import secrets
 
     from p2pledger.client.encryption import seal_to
@@ -55,16 +57,16 @@ def names(connection: Connection, partner: str | None, take: bool, file: Path | 
 
     place = connection.home().layout.medicine_names
     if (partner is not None or take) and file is None:
-        raise InvalidInput("name the FILE")
+        raise InvalidInput("--for and --take need a FILE")
     if take:
         assert file is not None
         key = connection.organisation().custodian.box.open(read_bounded(file, 256))
         write_new(place, key.hex().encode() + b"\n", 0o600)
-        say("you name packages as the other members do")
+        say("the naming key is installed")
     elif partner is not None:
         assert file is not None
         write_new(file, seal_to(connection.card(partner).box, _names(connection).key), 0o600)
-        say(f"only {partner} can open {file}. There: p2pledger medicine names --take {file.name}")
+        say(f"only {partner} can open {file}. They import it with: p2pledger medicine names --take {file.name}")
     else:
         write_new(place, secrets.token_hex(32).encode() + b"\n", 0o600)
         say("next, for each member that trades: p2pledger medicine names --for ORGANISATION FILE")
@@ -76,18 +78,20 @@ def _names(connection: Connection) -> "PackageNames":
 
     place = connection.home().layout.medicine_names
     if not place.exists():
-        raise ConfigError(f"there is no {place}: have a member that trades run 'medicine names --for' for you")
+        raise ConfigError(
+            f"the naming key {place} is missing: ask a trading member to run 'medicine names --for' for you"
+        )
     return PackageNames(load_seed(place))
 
 
-# Making
+# Commissioning
 
 
 @medicine.command("product")
 @click.argument("gtin")
 @with_connection
 def product(connection: Connection, gtin: str) -> None:
-    """As a manufacturer, register a product by its GTIN as your own."""
+    """Register a product by its GTIN, as its manufacturer."""
     from p2pledger.health.medicines.contracts import ProductRegister
 
     _as_organisation(connection, ProductRegister(_names(connection).product(_printed(f"(01){gtin}").gtin or "")))
@@ -95,13 +99,16 @@ def product(connection: Connection, gtin: str) -> None:
 
 @medicine.command("commission")
 @click.argument("serials", type=FILE)
-@click.option("--gtin", required=True, help="Of the product.")
-@click.option("--lot", required=True, help="As printed.")
-@click.option("--expires", required=True, metavar="YYMMDD", help="As printed.")
+@click.option("--gtin", required=True, help="The product's GTIN.")
+@click.option("--lot", required=True, help="The lot number, as printed on the packages.")
+@click.option("--expires", required=True, metavar="YYMMDD", help="The expiry date, as in the packages' barcodes.")
 @click.option("--pack", "pack", required=True, metavar="SSCC", help="The case or pallet that they are in.")
 @with_connection
 def commission(connection: Connection, serials: Path, gtin: str, lot: str, expires: str, pack: str) -> None:
-    """Put new packages on the chain: SERIALS has a serial number on each line."""
+    """Add new packages to the ledger. This cannot be undone.
+
+    SERIALS is a text file with one serial number on each line, or a CSV file with a column headed 'serial'.
+    """
     from dataclasses import replace
 
     from p2pledger.health.medicines.contracts import UnitsCommission
@@ -135,9 +142,9 @@ def commission(connection: Connection, serials: Path, gtin: str, lot: str, expir
 @medicine.command("address")
 @with_connection
 def address(connection: Connection) -> None:
-    """Open a key under which a partner can send you packs; other members do not learn whose it is.
+    """Create an anonymous address to which a partner can ship packs.
 
-    Name other members' nodes with --node: your own would show who you are.
+    Send it through other members' nodes with --node, because your own node would reveal whose address it is.
     """
     from p2pledger.medicines.client import active_members, next_key, opening
 
@@ -155,11 +162,11 @@ def address(connection: Connection) -> None:
 
 @medicine.command("ship")
 @PACK
-@click.option("--to", "to", type=Hex(32), required=True, metavar="ADDRESS", help="From the receiver's 'address'.")
-@click.option("--return", "is_return", is_flag=True, help="It goes back; also what is recalled or past its date may.")
+@click.option("--to", "to", type=Hex(32), required=True, metavar="ADDRESS", help="The receiver's 'medicine address'.")
+@click.option("--return", "is_return", is_flag=True, help="Ship it as a return; it may then be recalled or expired.")
 @with_connection
 def ship(connection: Connection, pack: str, to: bytes, is_return: bool) -> None:
-    """Send a case or pallet, by the number on its label."""
+    """Ship a case or pallet, named by the code on its label."""
     from p2pledger.health.medicines.contracts import PackShip
     from p2pledger.primitives.ids import AccountKey
 
@@ -179,10 +186,12 @@ def cancel_shipment(connection: Connection, pack: str) -> None:
 @medicine.command("receive")
 @PACK
 @click.option("--units", type=click.IntRange(min=1), required=True, help="How many packages you have counted.")
-@click.option("--tell", multiple=True, metavar="ORGANISATION", help="Who may recall: its maker, an agency; repeat.")
+@click.option("--tell", multiple=True, metavar="ORGANISATION", help="The manufacturer or an agency; repeatable.")
 @with_connection
 def receive(connection: Connection, pack: str, units: int, tell: tuple[str, ...]) -> None:
-    """Take a pack that was sent to you. Whom you --tell learns who you are; then a recall can reach you."""
+    """Accept a pack that was shipped to you. The members that you --tell learn who you are, so a recall can
+    reach you.
+    """
     from p2pledger.health.medicines.contracts import PackReceive
     from p2pledger.medicines.client import contact
 
@@ -194,10 +203,10 @@ def receive(connection: Connection, pack: str, units: int, tell: tuple[str, ...]
 @medicine.command("move")
 @CODES
 @click.option("--from", "source", required=True, metavar="SSCC", help="The pack that they are in.")
-@click.option("--into", "target", required=True, metavar="SSCC", help="A pack of yours, or a new one.")
+@click.option("--into", "target", required=True, metavar="SSCC", help="One of your packs, or a new one.")
 @with_connection
 def move(connection: Connection, codes: tuple[str, ...], source: str, target: str) -> None:
-    """Repack packages."""
+    """Move packages from one pack to another."""
     from p2pledger.health.medicines.contracts import UnitsMove
 
     naming = _names(connection)
@@ -207,10 +216,10 @@ def move(connection: Connection, codes: tuple[str, ...], source: str, target: st
 
 @medicine.command("put")
 @PACK
-@click.option("--into", "into", metavar="SSCC", help="A pack of yours. [default: out of the one that it is in]")
+@click.option("--into", "into", metavar="SSCC", help="One of your packs, or a new one. [default: take the case out]")
 @with_connection
 def put(connection: Connection, pack: str, into: str | None) -> None:
-    """Put a case onto a pallet, or take it off."""
+    """Put a case onto a pallet, which may be a new one, or take it off."""
     from p2pledger.health.medicines.contracts import PackPut
     from p2pledger.medicines.capture import EventPlan, PackOrder
     from p2pledger.medicines.order_execution import OrderRefused
@@ -228,7 +237,7 @@ def put(connection: Connection, pack: str, into: str | None) -> None:
 @CODES
 @with_connection
 def check(connection: Connection, codes: tuple[str, ...]) -> None:
-    """Say of each package whether it is genuine and can be dispensed; the command fails where one is not."""
+    """Check that packages are genuine and can be dispensed. The command fails if any of them cannot."""
     from p2pledger.client.time_display import moment
 
     naming, found = _names(connection), _checked(connection, codes)
@@ -264,14 +273,16 @@ def _checked(connection: Connection, codes: tuple[str, ...]) -> "list[tuple[Prin
 @CODES
 @with_connection
 def dispense(connection: Connection, codes: tuple[str, ...]) -> None:
-    """Give packages to a patient: each once. What is wrong with one is said, and none is given out."""
+    """Dispense packages to a patient. If anything is wrong with one of them, none is dispensed."""
     from p2pledger.health.medicines.contracts import UnitsDispense
     from p2pledger.medicines.capture import EventPlan
 
     units = _units(_names(connection), codes)
     if len(units) < len(codes):
-        raise InvalidInput("two of these codes have one serial number: a package was scanned twice, or one is a copy")
-    for printed, checked in _checked(connection, codes):  # the chain does not see the lot and date on the package
+        raise InvalidInput(
+            "two of these codes have the same serial number: a package was scanned twice, or one is a copy"
+        )
+    for printed, checked in _checked(connection, codes):  # The contract cannot see the printed lot and date.
         if checked.verdict is not Code.OK:
             say(f"{printed.serial}: {checked.detail}")
             raise Refused(checked.verdict)
@@ -283,7 +294,10 @@ def dispense(connection: Connection, codes: tuple[str, ...]) -> None:
 @click.option("--as", "how", type=click.Choice(["destroyed", "inactive"]), required=True, help="What became of them.")
 @with_connection
 def end(connection: Connection, codes: tuple[str, ...], how: Any) -> None:
-    """Say that packages were destroyed, or that their serial numbers are void."""
+    """Record that packages were destroyed, or decommission their serial numbers. This cannot be undone.
+
+    The code of a case or pallet stands for all packages inside it.
+    """
     from p2pledger.health.medicines.stock import Fate
 
     _set_fate(connection, codes, Fate.DESTROYED if how == "destroyed" else Fate.INACTIVE)
@@ -291,10 +305,13 @@ def end(connection: Connection, codes: tuple[str, ...], how: Any) -> None:
 
 @medicine.command("hold")
 @CODES
-@click.option("--clear", is_flag=True, help="All is well with them.")
+@click.option("--clear", is_flag=True, help="Clear the hold.")
 @with_connection
 def hold(connection: Connection, codes: tuple[str, ...], clear: bool) -> None:
-    """Hold packages back, as their holder, their maker or an agency; or clear them."""
+    """Put packages on hold, or clear the hold, as their holder, their manufacturer or an agency.
+
+    The code of a case or pallet stands for all packages inside it.
+    """
     from p2pledger.health.medicines.stock import Fate
 
     _set_fate(connection, codes, Fate.THERE if clear else Fate.HELD_BACK)
@@ -304,7 +321,7 @@ def hold(connection: Connection, codes: tuple[str, ...], clear: bool) -> None:
 @click.argument("code")
 @with_connection
 def suspect(connection: Connection, code: str) -> None:
-    """Tell all members of a package that is unknown, gone already, or elsewhere for the chain."""
+    """Alert all members to a package that the ledger has as unknown, already dispensed or ended, or somebody else's."""
     from p2pledger.health.medicines.contracts import UnitSuspect
     from p2pledger.medicines.client import is_with_us
 
@@ -312,7 +329,9 @@ def suspect(connection: Connection, code: str) -> None:
     trader, own = _trader(connection), _own_node(connection)
     now_ms = own.time_ms(trader.wallet.account)
     if own.ask(trader.wallet.account, lambda ledger: is_with_us(ledger, unit, trader, now_ms)):
-        raise InvalidInput("for the chain this package is yours, or on its way to you: use 'medicine hold' if in doubt")
+        raise InvalidInput(
+            "on the ledger this package is yours, or in transit to you; if in doubt, use 'medicine hold'"
+        )
     _as_organisation(connection, UnitSuspect(unit))
 
 
@@ -320,25 +339,25 @@ def suspect(connection: Connection, code: str) -> None:
 
 
 @medicine.command("recall")
-@click.option("--gtin", required=True, help="Of the product.")
-@click.option("--lot", required=True, help="As printed.")
+@click.option("--gtin", required=True, help="The product's GTIN.")
+@click.option("--lot", required=True, help="The lot number, as printed on the packages.")
 @click.option("--end", "ends", is_flag=True, help="End the recall.")
 @with_connection
 def recall(connection: Connection, gtin: str, lot: str, ends: bool) -> None:
-    """As its maker or an agency, call back a lot: nobody can ship or dispense any of it from now on."""
+    """Recall a lot, as its manufacturer or an agency. It can then only be returned or destroyed."""
     from p2pledger.health.medicines.contracts import LotRecall
 
     _as_organisation(connection, LotRecall(_lot(connection, gtin, lot), not ends))
     if not ends:
-        say(f"who has it: p2pledger medicine holders --gtin {gtin} --lot {lot}")
+        say(f"to see who holds the lot: p2pledger medicine holders --gtin {gtin} --lot {lot}")
 
 
 @medicine.command("holders")
-@click.option("--gtin", required=True, help="Of the product.")
-@click.option("--lot", required=True, help="As printed.")
+@click.option("--gtin", required=True, help="The product's GTIN.")
+@click.option("--lot", required=True, help="The lot number, as printed on the packages.")
 @with_connection
 def holders(connection: Connection, gtin: str, lot: str) -> None:
-    """Show who has units of a lot now; by name where the holder has told you."""
+    """Show who holds packages of a lot. Holders appear by name if they named you with 'receive --tell'."""
     from p2pledger.medicines.client import holders as ask
     from p2pledger.medicines.client import opened_contact
 
@@ -352,7 +371,7 @@ def holders(connection: Connection, gtin: str, lot: str) -> None:
     connection.session.show_all(rows, ["holder", "units", "on its way"])
 
 
-# From codes and files to the chain
+# Helpers for codes, keys and transactions
 
 
 def _printed(text: str) -> "Printed":
@@ -390,10 +409,10 @@ def _trader(connection: Connection) -> "Trader":
 
 
 def _own_node(connection: Connection) -> Connection:
-    """To the home's own node alone, for questions in the house's name.
+    """Return a connection to the home's own node only, for queries in the organisation's name.
 
-    Other members' nodes, in --node, get what a trade key sends and nothing else: who asks them about a key or a pack
-    tells them whose it is.
+    Other members' nodes (--node) get only the transactions of trade keys. A query about a key or a pack would tell them
+    whose it is.
     """
     from dataclasses import replace
 
@@ -410,7 +429,7 @@ def _as_holder(
     operation: "Callable[[bytes], Record]",
     is_receiver: bool = False,
 ) -> None:
-    """By the key that holds the pack, or to which it was sent."""
+    """Submit an operation on a pack, signed by our key that holds the pack or that it was shipped to."""
     from p2pledger.medicines.client import whole_pack
 
     handle, trader = _names(connection).pack(_pack_name(pack)), _trader(connection)

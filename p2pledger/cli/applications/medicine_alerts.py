@@ -1,4 +1,4 @@
-"""`p2pledger medicine alerts`: the packages that members have reported, and the lots that were recalled."""
+"""`p2pledger medicine alerts`: list reported packages and recalled lots."""
 
 from typing import TYPE_CHECKING, Any
 
@@ -16,12 +16,12 @@ DAY_MS = 24 * 3_600_000
 
 
 @click.command("alerts")
-@click.option("--since", "since_ms", type=Instant(), help="From when. [default: the last 24 hours]")
+@click.option("--since", "since_ms", type=Instant(), help="The earliest time to show. [default: the last 24 hours]")
 @with_connection
 def alerts(connection: Connection, since_ms: int | None) -> None:
-    """Show suspect packages and recalls, from this home's blocks, and whether they concern your stock.
+    """Show suspect packages and recalls from this home's blocks, and whether they affect your stock.
 
-    The chain has handles, not numbers: 'medicine check --output json' shows the handle of a code.
+    The ledger has handles instead of codes. 'medicine check --output json' shows the handle of a code.
     """
     from p2pledger.cli.applications.medicine import _own_node, _trader
     from p2pledger.medicines.alerts import alert_heights, alerts_at

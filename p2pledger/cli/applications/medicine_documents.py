@@ -1,4 +1,4 @@
-"""`p2pledger medicine capture`, `validate` and `document`: EPCIS events of a house and its partners, in and out."""
+"""`p2pledger medicine capture`, `validate` and `document`: import and export EPCIS events."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -105,7 +105,7 @@ def _read(file: Path) -> "Sequence[Event]":
 
 
 def _place(event: "Event") -> str | None:
-    """Where it was read; raises InvalidInput for a wrong check digit."""
+    """Return the GLN or URI of an event's read point. Raises InvalidInput for a wrong check digit."""
     from p2pledger.medicines.epcis.identifiers import place
 
     return None if event.read_point is None else place(event.read_point.id)
@@ -113,10 +113,10 @@ def _place(event: "Event") -> str | None:
 
 @click.command("document")
 @click.argument("code")
-@click.option("--xml", is_flag=True, help="As EPCIS 1.2, for partners that read no JSON.")
+@click.option("--xml", is_flag=True, help="Write EPCIS 1.2 in XML, for partners that cannot read JSON-LD.")
 @with_connection
 def document(connection: Connection, code: str, xml: bool) -> None:
-    """Write what you have captured of a package or pack as an EPCIS document, to stdout."""
+    """Write the captured history of a package or pack to stdout as an EPCIS document."""
     from p2pledger.medicines.epcis.documents import write_document
     from p2pledger.medicines.epcis.event_hash import with_ids
     from p2pledger.medicines.epcis.xml import write_xml
@@ -127,13 +127,13 @@ def document(connection: Connection, code: str, xml: bool) -> None:
         raise InvalidInput("the code has no serial number (21): scan the square code on the package itself")
     events = way_of(name, _captured(connection).about)
     if not events:
-        raise InvalidInput(f"nothing was captured of {name}")
+        raise InvalidInput(f"no captured event mentions {name}")
     write = write_xml if xml else write_document
     click.echo(write(with_ids(events), now()), nl=False)
 
 
 def now() -> str:
-    """As documents write a time."""
+    """Return the current time in the format of EPCIS documents."""
     from datetime import UTC, datetime
 
     from p2pledger.cli.common.clock import now_ms
@@ -142,13 +142,14 @@ def now() -> str:
 
 
 def contacts(connection: Connection, tell: "Sequence[str]") -> tuple[bytes, ...]:
-    """Who we are, sealed to each of these members."""
+    """Return our organisation's id, encrypted for each of these members."""
     from p2pledger.medicines.client import contact
 
     return tuple(contact(connection.organisation().organisation, connection.card(name).box) for name in tell)
 
 
 def tables(connection: Connection) -> "Tables":
+    """Return the tables of the home's `office.db`."""
     from p2pledger.custodian.service.database import Tables
 
     return Tables(connection.home().layout.office_tables, connection.organisation().custodian)
@@ -161,7 +162,7 @@ def _captured(connection: Connection) -> "CapturedEvents":
 
 
 def _join() -> None:
-    """`cli.medicine` imports this module at its end, for these commands."""
+    """Add these commands to the `medicine` group, whose module imports this one last."""
     desk.medicine.add_command(capture)
     desk.medicine.add_command(document)
     desk.medicine.add_command(validate)

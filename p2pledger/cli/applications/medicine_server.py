@@ -1,4 +1,4 @@
-"""`p2pledger medicine serve`: `capture` and the captured events over HTTP, as EPCIS 2.0 has them."""
+"""`p2pledger medicine serve`: capture and query EPCIS events over HTTP."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -18,11 +18,11 @@ if TYPE_CHECKING:
 
 
 @click.command("serve")
-@click.option("--listen", default="127.0.0.1:7428", show_default=True, help="Where your own systems connect.")
-@click.option("--token", type=FILE, required=True, help="The file with their bearer token; made if it is missing.")
-@click.option("--certificate", type=FILE, help="PEM with certificate and key, for HTTPS; needed beyond this machine.")
-@click.option("--partners", type=FILE, help="CSV: gln, address. Shipments go to the address of their destination.")
-@click.option("--tell", multiple=True, metavar="ORGANISATION", help="As in 'receive'.")
+@click.option("--listen", default="127.0.0.1:7428", show_default=True, help="The address to listen on.")
+@click.option("--token", type=FILE, required=True, help="The file with the bearer token; created if it is missing.")
+@click.option("--certificate", type=FILE, help="A PEM file with the TLS certificate and key; required off loopback.")
+@click.option("--partners", type=FILE, help="A CSV file with the columns gln and address, to route shipments.")
+@click.option("--tell", multiple=True, metavar="ORGANISATION", help="As for 'medicine receive'.")
 @with_connection
 def serve(
     connection: Connection,
@@ -32,9 +32,9 @@ def serve(
     partners: Path | None,
     tell: tuple[str, ...],
 ) -> None:
-    """Serve the capture and query interfaces of EPCIS 2.0: /capture, /events, /epcs, /queries and their like.
+    """Serve the EPCIS 2.0 capture and query interfaces, such as /capture, /events, /epcs and /queries.
 
-    A POST takes the options of 'medicine capture' as parameters: to, pack, units, keepOnly=true.
+    A POST accepts the options of 'medicine capture' as query parameters: to, pack, units and keepOnly=true.
     """
     from functools import partial
 
@@ -50,7 +50,7 @@ def serve(
         from p2pledger.medicines.server.capture import CaptureDesk
         from p2pledger.medicines.server.query import QueryDesk
     except ImportError as error:
-        raise ConfigError("this needs more libraries: pip install 'p2pledger[gateway]'") from error
+        raise ConfigError("the EPCIS server needs optional libraries: pip install 'p2pledger[gateway]'") from error
     if certificate is None and Address.parse(listen).host not in ("127.0.0.1", "::1", "localhost"):
         raise ConfigError(f"the token would cross the network in the clear: {listen} needs --certificate")
     known = {} if partners is None else read_partners(read_text(partners), partners.name)
@@ -67,7 +67,7 @@ def serve(
 
 
 def plan(connection: Connection, unsaid: "Unsaid", events: "Sequence[Event]", given: "Mapping[str, str]") -> "Steps":
-    """The steps that capture the events of a request with these parameters; raises InvalidInput."""
+    """Validate a request's events and parameters, and return the steps that capture them. Raises InvalidInput."""
     import re
     from dataclasses import replace
 
@@ -78,7 +78,7 @@ def plan(connection: Connection, unsaid: "Unsaid", events: "Sequence[Event]", gi
     forms = {"to": "[0-9a-fA-F]{64}", "pack": "[0-9]{18}", "units": "[1-9][0-9]{0,8}", "keepOnly": "true|false"}
     for name, value in given.items():
         if name not in forms or not re.fullmatch(forms[name], value):
-            raise InvalidInput(f"parameter {name[:100]!r}: there are to=ADDRESS, pack=SSCC, units=N and keepOnly=true")
+            raise InvalidInput(f"parameter {name[:100]!r} is not one of to=ADDRESS, pack=SSCC, units=N, keepOnly=true")
     said = replace(
         unsaid,
         to=AccountKey(bytes.fromhex(given["to"])) if "to" in given else None,

@@ -1,7 +1,8 @@
-"""The way of a medicine from its maker to a patient: one holder at a time, and each unit given out once (F-60, F-61).
+"""The contracts that track a medicine from its manufacturer to a patient: a unit has one holder at a time, and is
+dispensed only once.
 
-Makers act under their own name; everybody else may act with a key that hides it (`trade_keys`). What is wrong with a
-unit has a code for each case, because a pharmacist does something else about each.
+Manufacturers act under their own name; everybody else may use an anonymous key (see `trade_keys`). Each thing that can
+be wrong with a unit has its own refusal code, because a pharmacist responds differently to each.
 """
 
 from collections import Counter
@@ -26,25 +27,25 @@ from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import StateView
 
 UNITS_MAX = 3_000
-"""In one operation: 54 KB, and as many state values."""
+"""The most units in one operation, which then has 54 KB and writes one state value for each unit."""
 DISPENSED_MAX = 64
 LOTS_MOVED_MAX = 256
-"""In a pack that changes hands or is put into another: each is looked at."""
+"""The most lots in a pack that is shipped or put into another pack, because each lot has to be checked."""
 
 Units = Annotated[tuple[Handle, ...], Meta(min_length=1, max_length=UNITS_MAX)]
-"""Ascending."""
+"""Unit handles in ascending order."""
 End = Literal["destroyed", "inactive"]
 Doubt = Literal["unknown", "gone", "elsewhere"]
 
 
 class ProductRegister(Record, frozen=True, tag=72):
-    """A maker says that a product is its own; nobody else can make lots of it."""
+    """The operation by which a manufacturer claims a product, so that nobody else can commission lots of it."""
 
     product: Handle
 
 
 class UnitsCommission(Record, frozen=True, tag=73):
-    """A maker puts new units on the chain, in a pack of its own."""
+    """The operation by which a manufacturer adds new units to the ledger, inside one of its packs."""
 
     product: Handle
     lot: ShortHandle
@@ -54,7 +55,7 @@ class UnitsCommission(Record, frozen=True, tag=73):
 
 
 class UnitsMove(Record, frozen=True, tag=74):
-    """Units go from one pack into another in the same hands; a new one is made."""
+    """The operation that moves units between two packs of the same holder. It creates the target if necessary."""
 
     source: ShortHandle
     target: ShortHandle
@@ -62,14 +63,14 @@ class UnitsMove(Record, frozen=True, tag=74):
 
 
 class PackPut(Record, frozen=True, tag=75):
-    """A pack goes into another in the same hands, or out of all."""
+    """The operation that puts a pack into another pack of the same holder, or takes it out if `into` is None."""
 
     pack: ShortHandle
     into: ShortHandle | None
 
 
 class PackShip(Record, frozen=True, tag=76):
-    """A pack goes on its way to somebody; the sender still holds it until they take it."""
+    """The operation that ships a pack. The sender remains its holder until the receiver accepts it."""
 
     pack: ShortHandle
     to: AccountKey
@@ -77,65 +78,65 @@ class PackShip(Record, frozen=True, tag=76):
 
 
 class PackShipVoid(Record, frozen=True, tag=77):
-    """The sender keeps it after all."""
+    """The operation by which the sender cancels a shipment."""
 
     pack: ShortHandle
 
 
 class PackReceive(Record, frozen=True, tag=78):
-    """Who it was sent to has counted it and takes it."""
+    """The operation by which the receiver accepts a shipped pack, stating how many units it has counted."""
 
     pack: ShortHandle
     units: U64
     contacts: Annotated[tuple[Contact, ...], Meta(max_length=8)]
-    """Who the new holder is, sealed to makers and agencies."""
+    """The new holder's identity, encrypted for the manufacturers and agencies that may recall the goods."""
 
 
 class UnitsDispense(Record, frozen=True, tag=79):
-    """A pharmacy or a hospital gives units to a patient."""
+    """The operation by which a pharmacy or hospital dispenses units to a patient."""
 
     units: Annotated[tuple[Handle, ...], Meta(min_length=1, max_length=DISPENSED_MAX)]
-    """Ascending."""
+    """Unit handles in ascending order."""
     record: Bytes32 | None
-    """A salted commitment to the patient's record of it."""
+    """A salted commitment to the entry in the patient's record."""
 
 
 class UnitsEnd(Record, frozen=True, tag=80):
-    """Their holder has destroyed units, or voids their numbers."""
+    """The operation by which the holder reports units as destroyed, or decommissions their serial numbers."""
 
     units: Units
     end: End
 
 
 class UnitsHold(Record, frozen=True, tag=81):
-    """Nobody is to have these units, or all is well with them: by their holder, their maker or an agency."""
+    """The operation by which the holder, the manufacturer or an agency puts units on hold, or clears the hold."""
 
     units: Units
     is_held_back: bool
 
 
 class UnitSuspect(Record, frozen=True, tag=82):
-    """Somebody who trades was given a unit that is unknown, gone already, or in others' hands."""
+    """The operation that reports a package whose unit is unknown, has already ended, or is held by somebody else."""
 
     unit: Handle
 
 
 class LotRecall(Record, frozen=True, tag=83):
-    """The maker or an agency calls back all units of a lot, or ends the recall."""
+    """The operation by which the manufacturer or an agency recalls a lot, or ends the recall."""
 
     lot: ShortHandle
     is_recalled: bool
 
 
 class ProductRegistered(Record, frozen=True, tag=72):
-    """A product has its maker."""
+    """The event that a manufacturer has registered a product."""
 
     product: Handle
     maker: Bytes16
 
 
 class UnitsCommissioned(Record, frozen=True, tag=73):
-    """There are new units."""
+    """The event that new units were commissioned."""
 
     lot: ShortHandle
     pack: ShortHandle
@@ -143,24 +144,26 @@ class UnitsCommissioned(Record, frozen=True, tag=73):
 
 
 class UnitsChanged(Record, frozen=True, tag=74):
-    """Units were moved, given out, ended, held back or cleared."""
+    """The event that units were moved, dispensed, ended, put on hold or cleared."""
 
     fate: Fate | None
-    """None: they were moved."""
+    """The new fate, or None if the units were moved."""
     before: tuple[Height, ...]
-    """For each unit of the operation, in which block its last step was: so its way can be followed back."""
+    """For each unit of the operation, the height of its previous change, so that its history can be traced back."""
 
 
 class PackMoved(Record, frozen=True, tag=76):
-    """A pack was put somewhere, sent, kept or taken."""
+    """The event that a pack was put into another, taken out, shipped or received, or that its shipment was
+    cancelled.
+    """
 
     pack: ShortHandle
     before: Height
-    """In which block its last step was."""
+    """The height of the pack's previous change."""
 
 
 class UnitSuspected(Record, frozen=True, tag=82):
-    """Alert: one serial number is on two packages, or on one that nobody has made."""
+    """An alert that two packages have the same serial number, or that a package has one that was never commissioned."""
 
     unit: Handle
     found: Doubt
@@ -168,17 +171,20 @@ class UnitSuspected(Record, frozen=True, tag=82):
 
 
 class LotRecalled(Record, frozen=True, tag=83):
-    """Alert: a lot is called back, or no longer."""
+    """An alert that a lot was recalled, or that its recall has ended."""
 
     lot: ShortHandle
     is_recalled: bool
 
 
-# Making
+# Commissioning
 
 
 def register_product(operation: ProductRegister, call: Call, state: StateView) -> Outcome:
-    """Name the maker of a product. Refused: E_ROLE for all but manufacturers, E_DUP."""
+    """Record the manufacturer of a product.
+
+    Refused: E_ROLE unless the sender is a manufacturer; E_DUP if the product is already registered.
+    """
     maker = directory.require_organisation(call, state)
     if maker.kind != "manufacturer":
         raise Refused(Code.E_ROLE)
@@ -189,11 +195,11 @@ def register_product(operation: ProductRegister, call: Call, state: StateView) -
 
 
 def commission(operation: UnitsCommission, call: Call, state: StateView) -> Outcome:
-    """Put new units on the chain.
+    """Add new units to the ledger.
 
-    Refused: E_ROLE, E_NOT_FOUND (no such product), E_NOT_OWNER (another's product, or another's pack), E_FORMAT
-    (order), E_OUT_OF_DATE, E_DUP for a unit that is there already, E_STATE where the lot has another date, another
-    product or is recalled, or the pack is on its way.
+    Refused: E_ROLE; E_NOT_FOUND for an unregistered product; E_NOT_OWNER for somebody else's product or pack; E_FORMAT
+    if the units are not in ascending order; E_OUT_OF_DATE; E_DUP if a unit already exists; E_STATE if the lot exists
+    with a different expiry date or product or is recalled, or if the pack is in transit.
     """
     maker = directory.require_organisation(call, state)
     owner = state.get(state_keys.product(operation.product))
@@ -220,7 +226,7 @@ def commission(operation: UnitsCommission, call: Call, state: StateView) -> Outc
 
 
 def _open_pack(handle: ShortHandle, call: Call, changed: Overlay, contacts: tuple[Contact, ...] = ()) -> None:
-    """In the caller's hands, made where it is new. Raises Refused as `medicine_stock.held_pack` does."""
+    """Create a pack for the caller, or check that the caller holds it. Raises Refused as `stock.held_pack` does."""
     if stock.pack_of(handle, changed) is None:
         changed.apply({state_keys.pack(handle): encode(Pack(call.author, None, 1, 0, call.height, contacts=contacts))})
     else:
@@ -231,10 +237,10 @@ def _open_pack(handle: ShortHandle, call: Call, changed: Overlay, contacts: tupl
 
 
 def move_units(operation: UnitsMove, call: Call, state: StateView) -> Outcome:
-    """Repack units.
+    """Move units from one pack to another.
 
-    Refused: E_ROLE, E_FORMAT (order), E_NOT_FOUND, E_NOT_OWNER, E_STATE (on its way), E_UNKNOWN_UNIT, E_UNIT_GONE, and
-    E_SCOPE for a unit that is not in `source` itself.
+    Refused: E_ROLE; E_FORMAT if the units are not in ascending order; E_NOT_FOUND; E_NOT_OWNER; E_STATE if a pack is in
+    transit; E_UNKNOWN_UNIT; E_UNIT_GONE; E_SCOPE if a unit is not directly inside `source`.
     """
     _demand_trader(call, state)
     _demand_order(operation.units)
@@ -255,8 +261,8 @@ def move_units(operation: UnitsMove, call: Call, state: StateView) -> Outcome:
 def put_pack(operation: PackPut, call: Call, state: StateView) -> Outcome:
     """Put a pack into another, or take it out.
 
-    Refused: E_ROLE, E_NOT_FOUND, E_NOT_OWNER, E_STATE (on its way, or it is there already), E_TOO_LARGE for more levels
-    or lots than there may be, E_FORMAT for a pack into itself.
+    Refused: E_ROLE; E_NOT_FOUND; E_NOT_OWNER; E_STATE if a pack is in transit, or the pack is already there;
+    E_TOO_LARGE for too many levels or lots; E_FORMAT if the pack would end up inside itself.
     """
     _demand_trader(call, state)
     pack = stock.held_pack(operation.pack, call.author, state)
@@ -267,7 +273,7 @@ def put_pack(operation: PackPut, call: Call, state: StateView) -> Outcome:
         for lot, number in content:
             stock.add(pack.inside, lot, -number, changed)
     if operation.into is None:
-        contacts = stock.whole_pack(operation.pack, state).contacts  # its own may name a holder of before
+        contacts = stock.whole_pack(operation.pack, state).contacts  # The pack's own may name a former holder.
         moved = replace(pack, owner=call.author, inside=None, since=call.height, contacts=contacts)
     else:
         _make_room(operation.into, operation.pack, pack.levels, call, changed)
@@ -281,7 +287,7 @@ def put_pack(operation: PackPut, call: Call, state: StateView) -> Outcome:
 
 
 def _make_room(into: ShortHandle, pack: ShortHandle, levels: int, call: Call, changed: Overlay) -> None:
-    """That a pack with so many levels can be put there."""
+    """Check that `into` can take a pack with this many levels, and update the levels of the packs around it."""
     stock.held_pack(into, call.author, changed)
     around = stock.around(into, changed)
     if pack in (handle for handle, _ in around):
@@ -293,10 +299,10 @@ def _make_room(into: ShortHandle, pack: ShortHandle, levels: int, call: Call, ch
 
 
 def ship(operation: PackShip, call: Call, state: StateView) -> Outcome:
-    """Send a pack.
+    """Ship a pack.
 
-    Refused: E_ROLE, E_NOT_FOUND, E_NOT_OWNER, E_STATE for one that is on its way or in another, E_UNKNOWN_ACTOR for
-    somebody who may not trade; and what is recalled or past its date goes nowhere but back: E_RECALLED, E_OUT_OF_DATE.
+    Refused: E_ROLE; E_NOT_FOUND; E_NOT_OWNER; E_STATE if the pack is in transit or inside another; E_UNKNOWN_ACTOR if
+    the receiver may not trade; E_RECALLED or E_OUT_OF_DATE, because recalled and expired goods may only be returned.
     """
     _demand_trader(call, state)
     pack = stock.held_pack(operation.pack, call.author, state)
@@ -311,7 +317,7 @@ def ship(operation: PackShip, call: Call, state: StateView) -> Outcome:
 
 
 def void_ship(operation: PackShipVoid, call: Call, state: StateView) -> Outcome:
-    """Keep it. Refused: E_NOT_FOUND, E_NOT_OWNER, E_STATE where it was not sent, or is taken."""
+    """Cancel a shipment. Refused: E_NOT_FOUND; E_NOT_OWNER; E_STATE if the pack is not in transit."""
     pack = stock.pack_of(operation.pack, state)
     if pack is None:
         raise Refused(Code.E_NOT_FOUND)
@@ -323,7 +329,11 @@ def void_ship(operation: PackShipVoid, call: Call, state: StateView) -> Outcome:
 
 
 def receive(operation: PackReceive, call: Call, state: StateView) -> Outcome:
-    """Take a pack. Refused: E_ROLE, E_NOT_FOUND, E_STATE where it was not sent, E_ACTOR where to others, E_QUANTITY."""
+    """Accept a shipped pack.
+
+    Refused: E_ROLE; E_NOT_FOUND; E_STATE if the pack is not in transit; E_ACTOR if it was shipped to somebody else;
+    E_QUANTITY if the count is wrong.
+    """
     _demand_trader(call, state)
     pack = stock.pack_of(operation.pack, state)
     if pack is None:
@@ -343,7 +353,7 @@ def _moved(handle: ShortHandle, pack: Pack, call: Call, **changes: object) -> Ou
 
 
 def _content(pack: ShortHandle, state: StateView) -> list[tuple[ShortHandle, int]]:
-    """The lots in a pack that is to move; raises Refused(E_TOO_LARGE)."""
+    """Return the lots in a pack that is about to move, with their counts. Raises Refused(E_TOO_LARGE)."""
     found = list[tuple[ShortHandle, int]]()
     for lot in stock.content(pack, state):
         if len(found) == LOTS_MOVED_MAX:
@@ -352,14 +362,15 @@ def _content(pack: ShortHandle, state: StateView) -> list[tuple[ShortHandle, int
     return found
 
 
-# Giving out, ending, doubting
+# Dispensing, ending, holding and reporting
 
 
 def dispense(operation: UnitsDispense, call: Call, state: StateView) -> Outcome:
-    """Give units to a patient.
+    """Dispense units to a patient.
 
-    Refused: E_ROLE for all but pharmacies and hospitals, E_FORMAT (order); for a unit E_UNKNOWN_UNIT, E_UNIT_GONE,
-    E_NOT_OWNER, E_STATE (on its way), E_HELD_BACK, E_RECALLED, E_OUT_OF_DATE.
+    Refused: E_ROLE unless the sender is a pharmacy or hospital; E_FORMAT if the units are not in ascending order; and
+    for any unit E_UNKNOWN_UNIT, E_UNIT_GONE, E_NOT_OWNER, E_STATE (in transit), E_HELD_BACK, E_RECALLED or
+    E_OUT_OF_DATE.
     """
     if not trade_keys.may_dispense(call.author, state):
         raise Refused(Code.E_ROLE)
@@ -374,9 +385,10 @@ def dispense(operation: UnitsDispense, call: Call, state: StateView) -> Outcome:
 
 
 def end(operation: UnitsEnd, call: Call, state: StateView) -> Outcome:
-    """End units, whatever is wrong with them.
+    """Mark units as destroyed or decommissioned, even if they are on hold, recalled or expired.
 
-    Refused: E_FORMAT (order), E_UNKNOWN_UNIT, E_UNIT_GONE, E_NOT_OWNER, E_STATE (on its way).
+    Refused: E_FORMAT if the units are not in ascending order; E_UNKNOWN_UNIT; E_UNIT_GONE; E_NOT_OWNER; E_STATE if
+    their pack is in transit.
     """
     _demand_order(operation.units)
     units = [_there(handle, state) for handle in operation.units]
@@ -394,7 +406,10 @@ def _gone(handles: Sequence[Handle], units: Sequence[Unit], fate: Fate, call: Ca
 
 
 def hold(operation: UnitsHold, call: Call, state: StateView) -> Outcome:
-    """Hold units back, or clear them. Refused: E_ROLE, E_FORMAT (order), E_UNKNOWN_UNIT, E_UNIT_GONE."""
+    """Put units on hold, or clear the hold.
+
+    Refused: E_ROLE; E_FORMAT if the units are not in ascending order; E_UNKNOWN_UNIT; E_UNIT_GONE.
+    """
     _demand_order(operation.units)
     units = [_there(handle, state) for handle in operation.units]
     organisation = directory.organisation_by_key(call.author, state)
@@ -412,9 +427,10 @@ def _with_fate(handles: Sequence[Handle], units: Sequence[Unit], fate: Fate, cal
 
 
 def suspect(operation: UnitSuspect, call: Call, state: StateView) -> Outcome:
-    """Tell everybody of a unit that cannot be what it says; the unit with that number elsewhere can go on.
+    """Alert all members to a suspect package. The unit with the same serial number elsewhere is not blocked.
 
-    Refused: E_ROLE, and E_STATE for one that is where it should be: its holder holds it back.
+    Refused: E_ROLE; E_STATE if the sender holds the unit or is about to receive it, and so should put it on hold
+    instead.
     """
     _demand_trader(call, state)
     unit = stock.unit_of(operation.unit, state)
@@ -432,7 +448,7 @@ def suspect(operation: UnitSuspect, call: Call, state: StateView) -> Outcome:
 
 
 def recall(operation: LotRecall, call: Call, state: StateView) -> Outcome:
-    """Call a lot back, or end that. Refused: E_NOT_FOUND, E_ROLE, E_STATE where it is so already."""
+    """Recall a lot, or end its recall. Refused: E_NOT_FOUND; E_ROLE; E_STATE if that would change nothing."""
     lot = stock.lot_of(operation.lot, state)
     if lot is None:
         raise Refused(Code.E_NOT_FOUND)
@@ -446,7 +462,7 @@ def recall(operation: LotRecall, call: Call, state: StateView) -> Outcome:
     )
 
 
-# What contracts demand
+# Shared checks
 
 
 def _may_recall(lot: ShortHandle, organisation: Organisation | None, state: StateView) -> bool:
@@ -468,7 +484,7 @@ def _demand_order(units: Sequence[Handle]) -> None:
 
 def _demand_good(lot: ShortHandle, call: Call, state: StateView) -> None:
     made = stock.lot_of(lot, state)
-    assert made is not None, "a unit's lot was made before it"
+    assert made is not None, "a lot is created with its first units"
     if made.is_recalled:
         raise Refused(Code.E_RECALLED)
     if made.expires_ms <= call.time_ms:

@@ -1,10 +1,10 @@
-"""What the chain knows of medicines: makers' lots, units with serial numbers, and the packs that they are in (F-60).
+"""The ledger's state for medicines: lots, serialised units, and the packs that contain them.
 
-    product ◀── lot ◀── unit ──▶ pack ──▶ pack ──▶ … who holds it, or to whom it is on its way
+    product ◀── lot ◀── unit ──▶ pack ──▶ pack ──▶ … the holder, and the receiver while in transit
 
-Each unit is in a pack, and each pack in another or in somebody's hands, so that a pallet changes hands by one value.
-All are called by keyed hashes of what is printed on them (`client.medicines`): who does not have the consortium's key
-for that cannot tell which product it is.
+Every unit is in a pack, and every pack is either inside another or has a holder, so a pallet changes hands by changing
+one state value. Everything is named by a keyed hash of its printed code (see `medicines.client`), so without the
+consortium's naming key nobody can tell which product it is.
 """
 
 from collections.abc import Iterable, Iterator
@@ -24,11 +24,13 @@ from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import StateView
 
 ShortHandle: TypeAlias = Annotated[bytes, Meta(min_length=8, max_length=8)]
-"""Of a lot or a pack: there are thousands of times fewer than units, and each unit names both."""
+"""The handle of a lot or pack. It can be short because there are far fewer of them than units, and each unit stores
+both.
+"""
 LEVELS_MAX = 4
-"""Bundles in cases on pallets in containers."""
+"""The deepest nesting of packs: bundles in cases on pallets in containers."""
 Contact = Annotated[bytes, Meta(min_length=64, max_length=64)]
-"""An organisation's id, sealed to whoever may recall what it holds."""
+"""An organisation's id, encrypted for somebody who may recall what it holds."""
 
 
 ContentKind: TypeAlias = Literal["packs", "units"]
@@ -37,19 +39,19 @@ SEARCH_ROWS_MAX = 4_000
 
 
 class Fate(IntEnum):
-    """What has become of a unit."""
+    """The status of a unit."""
 
     THERE = 0
     HELD_BACK = 1
-    """There, and nobody may have it until its holder, its maker or an agency says so."""
+    """On hold: it cannot be dispensed until its holder, its manufacturer or an agency clears it."""
     DISPENSED = 2
     DESTROYED = 3
     INACTIVE = 4
-    """No longer tracked: its serial number is void."""
+    """Decommissioned: its serial number is no longer valid."""
 
 
 class Lot(Record, frozen=True):
-    """Units that were made together."""
+    """A production batch."""
 
     product: Handle
     maker: Bytes16
@@ -58,29 +60,29 @@ class Lot(Record, frozen=True):
 
 
 class Pack(Record, frozen=True):
-    """Anything with units in it that changes hands as one: a case, a pallet, a pharmacy's shelf."""
+    """A container of units that changes hands as a whole, such as a case, a pallet or a pharmacy's shelf."""
 
     owner: AccountKey | None
-    """None: that of the pack which it is in."""
+    """The holder, or None if the pack is inside another."""
     inside: ShortHandle | None
     levels: Annotated[int, Meta(ge=1, le=LEVELS_MAX)]
-    """How deep packs were ever nested in it, itself included."""
+    """The deepest that packs were ever nested in it, counting the pack itself."""
     units: U64
-    """In it and in all packs inside."""
+    """The number of units in it, including those in inner packs."""
     since: Height
-    """Of its last step; the event there names the one before."""
+    """The height of its last change. The event at that height names the previous one."""
     to: AccountKey | None = None
-    """On its way to them."""
+    """The receiver, while the pack is in transit."""
     is_return: bool = False
     contacts: Annotated[tuple[Contact, ...], Meta(max_length=8)] = ()
 
 
 class Unit(Record, frozen=True):
-    """One package with a serial number of its own."""
+    """One package with its own serial number."""
 
     lot: ShortHandle
     pack: ShortHandle
-    """Where it is, or was last."""
+    """The pack that it is in, or was in when it ended."""
     fate: Fate
     since: Height
 
@@ -91,38 +93,40 @@ _PACK_IN_UNIT = slice(_PACK_AT, _PACK_AT + 8)
 
 
 def lot_of(handle: bytes, state: StateView) -> Lot | None:
-    """None for one that nobody has made."""
+    """Return a lot, or None if it does not exist."""
     data = state.get(state_keys.lot(handle))
     return None if data is None else decode_lot(data)
 
 
 def decode_lot(data: bytes) -> Lot:
-    """From its state value; raises InvalidInput, as those below."""
+    """Decode a lot's state value. Raises InvalidInput."""
     return decode(Lot, data, 64)
 
 
 def unit_of(handle: bytes, state: StateView) -> Unit | None:
-    """None for one that no maker has put on the chain."""
+    """Return a unit, or None if it was never commissioned."""
     data = state.get(state_keys.unit(handle))
     return None if data is None else decode_unit(data)
 
 
 def decode_unit(data: bytes) -> Unit:
+    """Decode a unit's state value. Raises InvalidInput."""
     return decode(Unit, data, 64)
 
 
 def pack_of(handle: bytes, state: StateView) -> Pack | None:
-    """None for an unknown one."""
+    """Return a pack, or None if it does not exist."""
     data = state.get(state_keys.pack(handle))
     return None if data is None else decode_pack(data)
 
 
 def decode_pack(data: bytes) -> Pack:
+    """Decode a pack's state value. Raises InvalidInput."""
     return decode(Pack, data, 1024)
 
 
 def around(handle: ShortHandle, state: StateView) -> list[tuple[ShortHandle, Pack]]:
-    """This pack and all that it is in, the outermost last; empty for an unknown one."""
+    """Return a pack and all packs around it, the outermost last. The list is empty for an unknown pack."""
     found, inside = list[tuple[ShortHandle, Pack]](), handle
     while (pack := pack_of(inside, state)) is not None:
         found.append((inside, pack))
@@ -133,12 +137,14 @@ def around(handle: ShortHandle, state: StateView) -> list[tuple[ShortHandle, Pac
 
 
 def whole_pack(handle: ShortHandle, state: StateView) -> Pack:
-    """The outermost pack around this one, which must exist: it has a holder."""
+    """Return the outermost pack around an existing pack, which is the one that has a holder."""
     return around(handle, state)[-1][1]
 
 
 def held_pack(handle: ShortHandle, holder: AccountKey, state: StateView) -> Pack:
-    """A pack in somebody's hands; raises Refused(E_NOT_FOUND, E_NOT_OWNER), E_STATE for one on its way."""
+    """Return a pack that `holder` holds. Raises Refused with E_NOT_FOUND, E_NOT_OWNER, or E_STATE if it is
+    in transit.
+    """
     found = around(handle, state)
     if not found:
         raise Refused(Code.E_NOT_FOUND)
@@ -151,22 +157,22 @@ def held_pack(handle: ShortHandle, holder: AccountKey, state: StateView) -> Pack
 
 
 def count(pack: bytes, lot: bytes, state: StateView) -> int:
-    """Units of a lot in a pack and in all packs inside."""
+    """Return how many units of a lot are in a pack, including its inner packs."""
     data = state.get(state_keys.content(pack, lot))
     return 0 if data is None else int.from_bytes(data, "big")
 
 
 def content(pack: bytes, state: StateView) -> Iterator[tuple[ShortHandle, int]]:
-    """How many units of each lot are in a pack, by lot."""
+    """Yield each lot in a pack with its number of units, in order of the lots' handles."""
     for key, data in state.scan(state_keys.contents(pack)):
         yield key[-8:], int.from_bytes(data, "big")
 
 
 def holders(lot: bytes, state: StateView, after: bytes = b"") -> Iterator[tuple[ShortHandle, Pack, int]]:
-    """The outermost packs with units of a lot, and how many: whom a recall concerns. Those behind `after`, by pack."""
+    """Yield the outermost packs that contain units of a lot, with their counts, starting after the handle `after`."""
     for key, _ in state.scan(state_keys.lot_packs(lot), after + b"\0" if after else b""):
         pack = pack_of(key[-8:], state)
-        assert pack is not None, "packs are never taken away"
+        assert pack is not None, "packs are never deleted"
         yield key[-8:], pack, count(key[-8:], lot, state)
 
 
@@ -194,7 +200,7 @@ def has_ended(unit: Unit) -> bool:
 
 
 def add(pack: ShortHandle, lot: ShortHandle, units: int, changed: Overlay) -> None:
-    """So many more or fewer units of a lot in this pack, and so in all around it."""
+    """Change the count of a lot's units in a pack and in all packs around it. `units` may be negative."""
     for handle, one in around(pack, changed):
         left = count(handle, lot, changed) + units
         writes = {

@@ -1,10 +1,11 @@
-"""Keys under which a member trades, and others do not learn which member it is (F-63).
+"""Anonymous keys with which a member trades medicines without revealing which member it is.
 
-Who buys from whom is a secret of both. So a member acts on medicines with keys of its own making. It opens an account
-for one with the signature of *one of* up to sixteen members (`threshold.ring`), and so many a period; a key that was
-misused is stopped by most members, and the next one is opened by its owner among fewer of them.
+Who buys from whom is confidential, so a member trades with keys that it generates itself. It opens an account for such
+a key with a ring signature (`threshold.ring`), which proves only that *one of* up to sixteen members signed. A member
+can open a limited number of keys in each period. A majority of the members can stop a key that was misused.
 
-What it does not hide: when a key acts, with how much, and to a node through whose port it comes, from which address.
+The keys do not hide when a key acts or with what quantities. The node that receives a transaction also sees the network
+address that it came from.
 """
 
 from functools import lru_cache
@@ -25,64 +26,66 @@ from p2pledger.threshold.ring import KEYS_MAX, RingSignature, check_ring, ring_s
 
 PERIOD_MS = 30 * 24 * 3600 * 1000
 KEYS_PER_PERIOD = 256
-"""Of one member: one for each partner, or one a day for eight sites."""
+"""The most keys that one member can open in a period: enough for one for each partner, or one a day for eight sites."""
 DISPENSERS = frozenset({"pharmacy", "hospital"})
 
 
 class TradeKeyTerms(Record, frozen=True):
-    """What one of some members says of its new key."""
+    """The statement that one member of a ring signs about its new key."""
 
     members: Annotated[tuple[Bytes16, ...], Meta(min_length=2, max_length=KEYS_MAX)]
-    """Ascending; one of them it is."""
+    """The ids of the ring's members in ascending order. One of them owns the key."""
     may_dispense: bool
-    """Then all of them are pharmacies and hospitals."""
+    """Whether the key may dispense, in which case all members of the ring must be pharmacies or hospitals."""
     period: U64
-    """Thirty days each, counted from 1970: this one or the one before."""
+    """The current or previous period. Periods last thirty days and are counted from 1970."""
     number: Annotated[int, Meta(ge=0, lt=KEYS_PER_PERIOD)]
-    """Which of a member's keys it is in this period."""
+    """The key's index among its owner's keys of this period."""
 
 
 class TradeKeyOpen(Record, frozen=True, tag=70):
-    """Open an account for the sender's key: by one of some members."""
+    """The operation that opens an account for the sender's key, authorised by a ring signature."""
 
     terms: TradeKeyTerms
     proof: RingSignature
 
 
 class TradeKeyStop(Record, frozen=True, tag=71):
-    """End a key that was misused: by most members."""
+    """The operation by which a majority of the members stops a key that was misused."""
 
     key: AccountKey
 
 
 class TradeKeyOpened(Record, frozen=True, tag=70):
-    """A key for trading has an account."""
+    """The event that a trade key was opened."""
 
     key: AccountKey
     may_dispense: bool
 
 
 class TradeKeyStopped(Record, frozen=True, tag=71):
-    """The members have stopped a key; what it holds stays where it is until somebody recalls it."""
+    """The event that the members have stopped a key. The goods that it holds stay with it, and can still be
+    recalled.
+    """
 
     key: AccountKey
 
 
 class TradeKey(Record, frozen=True):
-    """What the chain knows of its owner."""
+    """All that the ledger knows about a trade key."""
 
     may_dispense: bool
     is_stopped: bool = False
 
 
 def trade_key_of(account: bytes, state: StateView) -> TradeKey | None:
-    """None for every other account."""
+    """Return the trade key of an account, or None if the account is not a trade key."""
     data = state.get(state_keys.trade_key(account))
     return None if data is None else decode(TradeKey, data, 8)
 
 
 def may_trade(account: AccountKey, state: StateView) -> bool:
-    """Whether this is an active member's own key, or one for trading that was not stopped."""
+    """Return whether an account is an active member's own key, or a trade key that has not been stopped."""
     own = trade_key_of(account, state)
     if own is not None:
         return not own.is_stopped
@@ -91,7 +94,7 @@ def may_trade(account: AccountKey, state: StateView) -> bool:
 
 
 def may_dispense(account: AccountKey, state: StateView) -> bool:
-    """Whether it belongs to a pharmacy or a hospital that is a member."""
+    """Return whether an account belongs to a member that is a pharmacy or hospital."""
     own = trade_key_of(account, state)
     if own is not None:
         return own.may_dispense and not own.is_stopped
@@ -110,18 +113,18 @@ def sign_terms(
     key: AccountKey,
     random: Random,
 ) -> TradeKeyOpen:
-    """The operation that `key` sends; `accounts` are those of `terms.members`. Raises InvalidInput."""
+    """Return the operation that opens `key`. `accounts` are those of `terms.members`. Raises InvalidInput."""
     return TradeKeyOpen(terms, ring_sign(member, accounts, *_signed(terms, chain, key), random))
 
 
 def _signed(terms: TradeKeyTerms, chain: ChainId, key: AccountKey) -> tuple[bytes, bytes]:
-    """The context, in which a member signs once, and the message."""
+    """Return the ring signature's context, in which each member can sign only once, and its message."""
     return encode((chain, terms.period, terms.number)), encode((key, terms))
 
 
 @lru_cache(256)
 def _holds(proof: RingSignature, accounts: tuple[AccountKey, ...], context: bytes, message: bytes) -> bool:
-    """Remembered: a node asks before it takes a transaction, and again when it executes it."""
+    """Verify a ring signature. The result is cached, because a node verifies on admission and again on execution."""
     try:
         check_ring(proof, accounts, context, message)
     except (InvalidInput, ProofError):
@@ -130,11 +133,11 @@ def _holds(proof: RingSignature, accounts: tuple[AccountKey, ...], context: byte
 
 
 def open_key(operation: TradeKeyOpen, call: Call, state: StateView) -> Outcome:
-    """Let a key trade.
+    """Open an account for a trade key.
 
-    Refused: E_DUP for a key that is known, or a number that its member has used in this period; E_EXPIRED, E_NOT_YET
-    (another period); E_FORMAT (order); E_ROLE where one of the members is none, is suspended, or may not dispense;
-    E_POP where none of them has signed.
+    Refused: E_DUP if the key is known, or its owner has already used the number in this period; E_EXPIRED or E_NOT_YET
+    for another period; E_FORMAT if the members are not in ascending order; E_ROLE if one of them is unknown, is
+    suspended, or may not dispense; E_POP if none of them has signed.
     """
     directory.require_fresh_key(call.author, state)
     terms, period = operation.terms, call.time_ms // PERIOD_MS
@@ -164,7 +167,7 @@ def _account(member: bytes, must_dispense: bool, state: StateView) -> AccountKey
 
 
 def stop_key(operation: TradeKeyStop, call: Call, state: StateView) -> Outcome:
-    """End a key. Refused: E_ROLE without a majority, E_NOT_FOUND, E_STATE where it is stopped."""
+    """Stop a trade key. Refused: E_ROLE without a majority; E_NOT_FOUND; E_STATE if it is already stopped."""
     directory.require_majority(call, state)
     own = trade_key_of(operation.key, state)
     if own is None:

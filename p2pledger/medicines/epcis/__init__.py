@@ -1,1 +1,1 @@
-"""What trading partners say of goods: barcodes and EPCIS documents. It knows nothing of the ledger."""
+"""Read and write GS1 barcodes and EPCIS documents. This package knows nothing about the ledger."""

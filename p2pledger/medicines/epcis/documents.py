@@ -1,6 +1,6 @@
-"""EPCIS 2.0 documents as JSON-LD: read into events or refused by element, and written from events.
+"""Read and write EPCIS 2.0 documents in JSON-LD. A refusal names the event and the field that is wrong.
 
-Of JSON-LD this knows prefixes. It fetches no context: what the standard's own says is built in.
+This is not a general JSON-LD processor: `context` describes how much of `@context` is understood.
 """
 
 import re
@@ -19,10 +19,10 @@ from p2pledger.primitives.json_text import read_json
 from p2pledger.primitives.text import text_of
 
 BYTES_MAX = 64 * 1024 * 1024
-"""A pallet with ten thousand packages has one."""
+"""The largest document, far above what a pallet of ten thousand packages needs."""
 EVENTS_MAX = 100_000
 DEPTH_MAX = 32
-"""Objects and lists in each other: the standard needs ten."""
+"""The deepest nesting of objects and lists. The standard needs ten levels."""
 CONTEXT = "https://ref.gs1.org/standards/epcis/epcis-context.jsonld"
 _VOCABULARIES = {
     "bizStep": STEPS,
@@ -34,7 +34,7 @@ _VOCABULARIES = {
     "errorDeclaration": ERRORS,
 }
 _EXTENDED = ("readPoint", "bizLocation", "errorDeclaration")
-"""Besides the event itself, these may have a company's own fields."""
+"""The fields that may contain a company's extension fields, as the event itself may."""
 _OWN = ":"
 _SHOWN_MAX = 60
 _NAMES_SHOWN_MAX = 10
@@ -117,12 +117,12 @@ def checked_event(fields: Mapping[str, Any], number: int) -> Event:
 
 
 def write_document(events: Iterable[Event], created: str) -> bytes:
-    """An EPCISDocument that was made at this time."""
+    """Return an EPCISDocument with these events and this creation date."""
     return _written(events, created, None)
 
 
 def write_answer(events: Iterable[Event], created: str, query: str = "SimpleEventQuery") -> bytes:
-    """An EPCISQueryDocument with the results of the query of this name."""
+    """Return an EPCISQueryDocument with these events as the results of the named query."""
     return _written(events, created, query)
 
 
@@ -151,30 +151,32 @@ def _document(events: Iterable[Event], created: str, query: str | None) -> dict[
 
 
 def event_of(fields: Mapping[str, Any], number: int = 1) -> Event:
-    """An event from its JSON fields, with its prefixes as `@context`; raises InvalidInput that names the element."""
-    spelled = {name: _in_words(_VOCABULARIES.get(name), value) for name, value in fields.items()}
+    """Build an event from its JSON fields, with its definitions in `@context`. Raises InvalidInput that names the
+    field.
+    """
+    spelled = {name: _with_short_terms(_VOCABULARIES.get(name), value) for name, value in fields.items()}
     for name in _EXTENDED:
         if isinstance(spelled.get(name), dict):
-            spelled[name] = _own_apart(spelled[name])
+            spelled[name] = _split_extensions(spelled[name])
     try:
-        event: Event = msgspec.convert(_own_apart(spelled), prepared(Event))
+        event: Event = msgspec.convert(_split_extensions(spelled), prepared(Event))
         when(event)
     except msgspec.ValidationError as error:
-        raise InvalidInput(f"event {number}{_told(str(error), spelled)}") from error
+        raise InvalidInput(f"event {number}{_explained(str(error), spelled)}") from error
     except ValueError as error:
         raise InvalidInput(f"event {number}, eventTime is {fields['eventTime']!r}: {error}") from error
     return event
 
 
 def fields_of(event: Event) -> dict[str, Any]:
-    """Its JSON fields, as `event_of` takes them, but for the prefixes."""
-    fields = _together(msgspec.to_builtins(event))
+    """Return an event's JSON fields as `event_of` takes them, without `@context`."""
+    fields = _merge_extensions(msgspec.to_builtins(event))
     fields.pop("@context", None)
-    return fields | {name: _together(fields[name]) for name in _EXTENDED if name in fields}
+    return fields | {name: _merge_extensions(fields[name]) for name in _EXTENDED if name in fields}
 
 
 def demand_shallow(value: Any) -> None:
-    """Raises InvalidInput where objects and lists are nested deeper than we would follow."""
+    """Raise InvalidInput if objects and lists are nested too deeply."""
     level = [value]
     for _ in range(DEPTH_MAX):
         level = [inner for outer in level for inner in _inside(outer)]
@@ -212,37 +214,39 @@ def _listed(document: Mapping[str, Any], unread: list[str]) -> Iterator[Mapping[
         yield event
 
 
-def _in_words(vocabulary: Vocabulary | None, value: Any) -> Any:
-    """With the standard's words by themselves, however they were spelled."""
+def _with_short_terms(vocabulary: Vocabulary | None, value: Any) -> Any:
+    """Return a value with all CBV terms in their short form."""
     if vocabulary is None:
         return value
     if isinstance(value, str):
         return vocabulary.bare(value)
     if isinstance(value, list):
-        return [_in_words(vocabulary, one) for one in value]
-    return {name: _in_words(vocabulary, one) for name, one in value.items()} if isinstance(value, dict) else value
+        return [_with_short_terms(vocabulary, one) for one in value]
+    return (
+        {name: _with_short_terms(vocabulary, one) for name, one in value.items()} if isinstance(value, dict) else value
+    )
 
 
-def _own_apart(fields: Mapping[str, Any]) -> dict[str, Any]:
-    """A company's own fields have a prefix."""
+def _split_extensions(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Move the extension fields, which are those with a prefix, into a member of their own."""
     own = {name: value for name, value in fields.items() if ":" in name}
     others = {name: value for name, value in fields.items() if ":" not in name}
     return others | ({_OWN: own} if own else {})
 
 
-def _together(fields: Mapping[str, Any]) -> dict[str, Any]:
+def _merge_extensions(fields: Mapping[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in fields.items() if name != _OWN} | dict(fields.get(_OWN, {}))
 
 
-# What is wrong, in words
+# Error messages
 
 
 _KINDS = {"str": "text", "int": "a number", "float": "a number", "array": "a list", "object": "an object"}
 _KINDS |= {"bool": "true or false", "null": "nothing"}
 
 
-def _told(error: str, fields: Mapping[str, Any]) -> str:
-    """What msgspec says, for who wrote the document: the element, its value, the rule."""
+def _explained(error: str, fields: Mapping[str, Any]) -> str:
+    """Reword an error from msgspec for the document's author, with the field, its value and the rule."""
     what, _, path = error.partition(" - at `$")
     steps = re.findall(r"[^.\[\]`]+", path)
     value: Any = fields
@@ -260,16 +264,16 @@ def _plainly(what: str) -> str:
     if what.startswith("Object missing"):
         return f": {names[0]} is missing"
     if what.startswith("Object contains unknown"):
-        return f": the standard has no {names[0]}; your own need a prefix"
+        return f": the standard has no {names[0]}; extension fields need a prefix"
     if what.startswith("Expected") and len(names) == 2:
         return f" must be {_kinds(names[0])}, not {_kinds(names[1])}"
     if what.startswith("Invalid enum value"):
         return f" is {what.removeprefix('Invalid enum value ')}, and can be ADD, OBSERVE or DELETE"
     if what.startswith("Invalid value"):
-        return f" is {what.removeprefix('Invalid value ')}, which is no event of the standard"
+        return f" is {what.removeprefix('Invalid value ')}, which is not an event type of EPCIS 2.0"
     return f": {what}"
 
 
 def _kinds(names: str) -> str:
-    """As msgspec has them: `int | float | null`."""
+    """Reword a type as msgspec prints it, such as `int | float | null`."""
     return " or ".join(dict.fromkeys(_KINDS.get(name, name) for name in names.removesuffix(" | null").split(" | ")))

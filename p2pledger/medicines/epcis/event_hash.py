@@ -1,12 +1,12 @@
-"""The id of an event that follows from what it says: the event hash of GS1's Core Business Vocabulary 2.0.
+"""Compute an event's ID from its content, with the event hash of GS1's Core Business Vocabulary 2.0.
 
-Whoever gets the event in any spelling finds the same id. All that an event says stands in one line, the *pre-hash*:
-the standard's fields in a fixed order, then whatever is left, sorted.
+Every spelling of an event gives the same ID. The hash is taken over one line of text, the *pre-hash*, which has the
+standard's fields in a fixed order and then all other fields, sorted.
 
-The standard's text leaves room, so this follows its reference implementation, epcis-event-hash-generator 1.9.3, also
-where that is odd: where a company's own fields stand, and that a prefix in a sensor's report is written out only if the
-document has declared it. That package itself is no part of ours: it fetches contexts from the network, brings a web
-server, and carries the prefixes of one document over to the next.
+The standard is ambiguous in places, so we follow its reference implementation, epcis-event-hash-generator 1.9.3, even
+where that is odd: in the position of extension fields, and in expanding a prefix in a sensor report only if the
+document declares it. We do not depend on that package, because it fetches contexts from the network, includes a web
+server, and carries prefixes over from one document to the next.
 """
 
 import re
@@ -33,7 +33,7 @@ from p2pledger.medicines.epcis.vocabulary import (
 )
 
 _Order: TypeAlias = Mapping[str, Any]
-"""Names of fields as they follow each other, each with the order inside of it."""
+"""Field names in their order, each with the order of the fields inside it."""
 
 
 def _order(names: str) -> _Order:
@@ -67,27 +67,27 @@ _FIELDS: _Order = {
     "sensorElementList": _SENSORS,
 }
 _LEFT_OUT = {"type", "eventID", "recordTime", "errorDeclaration"}
-"""They are about the event, and not part of what has happened."""
+"""The fields that describe the record of an event rather than what happened."""
 _COMMENTS = {"comment", "rdfs:comment"}
 _TYPED = {"bizTransactionList": "bizTransaction", "sourceList": "source", "destinationList": "destination"}
 _TYPES = {"bizTransactionList": TRANSACTIONS, "sourceList": PARTIES, "destinationList": PARTIES}
 
 
-class _Said(NamedTuple):
-    """A field with its value, or with others inside."""
+class _Field(NamedTuple):
+    """A field with its value or its inner fields."""
 
     name: str
     text: str
-    inside: "Sequence[_Said]" = ()
+    inside: "Sequence[_Field]" = ()
 
 
 def event_id(event: Event) -> str:
-    """The event's id by its hash."""
+    """Return an event's hash ID."""
     return f"ni:///sha-256;{sha256(pre_hash(event).encode()).hexdigest()}?ver=CBV2.0"
 
 
 def with_ids(events: Sequence[Event]) -> list[Event]:
-    """Each with the id that follows from it. What declares an error names the right events by their new ids."""
+    """Return the events with their hash IDs as eventIDs, updating the references in error declarations to match."""
     ids = [event_id(event) for event in events]
     renamed = {event.event_id: new for event, new in zip(events, ids, strict=True)}
     found = []
@@ -101,9 +101,9 @@ def with_ids(events: Sequence[Event]) -> list[Event]:
 
 
 def pre_hash(event: Event) -> str:
-    """Everything that an event says, in one line."""
+    """Return the line of text that is hashed for an event's ID."""
     fields, prefixes = fields_of(event), prefixes_of(event.context)
-    said = [one for name, value in fields.items() if name not in _LEFT_OUT for one in _said(name, value, prefixes)]
+    said = [one for name, value in fields.items() if name not in _LEFT_OUT for one in _fields(name, value, prefixes)]
     text, left = _in_order(said, _FIELDS)
     return f"eventType={fields['type']}{text}{_sorted(left)}"
 
@@ -111,29 +111,29 @@ def pre_hash(event: Event) -> str:
 # From JSON to names and texts
 
 
-def _said(name: str, value: Any, prefixes: Mapping[str, str]) -> list[_Said]:
-    """One for each value of a field; the entries of a list called `…List` stand in one."""
+def _fields(name: str, value: Any, prefixes: Mapping[str, str]) -> list[_Field]:
+    """Return one item for each value of a field. The entries of a field named `…List` are wrapped in a single item."""
     if name in _COMMENTS:
         return []
     if name in _TYPED:
-        return [_Said(name, "", [_typed(name, one, prefixes) for one in value])]
+        return [_Field(name, "", [_typed(name, one, prefixes) for one in value])]
     called, values = _full_name(name, prefixes), value if isinstance(value, list | tuple) else [value]
     if not values:
         return []
     if name == "childEPCs":
-        return [_Said(name, "", [_Said("epc", _text("epc", one, prefixes)) for one in values])]
+        return [_Field(name, "", [_Field("epc", _text("epc", one, prefixes)) for one in values])]
     if called.endswith("List"):
-        return [_Said(called, "", [_one(_entry(called, one), one, prefixes) for one in values])]
+        return [_Field(called, "", [_one(_entry(called, one), one, prefixes) for one in values])]
     return [_one(called, one, prefixes) for one in values]
 
 
-def _one(name: str, value: Any, prefixes: Mapping[str, str]) -> _Said:
+def _one(name: str, value: Any, prefixes: Mapping[str, str]) -> _Field:
     if isinstance(value, dict):
-        inside = [one for inner, each in value.items() if inner != "#text" for one in _said(inner, each, prefixes)]
-        return _Said(name, _text(name, value.get("#text", ""), prefixes), inside)
+        inside = [one for inner, each in value.items() if inner != "#text" for one in _fields(inner, each, prefixes)]
+        return _Field(name, _text(name, value.get("#text", ""), prefixes), inside)
     if isinstance(value, list):
-        return _Said(name, "", [_one("", one, prefixes) for one in value])
-    return _Said(name, _text(name, value, prefixes))
+        return _Field(name, "", [_one("", one, prefixes) for one in value])
+    return _Field(name, _text(name, value, prefixes))
 
 
 def _entry(name: str, value: Any) -> str:
@@ -143,10 +143,10 @@ def _entry(name: str, value: Any) -> str:
     return "quantityElement" if entry.lower().endswith("quantity") and isinstance(value, dict) else entry
 
 
-def _typed(name: str, entry: Mapping[str, str], prefixes: Mapping[str, str]) -> _Said:
-    """Order, source or destination, behind its type."""
-    kind = [_Said("type", _TYPES[name].web_uri(_text("type", entry["type"], prefixes)))] if "type" in entry else []
-    return _Said("", "", [*kind, _Said(_TYPED[name], _text(_TYPED[name], entry[_TYPED[name]], prefixes))])
+def _typed(name: str, entry: Mapping[str, str], prefixes: Mapping[str, str]) -> _Field:
+    """Return a business transaction, source or destination, preceded by its type."""
+    kind = [_Field("type", _TYPES[name].web_uri(_text("type", entry["type"], prefixes)))] if "type" in entry else []
+    return _Field("", "", [*kind, _Field(_TYPED[name], _text(_TYPED[name], entry[_TYPED[name]], prefixes))])
 
 
 def _full_name(name: str, prefixes: Mapping[str, str]) -> str:
@@ -174,8 +174,8 @@ def _text(name: str, value: Any, prefixes: Mapping[str, str]) -> str:
 # From names and texts to one line
 
 
-def _in_order(said: Iterable[_Said], order: _Order) -> tuple[str, list[_Said]]:
-    """The fields that have a place, and what is left. Those without anything in them are passed over."""
+def _in_order(said: Iterable[_Field], order: _Order) -> tuple[str, list[_Field]]:
+    """Return the text of the fields that `order` lists, and the remaining fields. Empty fields are left out."""
     found: dict[str, list[str]] = {name: [] for name in order}
     left = []
     for one in said:
@@ -191,8 +191,8 @@ def _in_order(said: Iterable[_Said], order: _Order) -> tuple[str, list[_Said]]:
     return "".join("".join(sorted(texts)) for texts in found.values()), left
 
 
-def _inside(one: _Said, order: _Order) -> tuple[str, Sequence[_Said]]:
-    """As `_in_order`, with a company's own fields behind the others: those whose namespace ends with a slash."""
+def _inside(one: _Field, order: _Order) -> tuple[str, Sequence[_Field]]:
+    """Like `_in_order` for a field's content, with the extensions whose namespace ends in a slash placed last."""
     if not order:
         return "", one.inside
     own = [inner for inner in one.inside if re.match(r"\{.*/\}", inner.name)]
@@ -202,15 +202,15 @@ def _inside(one: _Said, order: _Order) -> tuple[str, Sequence[_Said]]:
     return text + _sorted(own), left
 
 
-def _sorted(said: Sequence[_Said]) -> str:
-    """All of it, by its text; a type stays before what it is the type of."""
+def _sorted(said: Sequence[_Field]) -> str:
+    """Return the text of these fields in sorted order, except that a type stays before the value that it describes."""
     texts = [one.name + (f"={_value(one.text)}" if one.text else "") + _sorted(one.inside) for one in said]
     is_typed = any(one.name in _TYPED.values() for one in said)
     return "".join(texts if is_typed else sorted(texts))
 
 
 def _value(text: str) -> str:
-    """Numbers without zeros that say nothing, and things by their canonical links."""
+    """Return a number without redundant zeros, or an identifier as its canonical link."""
     try:
         number = float(text)
         return str(int(number) if number.is_integer() else number)
@@ -219,7 +219,7 @@ def _value(text: str) -> str:
 
 
 def _time(text: str) -> str:
-    """In UTC, to the millisecond."""
+    """Return a time in UTC, rounded to the millisecond."""
     try:
         moment = datetime.fromisoformat(text).astimezone(UTC)
         moment += timedelta(microseconds=round(moment.microsecond, -3) - moment.microsecond)

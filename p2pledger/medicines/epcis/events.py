@@ -1,7 +1,7 @@
-"""The five kinds of events of GS1's EPCIS 2.0: what happened to which things, when, where and why.
+"""The five event types of GS1's EPCIS 2.0, which say what happened to which objects, when, where and why.
 
-Names are those of the standard. What a company has added stands under `own`, and what a sensor said is kept as it came:
-both come out again unchanged.
+Fields have the standard's names. A company's extension fields are in `own`. They and sensor data are not interpreted,
+and are written out again unchanged.
 """
 
 from collections.abc import Iterable, Mapping
@@ -15,7 +15,7 @@ from p2pledger.medicines.epcis.vocabulary import DISPOSITIONS, ERRORS, PARTIES, 
 _URI = r"[A-Za-z][A-Za-z0-9+.-]*:\S+"
 _TIME = r"[0-9]{4}-[0-9][0-9]-[0-9][0-9]T[0-9][0-9]:[0-9][0-9]:[0-9][0-9](?:\.[0-9]+)?(?:Z|[+-][0-9][0-9]:[0-9][0-9])"
 FORMS: dict[str, str] = {}
-"""What each pattern below asks for, in words."""
+"""For each pattern below, a description for error messages."""
 
 
 def _form(pattern: str, words: str) -> Meta:
@@ -38,22 +38,22 @@ Own: TypeAlias = Mapping[str, Any]
 
 
 class _Element(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True, rename="camel"):
-    """Written without what was not said."""
+    """A part of an event. Absent fields are left out when it is written."""
 
 
 class _Extended(_Element, frozen=True, kw_only=True):
     own: Own = field(name=":", default_factory=dict)
-    """A company's own fields, by prefix and name."""
+    """A company's extension fields, by prefixed name."""
 
 
 class EventPlace(_Extended, frozen=True, kw_only=True):
-    """Where something was read, or is since."""
+    """A read point or business location."""
 
     id: Uri
 
 
 class EventQuantity(_Element, frozen=True, kw_only=True):
-    """Things without serial numbers."""
+    """A quantity of objects without serial numbers."""
 
     epc_class: Uri
     quantity: int | float | None = None
@@ -61,7 +61,7 @@ class EventQuantity(_Element, frozen=True, kw_only=True):
 
 
 class EventPaper(_Element, frozen=True, kw_only=True):
-    """An order, an invoice, a despatch advice."""
+    """A business transaction, such as an order, invoice or despatch advice."""
 
     type: Annotated[str, _word(TRANSACTIONS, "a kind of transaction")] | None = None
     biz_transaction: Uri
@@ -71,28 +71,28 @@ _Party: TypeAlias = Annotated[str, _word(PARTIES, "a kind of party")]
 
 
 class EventSource(_Element, frozen=True, kw_only=True):
-    """From whom things came."""
+    """The party or location that objects came from."""
 
     type: _Party
     source: Uri
 
 
 class EventDestination(_Element, frozen=True, kw_only=True):
-    """To whom they go."""
+    """The party or location that objects are going to."""
 
     type: _Party
     destination: Uri
 
 
 class LastingDisposition(_Element, frozen=True, kw_only=True):
-    """What holds until it is unset."""
+    """Persistent dispositions, which apply until they are unset."""
 
     set: tuple[Disposition, ...] = ()
     unset: tuple[Disposition, ...] = ()
 
 
 class ErrorDeclaration(_Extended, frozen=True, kw_only=True):
-    """The event was a mistake; others tell what is right."""
+    """A declaration that the event was a mistake, perhaps with the IDs of the events that correct it."""
 
     declaration_time: Time
     reason: Annotated[str, _word(ERRORS, "a reason")] | None = None
@@ -104,14 +104,16 @@ class ErrorDeclaration(_Extended, frozen=True, kw_only=True):
 
 class _Event(_Extended, frozen=True, kw_only=True, tag_field="type"):
     context: Mapping[str, Any] = field(name="@context", default_factory=dict)
-    """What the prefixes in it stand for."""
+    """The prefixes and terms that the document defines."""
     event_id: Uri | None = field(name="eventID", default=None)
     event_time: Time
     event_time_zone_offset: Offset
     record_time: Time | None = None
     error_declaration: ErrorDeclaration | None = None
     certification_info: str | tuple[Uri, ...] | None = None
-    """No `Uri` beside a list: with a pattern there msgspec 0.22 breaks memory as the program ends."""
+    """A plain `str` rather than `Uri`, because msgspec 0.22 corrupts memory at exit if a union with a list has a
+    pattern.
+    """
     biz_step: Step | None = None
     disposition: Disposition | None = None
     persistent_disposition: LastingDisposition | None = None
@@ -124,20 +126,20 @@ class _Event(_Extended, frozen=True, kw_only=True, tag_field="type"):
 
 
 class ObjectEvent(_Event, frozen=True, kw_only=True, tag=True):
-    """Something happened to things."""
+    """An event in which objects are created, observed or removed from tracking."""
 
     action: Action
     epc_list: tuple[Uri, ...] = ()
     quantity_list: tuple[EventQuantity, ...] = ()
     ilmd: Own = field(default_factory=dict)
-    """What is true of them for good: lot, date."""
+    """Instance or lot master data, such as the lot number and expiry date."""
 
     def __post_init__(self) -> None:
         _demand(self.epc_list or self.quantity_list or self.sensor_element_list, "epcList or quantityList")
 
 
 class AggregationEvent(_Event, frozen=True, kw_only=True, tag=True):
-    """Things were put into another one, or taken out."""
+    """An event in which objects are packed into a parent, observed in it, or taken out."""
 
     action: Action
     parent_id: Uri | None = field(name="parentID", default=None)
@@ -150,7 +152,7 @@ class AggregationEvent(_Event, frozen=True, kw_only=True, tag=True):
 
 
 class AssociationEvent(_Event, frozen=True, kw_only=True, tag=True):
-    """A device was fixed to something, or taken off."""
+    """An event in which objects, such as sensors, are attached to a parent or detached from it."""
 
     action: Action
     parent_id: Uri = field(name="parentID")
@@ -162,7 +164,7 @@ class AssociationEvent(_Event, frozen=True, kw_only=True, tag=True):
 
 
 class TransactionEvent(_Event, frozen=True, kw_only=True, tag=True):
-    """Things belong to an order, or no longer."""
+    """An event in which objects are linked to a business transaction or unlinked from it."""
 
     action: Action
     parent_id: Uri | None = field(name="parentID", default=None)
@@ -175,7 +177,7 @@ class TransactionEvent(_Event, frozen=True, kw_only=True, tag=True):
 
 
 class TransformationEvent(_Event, frozen=True, kw_only=True, tag=True):
-    """Things were made from others."""
+    """An event in which outputs are made from inputs."""
 
     input_epc_list: tuple[Uri, ...] = field(name="inputEPCList", default=())
     input_quantity_list: tuple[EventQuantity, ...] = ()
@@ -211,12 +213,12 @@ FIELD_NAMES = frozenset(
 
 
 def when(event: Event) -> datetime:
-    """When it happened."""
+    """Return the time of an event."""
     return datetime.fromisoformat(event.event_time)
 
 
 def named_in(event: Event) -> Iterable[str]:
-    """All things with serial numbers of their own in an event."""
+    """Return the identifiers of all individual objects in an event, the parent first."""
     match event:
         case ObjectEvent():
             return event.epc_list

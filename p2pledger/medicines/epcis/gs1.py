@@ -1,6 +1,6 @@
-"""What is printed on a package, as scanners and people type it.
+"""Read the GS1 code on a package, as a scanner or a person types it.
 
-biip knows GS1's application identifiers; this says what is wrong in words for the person at the counter.
+The library biip parses GS1's application identifiers. This module adds error messages for the person at the counter.
 """
 
 import re
@@ -15,43 +15,43 @@ if TYPE_CHECKING:
     from biip.gs1_element_strings import GS1ElementString
 
 TEXT_MAX = 512
-"""A DataMatrix of a medicine has some 50 characters, a Digital Link 100."""
+"""The longest code. A medicine's DataMatrix has about 50 characters, and a Digital Link about 100."""
 SERIAL = re.compile(r"""[!"%-?A-Z_a-z]{1,20}""")
-"""What a serial number (21) can be: GS1's character set 82."""
+"""The form of a serial number (21) or lot (10): up to 20 characters of GS1's character set 82."""
 _SEPARATOR = "\x1d"
 _BRACKETS = re.compile(r"\((\d{2,4})\)")
 _AS_TYPED = str.maketrans({"\u241d": _SEPARATOR, "\x1e": _SEPARATOR, "\xe8": _SEPARATOR})
-"""What scanners and terminals make of the separator between two fields."""
+"""The characters that scanners and terminals send in place of the field separator."""
 
 
 @dataclass(frozen=True, slots=True)
 class Printed:
-    """What a code says; None for what it does not."""
+    """The fields of a code. Those that it does not have are None."""
 
     gtin: str | None = None
     serial: str | None = None
     lot: str | None = None
     expires_ms: int | None = None
-    """The end of that day, or of that month."""
+    """The end of the expiry day, or of the month if the day is 00."""
     sscc: str | None = None
-    """The number of a case or pallet."""
+    """The serial shipping container code of a case or pallet."""
 
 
 def read_code(text: str) -> Printed:
-    """A GS1 DataMatrix or barcode, with or without brackets, or a GS1 Digital Link.
+    """Read a GS1 DataMatrix or barcode, with or without brackets, or a GS1 Digital Link.
 
-    Raises InvalidInput that says what to do.
+    Raises InvalidInput with advice on what to do.
     """
     typed = text.strip().translate(_AS_TYPED)
     if not typed or len(typed) > TEXT_MAX:
-        raise InvalidInput(f"a code has 1 to {TEXT_MAX} characters, this one has {len(typed)}")
+        raise InvalidInput(f"a code has 1 to {TEXT_MAX} characters, but this one has {len(typed)}")
     elements = {element.ai.ai: element for element in _elements(typed)}
     gtin, sscc = elements.get("01"), elements.get("00")
     for one, error in ((gtin, gtin and gtin.gtin_error), (sscc, sscc and sscc.sscc_error)):
         if one is not None and error:
             raise InvalidInput(f"{one.value} has a wrong check digit: scan it again, or type it as it is printed")
     if gtin is None and sscc is None:
-        raise InvalidInput("the code has neither a product's number (01) nor a pack's (00): scan the square code")
+        raise InvalidInput("the code has neither a GTIN (01) nor an SSCC (00): scan the square code")
     values = {number: element.value for number, element in elements.items()}
     return Printed(
         gtin=values.get("01"),
@@ -93,13 +93,13 @@ def _elements(typed: str) -> "list[GS1ElementString]":
     if found is not None and found.gs1_message is not None:
         return list(found.gs1_message.element_strings)
     raise InvalidInput(
-        "this is no GS1 code. If the scanner typed it, check that its keyboard layout is this machine's, that Caps "
-        "Lock is off, and that it sends the separator (ASCII 29); else type the fields with brackets: (01)…(21)…"
+        "this is not a GS1 code. If a scanner typed it, check that it uses this machine's keyboard layout, that Caps "
+        "Lock is off, and that it sends the separator (ASCII 29). Or type the fields with brackets: (01)…(21)…"
     )
 
 
 def _without_brackets(typed: str) -> str:
-    """(01)…(21)… as a scanner would send it. A bracket with digits inside of a serial number needs the scanner."""
+    """Convert (01)…(21)… to what a scanner sends. A serial number that contains digits in brackets must be scanned."""
     parts = _BRACKETS.split(typed)[1:]
     return _SEPARATOR.join(number + value.strip() for number, value in zip(parts[::2], parts[1::2], strict=True))
 
@@ -108,6 +108,6 @@ def _expiry(element: "GS1ElementString | None") -> int | None:
     if element is None:
         return None
     if element.date is None:
-        raise InvalidInput(f"{element.value} is no date (YYMMDD)")
+        raise InvalidInput(f"{element.value} is not a date (YYMMDD)")
     following = datetime(element.date.year, element.date.month, element.date.day, tzinfo=UTC) + timedelta(days=1)
     return int(following.timestamp() * 1000)

@@ -1,8 +1,8 @@
-"""What events call things and places: EPC URNs and GS1 Digital Links, which say the same in two ways.
+"""Convert between the two ways in which events identify objects and places: EPC URNs and GS1 Digital Links.
 
     urn:epc:id:sgtin:0614141.107346.2017    https://shop.example/01/10614141073464/21/2017?17=261231
 
-are both https://id.gs1.org/01/10614141073464/21/2017, the *canonical link*.
+Both have the *canonical link* https://id.gs1.org/01/10614141073464/21/2017.
 """
 
 import re
@@ -20,14 +20,16 @@ _ESCAPED = str.maketrans({one: f"%{ord(one):02X}" for one in "!()*+,:"})
 
 
 class _Scheme(NamedTuple):
-    """How a URN becomes a link: an application identifier, the number's digits, and what a serial stands behind."""
+    """How a URN becomes a link: the application identifier, the length of the number, and the text before
+    the serial.
+    """
 
     key: str
     digits: int
-    """Without the check digit."""
+    """The number of digits without the check digit."""
     serial: str = ""
     is_first_moved: bool = False
-    """The reference's first digit stands before the company's prefix."""
+    """Whether the first digit of the reference goes before the company prefix."""
 
 
 _NUMBERS: Mapping[str, _Scheme] = {
@@ -46,7 +48,7 @@ _NUMBERS: Mapping[str, _Scheme] = {
     "gsrnp": _Scheme("8017", 17),
 }
 _NAMES = {"giai": "8004", "ginc": "401"}
-"""What a company names as it likes."""
+"""The schemes whose references are free text without a check digit."""
 
 _URN = re.compile(r"urn:epc:(?:id|class|idpat):([a-z]+):([0-9]{6,12})\.(\S*)")
 _LINK = re.compile(r"https?://[^/?#]+(/[^?#]*)(?:[?#].*)?", re.DOTALL)
@@ -76,12 +78,12 @@ _KEYS = {
     "8018": r"\d{18}",
 }
 _FINEST = {"01": ("21", "235", "10"), "8006": ("21", "10"), "414": ("254",), "8010": ("8011",)}
-"""What may stand behind a key; the first that is there tells most, and the others are left out."""
+"""The qualifiers that may follow a key, the most specific first. A canonical link keeps only the first one present."""
 
 
 @lru_cache(131_072)
 def canonical(uri: str) -> str:
-    """The canonical link of what has a GS1 key; anything else as it is."""
+    """Return the canonical link of an identifier that has a GS1 key, and any other text unchanged."""
     if found := _URN.fullmatch(uri):
         is_pattern = uri.startswith("urn:epc:idpat:") and uri.endswith(".*")
         path = _path_of_urn(found[1], found[2], found[3].removesuffix("*") if is_pattern else found[3])
@@ -94,7 +96,7 @@ def canonical(uri: str) -> str:
 
 @lru_cache(32_768)
 def thing(uri: str) -> Printed:
-    """Product, serial and lot, or a pack's number; raises InvalidInput for anything else, or a wrong check digit."""
+    """Return the GTIN with its serial or lot, or the SSCC, of an identifier. Raises InvalidInput for anything else."""
     link = canonical(uri)
     plain = _PLAIN_SGTIN.fullmatch(link)
     if plain and check_digit(plain[1][:-1]) == plain[1][-1]:
@@ -123,7 +125,7 @@ def printed_in(uri: str) -> Printed:
 
 
 def place(uri: str) -> str:
-    """The GLN of a place or party, or what it is called else. Raises InvalidInput for a wrong check digit."""
+    """Return the GLN of a place or party, or else its URI. Raises InvalidInput for a wrong check digit."""
     found = re.fullmatch(rf"{CANONICAL}/41[47]/(\d{{13}})(?:/.*)?", canonical(uri))
     if found is None:
         return uri
@@ -134,7 +136,7 @@ def place(uri: str) -> str:
 
 
 def check_digit(digits: str) -> str:
-    """The last digit of GTIN, GLN, SSCC and their like: weights of 3 and 1, from the right."""
+    """Return the check digit of a GTIN, GLN or SSCC, using weights of 3 and 1 from the right."""
     total = sum(int(digit) * (1 if place % 2 else 3) for place, digit in enumerate(reversed(digits)))
     return str(-total % 10)
 

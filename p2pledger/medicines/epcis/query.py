@@ -1,7 +1,7 @@
-"""The SimpleEventQuery of EPCIS 2.0: which events its parameters choose, and in which order.
+"""The SimpleEventQuery of EPCIS 2.0: which events its parameters select, and in what order.
 
-An event must meet all parameters, and one of the values of each. Identifiers and words match in any spelling. A
-parameter that is not known here (sensor data, master data, a company's own fields) is refused, never ignored.
+An event must match every parameter, and for each parameter one of its values. Identifiers and CBV terms match in any
+spelling. An unsupported parameter (for sensor data, master data or extension fields) is refused, never ignored.
 """
 
 import operator
@@ -18,7 +18,7 @@ from p2pledger.medicines.epcis.vocabulary import DISPOSITIONS, ERRORS, PARTIES, 
 from p2pledger.primitives.errors import InvalidInput
 
 Fields: TypeAlias = Mapping[str, Any]
-"""Of an event, as in JSON."""
+"""The JSON fields of an event."""
 QueryParameters: TypeAlias = Mapping[str, Sequence[str]]
 _Test: TypeAlias = Callable[[Fields], bool]
 
@@ -48,7 +48,7 @@ _PLACES: Mapping[str, tuple[str, ...]] = {
     "MATCH_outputEPCClass": ("outputQuantityList.epcClass",),
     "MATCH_anyEPCClass": (*_CLASSES, "inputQuantityList.epcClass", "outputQuantityList.epcClass"),
 }
-"""Where in an event each parameter looks."""
+"""The fields of an event that each parameter is compared with."""
 _WORDS = {
     "EQ_bizStep": STEPS,
     "EQ_disposition": DISPOSITIONS,
@@ -72,34 +72,35 @@ _COMPANY = re.compile(r"urn:epc:idpat:(sgtin|sscc):(?:([0-9]{6,12})|\*)(?:\.\*)+
 
 @dataclass(frozen=True, slots=True)
 class EventQuery:
-    """A query whose parameters are all understood."""
+    """A validated query."""
 
     tests: tuple[_Test, ...]
     order_by: str
     is_descending: bool
     first: int | None
-    """Only so many are wanted."""
+    """The eventCountLimit: only this many events are returned."""
     count_max: int | None
-    """More are an error."""
+    """The maxEventCount: it is an error if more events match."""
 
     mentioning: frozenset[str] | None = None
     """If set, a matching event mentions one of these SSCCs or "GTIN serial" names, so others need not be parsed."""
 
     def matches(self, event: Fields) -> bool:
+        """Return whether an event matches all parameters."""
         return all(test(event) for test in self.tests)
 
     def rank(self, event: Fields) -> int:
-        """Lower ones come first."""
+        """Return an event's sort key. Lower values come first."""
         time_us = round(1e6 * datetime.fromisoformat(event.get(self.order_by, event["eventTime"])).timestamp())
         return -time_us if self.is_descending else time_us
 
 
 def read_query(parameters: QueryParameters) -> EventQuery:
-    """Without `orderBy`, events come as they were recorded. Raises InvalidInput naming the parameter."""
+    """Validate a query. Without `orderBy`, events come in recording order. Raises InvalidInput naming the parameter."""
     given = {name: values for name, values in parameters.items() if any(values)}  # an empty one counts as absent
     first, count_max = count_in(given, "eventCountLimit"), count_in(given, "maxEventCount")
     if first is not None and ("orderBy" not in given or count_max is not None):
-        raise InvalidInput("eventCountLimit needs orderBy, and excludes maxEventCount")
+        raise InvalidInput("eventCountLimit needs orderBy, and cannot be combined with maxEventCount")
     order_by = _choice("orderBy", given.get("orderBy", ["recordTime"]), ("eventTime", "recordTime"))
     direction = _choice("orderDirection", given.get("orderDirection", ["DESC"]), ("ASC", "DESC"))
     tests = tuple(_test(name, values) for name, values in given.items() if name not in _SHAPING)
@@ -115,16 +116,16 @@ def _mentioning(parameters: QueryParameters) -> frozenset[str] | None:
 
 
 def count_in(parameters: QueryParameters, name: str) -> int | None:
-    """None where it is not given; raises InvalidInput."""
+    """Return the value of a parameter that is a count, or None if it is absent. Raises InvalidInput."""
     if name not in parameters:
         return None
     if not re.fullmatch("[1-9][0-9]{0,8}", "|".join(parameters[name])):
-        raise InvalidInput(f"{name} is one number, from 1")
+        raise InvalidInput(f"{name} must be a single number of at least 1")
     return int(parameters[name][0])
 
 
 def values_of(parameter: str, event: Fields) -> Iterable[str]:
-    """What an event has where this parameter looks, in one spelling."""
+    """Return the values of an event that a parameter is compared with, in canonical form."""
     return (canonical(str(value)) for place in _PLACES[parameter] for value in _at(event, place))
 
 
@@ -153,12 +154,12 @@ def _has_typed(field: str, kind: str, wanted: frozenset[str], event: Fields) -> 
 
 
 def _pattern(value: str) -> str:
-    """An expression for canonical links: one thing, or all of a product or company."""
+    """Return a regular expression for the canonical links of one object, or of all objects of a product or company."""
     if found := _COMPANY.fullmatch(value):
         return f"{re.escape(CANONICAL)}/{'01' if found[1] == 'sgtin' else '00'}/[0-9]{found[2] or ''}.*"
     link = canonical(value)
     if value.startswith("urn:epc:idpat:") and not link.startswith(f"{CANONICAL}/01/"):
-        raise InvalidInput(f"{value[:100]!r} is no pattern of sgtin or sscc")
+        raise InvalidInput(f"{value[:100]!r} is not an SGTIN or SSCC pattern")
     return re.escape(link) + ("(?:/.*)?" if link.startswith(CANONICAL) else "")
 
 
@@ -172,7 +173,7 @@ def _at(event: Fields, place: str) -> list[Any]:
 
 def _choice(name: str, values: Sequence[str], choices: tuple[str, ...]) -> str:
     if len(values) != 1 or values[0] not in choices:
-        raise InvalidInput(f"{name} is one of {', '.join(choices)}")
+        raise InvalidInput(f"{name} must be one of {', '.join(choices)}")
     return values[0]
 
 
@@ -180,4 +181,4 @@ def _time(name: str, text: str) -> datetime:
     with suppress(ValueError):
         if (time := datetime.fromisoformat(text)).tzinfo is not None:
             return time
-    raise InvalidInput(f"{name} is one time with its zone, like 2026-01-31T08:00:00Z; in a URL, + is %2B")
+    raise InvalidInput(f"{name} must be one time with a zone, like 2026-01-31T08:00:00Z; in a URL, write + as %2B")

@@ -1,8 +1,8 @@
-"""The words of GS1's Core Business Vocabulary 2.0, each in four spellings.
+"""The terms of GS1's Core Business Vocabulary (CBV) 2.0. Each has four spellings:
 
     shipping    cbv:BizStep-shipping    https://ref.gs1.org/cbv/BizStep-shipping    urn:epcglobal:cbv:bizstep:shipping
 
-Events have the first; the last is that of EPCIS 1.2.
+Our events use the first, the short form. The last is the spelling of EPCIS 1.2.
 """
 
 from dataclasses import dataclass
@@ -17,27 +17,27 @@ def _words(text: str) -> frozenset[str]:
 
 @dataclass(frozen=True, slots=True)
 class Vocabulary:
-    """The standard's words for one kind of thing."""
+    """The standard's terms for one kind of value, such as business steps."""
 
     code: str
-    """In URIs, before the word."""
+    """The vocabulary's name in web URIs."""
     urn: str
-    """In those of EPCIS 1.2."""
+    """The vocabulary's name in the URNs of EPCIS 1.2."""
     all: frozenset[str]
 
     def bare(self, text: str) -> str:
-        """A word of the standard by itself, however it is spelled; anything else as it is."""
+        """Return the short form of a term in any spelling, and any other text unchanged."""
         for start in (f"cbv:{self.code}-", f"{CBV}{self.code}-", f"urn:epcglobal:cbv:{self.urn}:"):
             if text.startswith(start) and text[len(start) :] in self.all:
                 return text[len(start) :]
         return text
 
     def web_uri(self, text: str) -> str:
-        """A word in full; anything else as it is."""
+        """Return the web URI of a term, and any other text unchanged."""
         return f"{CBV}{self.code}-{text}" if text in self.all else text
 
     def old_uri(self, text: str) -> str:
-        """As EPCIS 1.2 has it; anything else as it is."""
+        """Return the EPCIS 1.2 URN of a term, and any other text unchanged."""
         return f"urn:epcglobal:cbv:{self.urn}:{text}" if text in self.all else text
 
 
@@ -91,5 +91,5 @@ MEASURED = _words(
     "SurfaceDensity SurfaceTension Temperature Time Torque Voltage Volume VolumeFlowRate VolumeFraction VolumetricFlux "
     "Wavenumber"
 )
-"""What sensors report, in GS1's Web Vocabulary."""
+"""The measurement types of sensor reports, from GS1's Web Vocabulary."""
 ALARMS = frozenset({"ALARM_CONDITION", "ERROR_CONDITION"})

@@ -1,9 +1,7 @@
-"""EPCIS 1.2 as XML, which many partners still send: read into the same events, and written from them.
+"""Read EPCIS 1.2 and 2.0 in XML into the same events as JSON-LD, and write EPCIS 1.2, which many partners still use.
 
-    <ObjectEvent> … <extension> <quantityList> …
-
-Each version has put its fields into an `extension` of the one before; for events that makes no difference. Nothing is
-fetched, and a document that declares entities or its own grammar is refused.
+Versions 1.1 and 1.2 put their new fields inside `extension` elements; the reader looks through those. Nothing is
+fetched, and a document with a DOCTYPE is refused.
 """
 
 import re
@@ -40,13 +38,13 @@ _STANDARD = {
     "rdfs": "http://www.w3.org/2000/01/rdf-schema#",
     "xml": "http://www.w3.org/XML/1998/namespace",
 }
-"""Prefixes that JSON documents need not declare."""
+"""The prefixes that JSON documents need not declare."""
 _TEXTS = {"epcList", "childEPCs", "inputEPCList", "outputEPCList", "correctiveEventIDs"}
 _QUANTITIES = {"quantityList", "childQuantityList", "inputQuantityList", "outputQuantityList"}
 _TYPED = {"bizTransactionList": TRANSACTIONS, "sourceList": PARTIES, "destinationList": PARTIES}
 _WITH_FIELDS = {"readPoint", "bizLocation", "errorDeclaration", "ilmd"}
 
-# Fields as EPCIS 1.2 orders them, from the first version on: `|` begins what stands in an extension.
+# The order of the fields in EPCIS 1.2. Those after `|` go inside an `extension` element.
 _FIRST = "eventTime recordTime eventTimeZoneOffset"
 _WHERE = "bizStep disposition readPoint bizLocation"
 _ORDERS = {
@@ -59,7 +57,7 @@ _ORDERS = {
     f"{_WHERE} bizTransactionList sourceList destinationList ilmd |",
 }
 _EMPTY = {"ObjectEvent": "epcList", "AggregationEvent": "childEPCs", "TransactionEvent": "epcList"}
-"""They must be there, if without anything in them."""
+"""The list that the schema requires in each event type, even when it is empty."""
 
 
 @dataclass(slots=True)
@@ -167,7 +165,7 @@ class _Reader:
 
 
 class _Prefixes:
-    """One prefix for each namespace, as JSON has it."""
+    """The mapping from namespaces to unique prefixes, as JSON-LD needs it."""
 
     def __init__(self, declared: Mapping[str, str]) -> None:
         self._declared = declared
@@ -313,7 +311,7 @@ def _number(text: str) -> str | float:
 
 
 def _own(node: _Node, names: _Prefixes) -> Any:
-    """A company's own field: text, or others inside."""
+    """Return the JSON value of an extension field: its text, or an object with its attributes and children."""
     if not node.inside and not node.attributes:
         return node.text
     said = {f"@{names.json_name(name)}": value for name, value in node.attributes.items()}
@@ -324,18 +322,18 @@ def _own(node: _Node, names: _Prefixes) -> Any:
 
 
 def write_xml(events: Iterable[Event], created: str) -> bytes:
-    """A document of EPCIS 1.2; raises InvalidInput where an event says what that version cannot."""
+    """Return an EPCIS 1.2 document. Raises InvalidInput if an event has something that version cannot express."""
     listed, prefixes = [], dict(_STANDARD)
     for number, event in enumerate(events, start=1):
         for prefix, namespace in prefixes_of(event.context).items():
             if prefixes.setdefault(prefix, namespace) != namespace:
-                raise InvalidInput(f"event {number}: {prefix} stands for something else in another one: send JSON")
+                raise InvalidInput(f"event {number}: {prefix} stands for something else in another event; use JSON")
         listed.append(_event(event, number))
     declared = {f"xmlns:{prefix}": namespace for prefix, namespace in prefixes.items()}
     head = {"xmlns:epcis": EPCIS, **declared, "schemaVersion": "1.2", "creationDate": created}
     body = _element("EPCISBody", _element("EventList", "".join(listed)))
     document = '<?xml version="1.0" encoding="UTF-8"?>\n' + _element("epcis:EPCISDocument", body, head) + "\n"
-    _Reader().read(document.encode())  # finds a prefix that no event has declared
+    _Reader().read(document.encode())  # This refuses a prefix that no event has declared.
     return document.encode()
 
 
@@ -343,7 +341,7 @@ def _event(event: Event, number: int) -> str:
     fields = fields_of(event)
     kind = fields.pop("type")
     if kind not in _ORDERS:
-        raise InvalidInput(f"event {number}: EPCIS 1.2 has no {kind}: send JSON")
+        raise InvalidInput(f"event {number}: EPCIS 1.2 has no {kind}; use JSON")
     empty: dict[str, Any] = {_EMPTY[kind]: []} if kind in _EMPTY else {}
     written = {name: _written(name, value) for name, value in (empty | fields).items()}
     first, later = _ORDERS[kind].split("|")
@@ -352,7 +350,7 @@ def _event(event: Event, number: int) -> str:
     more = _taken(written, later)
     text += _element("extension", more) if more else ""
     if left := [name for name in written if ":" not in name]:
-        raise InvalidInput(f"event {number}: EPCIS 1.2 has no {left[0]}: send JSON")
+        raise InvalidInput(f"event {number}: EPCIS 1.2 has no {left[0]}; use JSON")
     whole = _element(kind, text + "".join(written.values()))
     return _element("extension", whole) if kind == "TransformationEvent" else whole
 
@@ -390,14 +388,14 @@ def _typed(name: str, entry: Mapping[str, str]) -> str:
 
 def _element(name: str, inside: str, attributes: Mapping[str, str] | None = None) -> str:
     if not re.fullmatch(r"[A-Za-z_][\w.-]*(:[A-Za-z_][\w.-]*)?", name):
-        raise InvalidInput(f"{name[:60]!r} is no name in XML: send JSON")
+        raise InvalidInput(f"{name[:60]!r} is not a valid name in XML; use JSON")
     said = "".join(f' {called}="{_escaped(value)}"' for called, value in (attributes or {}).items())
     return f"<{name}{said}>{inside}</{name}>" if inside else f"<{name}{said}/>"
 
 
 def _escaped(text: str) -> str:
     if re.search(r"[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]", text):
-        raise InvalidInput("an event has a character that XML cannot say: send JSON")
+        raise InvalidInput("an event has a character that XML does not allow; use JSON")
     for plain, escape in (("&", "&amp;"), ("<", "&lt;"), (">", "&gt;"), ('"', "&quot;"), ("\r", "&#13;")):
         text = text.replace(plain, escape)
     return text

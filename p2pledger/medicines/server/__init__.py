@@ -1,1 +1,1 @@
-"""The capture and query interfaces of EPCIS 2.0 over HTTP, for the systems of one house."""
+"""The EPCIS 2.0 capture and query interfaces over HTTP, for an organisation's own systems."""

@@ -1,4 +1,7 @@
-"""The standard's paths, behind one bearer token: whoever has it acts for the house and reads all of its events."""
+"""The routes of the EPCIS REST binding, behind one bearer token.
+
+Whoever has the token acts for the organisation and can read all of its events.
+"""
 
 import secrets
 from collections.abc import Callable
@@ -24,7 +27,7 @@ VERSIONS = {"GS1-EPCIS-Version": "2.0.0", "GS1-CBV-Version": "2.0.0"}
 
 
 def epcis_app(capture: CaptureDesk, query: QueryDesk, token: bytes) -> ASGIApp:
-    """Jobs wait until somebody runs `capture`."""
+    """Return the ASGI application. Capture jobs wait until the caller runs `capture.run`."""
     routes = [
         Route("/", lambda _: collection(["capture", "events", "queries", *RESOURCES])),
         Route("/capture", capture.post_document, methods=["POST"]),
@@ -58,7 +61,7 @@ def epcis_app(capture: CaptureDesk, query: QueryDesk, token: bytes) -> ASGIApp:
 
 
 def _admitted(scope: Scope, token: bytes, inner: ASGIApp) -> ASGIApp:
-    """Who answers a request."""
+    """Check the token, and return the application that should answer the request."""
     scheme, _, shown = Headers(scope=scope).get("authorization", "").partition(" ")
     if scheme.lower() != "bearer" or not secrets.compare_digest(shown.encode(), token):  # T116
         return EpcisProblem(401, "SecurityException", "send the token: Authorization: Bearer …").response()
@@ -68,11 +71,14 @@ def _admitted(scope: Scope, token: bytes, inner: ASGIApp) -> ASGIApp:
 
 
 async def _no_subscriptions(request: Request) -> Response:
-    raise EpcisProblem(501, "ImplementationException", "there are no subscriptions: ask with GE_recordTime")
+    raise EpcisProblem(501, "ImplementationException", "subscriptions are not supported; poll with GE_recordTime")
 
 
 async def serve_epcis(app: ASGIApp, listen: str, certificate: Path | None, started: Callable[[str], None]) -> None:
-    """Until cancelled; raises ConfigError. No access log: it would have serial numbers and partners."""
+    """Serve until cancelled. Raises ConfigError.
+
+    There is no access log, because it would contain serial numbers and trading partners.
+    """
     config = ServerConfig()
     config.bind, config.accesslog, config.errorlog, config.include_server_header = [listen], None, None, False
     if certificate is not None:

@@ -1,7 +1,7 @@
-"""The capture interface: a document is checked as a whole, then becomes a job.
+"""The EPCIS capture interface, which validates a whole document and then captures it in a background job.
 
-The chain takes nothing back, so jobs `proceed` after an error and cannot `rollback`. They live in memory: a client
-whose job is gone after a restart sends the document again, and each event still counts once.
+The ledger cannot roll back, so jobs only support the error behaviour `proceed`. Jobs are kept in memory. If a restart
+loses one, the client sends the document again, and each event is still carried out only once.
 """
 
 import secrets
@@ -22,9 +22,9 @@ from p2pledger.medicines.server.problems import EpcisProblem, body_of, not_found
 from p2pledger.primitives.errors import InvalidInput, Refused, Unavailable
 
 Steps: TypeAlias = Iterator[CaptureOutcome]
-"""Each step captures one event, and blocks."""
+"""A blocking iterator that captures one event for each item."""
 Planner: TypeAlias = Callable[[Sequence[Event], Mapping[str, str]], Steps]
-"""From events and the parameters of their request; raises InvalidInput before anything is done."""
+"""A function from events and request parameters to steps. It raises InvalidInput before anything is done."""
 
 WAITING_MAX, JOBS_MAX, ERRORS_MAX = 8, 1_000, 100
 BEHAVIOUR = "GS1-Capture-Error-Behaviour"
@@ -37,7 +37,7 @@ _TYPES = ("application/json", "application/ld+json", "application/xml", "text/xm
 
 
 class CaptureDesk:
-    """Jobs run one at a time, in the order in which they were accepted."""
+    """The handler of capture requests. Jobs run one at a time, in the order in which they were accepted."""
 
     def __init__(self, plan: Planner, now: Callable[[], str]) -> None:
         self._plan, self._now = plan, now
@@ -46,7 +46,7 @@ class CaptureDesk:
         self._accept, self._waiting = trio.open_memory_channel[tuple[dict[str, Any], Steps, trio.Event]](WAITING_MAX)
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Run the accepted jobs until cancelled."""
         async for job, steps, done in self._waiting:
             try:
                 while step := await trio.to_thread.run_sync(next, steps, None):
@@ -54,19 +54,22 @@ class CaptureDesk:
                         _fail(job, problem_of(step.result).body | {"instance": event_id(step.event)})
                     elif step.note and (warning := f"{step.event.biz_step}: {step.note}") not in job["warnings"]:
                         job["warnings"][ERRORS_MAX - 1 :] = [warning]
-            except Exception as error:  # the job tells it; one document must not end the others' jobs
-                _fail(job, problem_of(error).body | {"title": "The job broke off: send the document again"})
+            except Exception as error:  # Report it in the job, so that one document cannot stop the other jobs.
+                _fail(job, problem_of(error).body | {"title": "The job was interrupted: send the document again"})
             job |= {"running": False, "finishedAt": self._now()}
             done.set()
 
     async def post_document(self, request: Request) -> Response:
+        """Accept a document, and reply with the location of its job."""
         if request.headers.get(BEHAVIOUR, "proceed") != "proceed":
-            raise EpcisProblem(501, "ImplementationException", f"the chain takes nothing back: {BEHAVIOUR} is proceed")
+            raise EpcisProblem(
+                501, "ImplementationException", f"the ledger cannot roll back, so {BEHAVIOUR} must be proceed"
+            )
         job, _ = self._begin(*await self._read(request))
         return Response(status_code=202, headers={"Location": f"/capture/{job['captureID']}", BEHAVIOUR: "proceed"})
 
     async def post_event(self, request: Request) -> Response:
-        """Answers when the chain has decided."""
+        """Capture a single event, and reply once the ledger has decided."""
         document, steps = await self._read(request)
         events = document.events
         if len(events) != 1:
@@ -80,16 +83,18 @@ class CaptureDesk:
         return JSONResponse(fields, 201, {"Location": f"/events/{quote(name, safe='')}"})
 
     async def jobs(self, request: Request) -> Response:
+        """List the recent jobs."""
         return JSONResponse(list(self._jobs.values()))
 
     async def job(self, request: Request) -> Response:
+        """Reply with the status of one job."""
         if request.path_params["name"] not in self._jobs:
             raise not_found("job: send the document again")
         return JSONResponse(self._jobs[request.path_params["name"]], headers={BEHAVIOUR: "proceed"})
 
     async def _read(self, request: Request) -> tuple[EpcisDocument, Steps]:
         if request.headers.get("content-type", "").partition(";")[0].strip().lower() not in _TYPES:
-            raise EpcisProblem(415, "UnsupportedMediaTypeException", f"Content-Type is one of {', '.join(_TYPES)}")
+            raise EpcisProblem(415, "UnsupportedMediaTypeException", f"Content-Type must be one of {', '.join(_TYPES)}")
         async with self._reading:
             data = await body_of(request, BYTES_MAX, "CaptureLimitExceededException")
             document = await trio.to_thread.run_sync(parse_json_or_xml, data)
@@ -109,7 +114,7 @@ class CaptureDesk:
         try:
             self._accept.send_nowait((job, steps, done))
         except trio.WouldBlock as error:
-            raise Unavailable(f"{WAITING_MAX} documents are waiting: send it again later") from error
+            raise Unavailable(f"{WAITING_MAX} documents are already waiting; send this one again later") from error
         self._jobs[name] = job
         if len(self._jobs) > JOBS_MAX:
             del self._jobs[next(iter(self._jobs))]
@@ -117,6 +122,6 @@ class CaptureDesk:
 
 
 def _fail(job: dict[str, Any], problem: Mapping[str, Any]) -> None:
-    """The job keeps its first errors, and its last."""
+    """Mark a job as failed. It keeps its first errors and its last one."""
     job["success"] = False
     job["errors"][ERRORS_MAX - 1 :] = [problem]

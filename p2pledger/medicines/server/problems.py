@@ -1,4 +1,4 @@
-"""What goes wrong, as the standard's exceptions in the form of RFC 7807."""
+"""Report errors as the EPCIS standard's exceptions, in the format of RFC 7807."""
 
 from typing import Any
 
@@ -12,7 +12,7 @@ BODY_S_MAX = 120
 
 
 class EpcisProblem(P2PLedgerError):
-    """An answer other than the one that was asked for."""
+    """An error that is sent to the client as a problem response."""
 
     def __init__(self, status: int, kind: str, detail: str) -> None:
         super().__init__(detail)
@@ -25,12 +25,13 @@ class EpcisProblem(P2PLedgerError):
         }
 
     def response(self) -> Response:
+        """Return the HTTP response."""
         headers = {"WWW-Authenticate": "Bearer"} if self.status == 401 else None
         return JSONResponse(self.body, self.status, headers, "application/problem+json")
 
 
 def problem_of(error: Exception) -> EpcisProblem:
-    """By who is to blame."""
+    """Convert an error to a problem whose status says who is at fault."""
     match error:
         case EpcisProblem():
             return error
@@ -43,11 +44,12 @@ def problem_of(error: Exception) -> EpcisProblem:
 
 
 def not_found(what: str) -> EpcisProblem:
+    """Return the problem for a resource that does not exist."""
     return EpcisProblem(404, "NoSuchNameException", f"there is no such {what}")
 
 
 async def body_of(request: Request, bytes_max: int, kind: str) -> bytes:
-    """Raises an EpcisProblem of this kind before it has read much more than allowed."""
+    """Read a request's body. Raises an EpcisProblem of this kind as soon as it is too large or too slow."""
     data = bytearray()
     with trio.move_on_after(BODY_S_MAX):
         async for piece in request.stream():

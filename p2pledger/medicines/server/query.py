@@ -1,7 +1,7 @@
-"""The query interface: events by parameters, by the standard's top-level resources, and by named queries.
+"""The EPCIS query interface: events by query parameters, by top-level resource, and by named query.
 
-Events are encrypted on disk and have no index: each page reads all of them. A page names where the next one begins, so
-that no event comes twice or is passed over because others were captured meanwhile.
+Events are encrypted on disk and have no index, so each page reads all of them. A page's link names the event after
+which the next page starts, so events that are captured meanwhile do not cause others to be repeated or skipped.
 """
 
 import re
@@ -34,7 +34,7 @@ RESOURCES = {
 }
 PAGE, PAGE_MAX, QUERY_BYTES_MAX = 30, 1_000, 64 * 1024
 NAMED = "medicine queries"
-"""The table of named queries; a deleted one is empty."""
+"""The table of named queries. A deleted query has an empty value."""
 _TOKEN = "nextPageToken"  # noqa: S105 (the name of a parameter)
 _Place = tuple[int, str]
 
@@ -49,17 +49,18 @@ class _NamedQuery(msgspec.Struct):
 
 
 class QueryDesk:
-    """Its plain methods block; Starlette calls them in threads."""
+    """The handler of query requests. Its synchronous methods block, and Starlette calls them in threads."""
 
     def __init__(self, tables: Tables, now: Callable[[], str]) -> None:
         self._tables, self._captured, self._now = tables, CapturedEvents(tables), now
         self._naming = trio.Lock()
 
     def events(self, request: Request) -> Response:
+        """Reply with a page of the events that match the request's parameters."""
         return self._answer(request, {})
 
     def event(self, request: Request) -> Response:
-        """By its hash, or by the id that its document gave it; with what declares it an error."""
+        """Reply with an event and its error declarations, found by hash ID or by the eventID in its document."""
         found = [
             event for _, event in self._matching(read_query({"EQ_eventID": [request.path_params["value"] or "-"]}))
         ]
@@ -68,12 +69,13 @@ class QueryDesk:
         return Response(write_answer(found, self._now()), media_type="application/ld+json")
 
     def events_of(self, resource: str, request: Request) -> Response:
+        """Reply with a page of the events for one business step, location, object or the like."""
         if not request.path_params["value"]:
             raise not_found("resource")
         return self._answer(request, {RESOURCES[resource]: [request.path_params["value"]]})
 
     def members(self, resource: str, request: Request) -> Response:
-        """All business steps, places or things that events name."""
+        """Reply with a page of the business steps, locations, objects or the like that occur in events."""
         after, size = request.query_params.get(_TOKEN, ""), _page_size(request)
         page: list[str] = []
         for _, _, event in self._captured.all():
@@ -84,6 +86,7 @@ class QueryDesk:
     # Named queries
 
     async def define(self, request: Request) -> Response:
+        """Store a named query."""
         data = await body_of(request, QUERY_BYTES_MAX, "QueryTooComplexException")
         try:
             named = msgspec.json.decode(data, type=prepared(_NamedQuery))
@@ -93,21 +96,25 @@ class QueryDesk:
         name, data = named.name.encode(), msgspec.json.encode(named)
         async with self._naming:
             if await trio.to_thread.run_sync(self._tables.get, NAMED, name):
-                raise EpcisProblem(409, "ResourceAlreadyExistsException", "a query has this name")
+                raise EpcisProblem(409, "ResourceAlreadyExistsException", "a query with this name already exists")
             await trio.to_thread.run_sync(self._tables.put, NAMED, {name: data})
         return Response(data, 201, {"Location": f"/queries/{named.name}"}, "application/json")
 
     def definitions(self, request: Request) -> Response:
+        """List the named queries."""
         return JSONResponse([msgspec.json.decode(data) for _, data in sorted(self._tables.all(NAMED)) if data])
 
     def definition(self, request: Request) -> Response:
+        """Reply with one named query."""
         return JSONResponse(msgspec.to_builtins(self._named(request)))
 
     def delete(self, request: Request) -> Response:
+        """Delete a named query."""
         self._tables.put(NAMED, {self._named(request).name.encode(): b""})
         return Response(status_code=204)
 
     def named_events(self, request: Request) -> Response:
+        """Reply with a page of the events that match a named query."""
         named = self._named(request)
         return self._answer(request, named.parameters, named.name)
 
@@ -146,6 +153,7 @@ class QueryDesk:
 
 
 def collection(members: Sequence[str], headers: dict[str, str] | None = None) -> Response:
+    """Return a response that lists these members."""
     return JSONResponse({"@context": CONTEXT, "type": "Collection", "member": members}, headers=headers)
 
 
@@ -163,7 +171,7 @@ def _parameters(request: Request) -> QueryParameters:
 def _query(request: Request, fixed: QueryParameters) -> EventQuery:
     given = {name: values for name, values in _parameters(request).items() if name not in ("perPage", _TOKEN)}
     if twice := given.keys() & fixed.keys():
-        raise _bad_parameter(f"{min(twice)} is given by the path already")
+        raise _bad_parameter(f"{min(twice)} is already set by the path")
     try:
         return read_query({**given, **fixed})
     except InvalidInput as error:
@@ -182,12 +190,14 @@ def _after(request: Request) -> _Place | None:
         return None
     found = re.fullmatch(r"(-?[0-9]{1,20})\.([0-9a-f]+)", request.query_params[_TOKEN])
     if found is None:
-        raise _bad_parameter(f"{_TOKEN} comes from the Link of the page before")
+        raise _bad_parameter(f"{_TOKEN} must come from the previous page's Link header")
     return int(found[1]), found[2]
 
 
 def _link(request: Request, token: str) -> dict[str, str]:
-    """With the path as it was sent: identifiers in it have slashes and question marks."""
+    """Return the header for the next page. It uses the raw path, because identifiers contain slashes and question
+    marks.
+    """
     kept = [(name, value) for name, value in request.query_params.multi_items() if name != _TOKEN]
     path = request.scope["raw_path"].decode("latin-1").lstrip("/")
     return {"Link": f'<{request.base_url}{path}?{urlencode([*kept, (_TOKEN, token)])}>; rel="next"'}

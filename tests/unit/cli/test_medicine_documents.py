@@ -253,7 +253,7 @@ def test_the_counter_tells_copies_apart(houses: dict[str, House]) -> None:
     maker, corner, dispense = houses["Maker"], houses["Corner"], inspect.unwrap(medicine.dispense.callback)
     maker.captures(document(MADE, PACKED, SENT), to=CORNER.public)
     corner.captures(document(TAKEN))
-    with pytest.raises(InvalidInput, match="one serial number"):
+    with pytest.raises(InvalidInput, match="the same serial number"):
         dispense(corner, (FIRST, FIRST))
     with pytest.raises(Refused, match="E_UNKNOWN_UNIT"):
         dispense(corner, (SECOND, f"{FIRST}(17)351231"))

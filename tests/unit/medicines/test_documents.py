@@ -68,7 +68,7 @@ def test_one_prefix_may_stand_for_two_things() -> None:
         ({"epcList": ["S-1"]}, "event 2, epcList 1 is 'S-1', and must be a URI"),
         ({"quantityList": [{"epcClass": "urn:a:b", "quantity": "ten"}]}, "quantityList 1, quantity must be a number, "),
         ({"quantityList": [{"epcClass": "urn:a:b", "weight": 5}]}, "quantityList 1: the standard has no weight"),
-        ({"type": "QuantityEvent"}, "event 2, type is 'QuantityEvent', which is no event of the standard"),
+        ({"type": "QuantityEvent"}, "event 2, type is 'QuantityEvent', which is not an event type"),
     ],
 )
 def test_what_is_wrong_is_named(changes: dict[str, Any], told: str) -> None:

@@ -42,7 +42,7 @@ def test_other_things_with_codes() -> None:
         ("00106141412345678901", "wrong check digit"),
         ("10LOT7", "square code"),
         ("no code at all", "Caps Lock"),
-        ("(01)09504000054007(17)269931", "Caps Lock|no date"),
+        ("(01)09504000054007(17)269931", "Caps Lock|not a date"),
         ("", "has 0"),
         ("1" * (TEXT_MAX + 1), f"has {TEXT_MAX + 1}"),
     ],

@@ -66,12 +66,12 @@ def test_events_come_back_from_xml() -> None:
 @pytest.mark.parametrize(
     ("event", "told"),
     [
-        (COOLED, "event 1: EPCIS 1.2 has no sensorElementList: send JSON"),
-        (FITTED, "event 1: EPCIS 1.2 has no AssociationEvent: send JSON"),
-        (MIXED, "event 1: EPCIS 1.2 has no persistentDisposition: send JSON"),
+        (COOLED, "event 1: EPCIS 1.2 has no sensorElementList; use JSON"),
+        (FITTED, "event 1: EPCIS 1.2 has no AssociationEvent; use JSON"),
+        (MIXED, "event 1: EPCIS 1.2 has no persistentDisposition; use JSON"),
         ({**SENT, "nobody:knows": "it"}, "unbound prefix"),
-        ({**SENT, "acme:a b": "it"}, "is no name in XML"),
-        ({**SENT, "acme:bell": "\x07"}, "a character that XML cannot say"),
+        ({**SENT, "acme:a b": "it"}, "is not a valid name in XML"),
+        ({**SENT, "acme:bell": "\x07"}, "a character that XML does not allow"),
     ],
 )
 def test_what_the_old_version_cannot_say_is_refused(event: dict[str, object], told: str) -> None:
