@@ -1,7 +1,7 @@
-"""In whose names one session asks: in that of its hello, and of everybody else who has answered its challenge too.
+"""Let one session carry requests for several accounts, each of which has signed the session's challenge.
 
-A gateway has one session for a whole hospital. What an account may ask is judged as on a session of its own; how much
-comes at once is the session's business, so nobody gets more by asking in many names.
+A gateway uses one session for a whole hospital. Each account's permissions are checked as if it had its own session.
+Rate limits apply to the session as a whole, so nobody gains capacity by using more accounts.
 """
 
 from collections.abc import Callable
@@ -12,13 +12,13 @@ from p2pledger.network.port import Session
 from p2pledger.primitives.ids import AccountKey, NodeId
 
 ACCOUNTS_MAX = 1_024
-"""Remembered of one session; whoever has asked nothing for longest is checked anew when it asks again."""
+"""Verified accounts cached per session. The least recently used one is verified again on its next request."""
 STRANGERS_ACCOUNTS_MAX = 16
-"""The same of a session whose own key anybody may have made."""
+"""The same limit for the session of an unregistered key."""
 
 
 class Accounts:
-    """Those of one session."""
+    """The accounts that have made requests over one session."""
 
     def __init__(
         self,
@@ -36,7 +36,7 @@ class Accounts:
         self._known: dict[Hello, Session] = {}
 
     def session_of(self, hello: Hello) -> Session:
-        """Who asks, as if on a session of its own; raises Rejected(E_SIG)."""
+        """Verify a hello, unless it is cached, and return a session for its account. Raises Rejected(E_SIG)."""
         session = self._known.pop(hello, None)
         if session is None:
             account = account_of(hello, self._challenge, self._server)

@@ -1,4 +1,7 @@
-"""What clients ask a node on its client port, and what it answers. Every request has an id that its reply repeats."""
+"""The client protocol: the requests that a node's client port accepts, and its replies.
+
+Every request has an id, which its reply repeats. The `*_api` modules define further requests by topic.
+"""
 
 from typing import Annotated, TypeAlias
 
@@ -25,23 +28,23 @@ from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32, ChainId,
 from p2pledger.state.tree import StateProof
 
 LineNumber = Annotated[int, Meta(ge=1, le=2**63 - 1)]
-"""Of a line in an access log, from 1."""
+"""The number of a line in an access log, starting at 1."""
 
 DETAIL_CHARS_MAX = 500
-"""Of the words of one refusal."""
+"""The longest explanation in a refusal."""
 
-# The handshake, once TLS with the server's pinned key stands.
+# The handshake, which follows the TLS handshake with the server's pinned key.
 
 
 class Challenge(Record, frozen=True, tag=1):
-    """The server's first words."""
+    """The server's first message."""
 
     chain: ChainId
     nonce: Bytes32
 
 
 class Hello(Record, frozen=True, tag=2):
-    """The client's answer, signed over (server's node key, server's nonce, client's nonce) with its account key."""
+    """The client's answer: its account key's signature over (server's node key, server's nonce, client's nonce)."""
 
     account: AccountKey
     nonce: Bytes32
@@ -49,52 +52,56 @@ class Hello(Record, frozen=True, tag=2):
 
 
 class Welcome(Record, frozen=True, tag=3):
-    """The client is who it says it is."""
+    """The server's confirmation that the client is authenticated."""
 
     role: str
-    """`patient`, `practitioner`, `organisation`, … or `stranger` for a key without an identity."""
+    """`patient`, `practitioner`, `organisation`, … or `stranger` for an unregistered key."""
 
 
 class InNameOf(Record, frozen=True, tag=42):
-    """A question of another account than the session's, so that one session serves many people. It has its own replies.
+    """A request on behalf of another account, so that one session can serve many people.
 
-    The hello is that account's answer to this session's challenge. A subscription needs a session of its own. Nodes of
-    0.1.0 do not know it, and end the session with E_FORMAT.
+    The replies are those of the inner request. `hello` is that account's answer to this session's challenge. A
+    subscription cannot be sent this way. Nodes of release 0.1.0 do not know this message, and end the session with
+    E_FORMAT.
     """
 
     hello: Hello
     question: bytes
-    """Its canonical bytes."""
+    """The canonical bytes of the inner request."""
 
 
 # Requests
 
 
 class Submit(Record, frozen=True, tag=10):
-    """Take in a signed transaction. Reply: Accepted, or Failure with the code of the rule it breaks."""
+    """Submit a signed transaction. Reply: Accepted, or Failure with the code of the rule that it breaks."""
 
     id: U64
     transaction: Annotated[bytes, Meta(max_length=limits.TRANSACTION_BYTES_MAX)]
 
 
 class AwaitReceipt(Record, frozen=True, tag=11):
-    """The receipt of one's own nonce (members: of anybody's), once durable; with `proven`, once proven by a header."""
+    """Wait for the receipt of a nonce until it is durable or, with `proven`, until a header proves it.
+
+    Clients may ask for their own receipts, and members for anybody's. Reply: ReceiptReply.
+    """
 
     id: U64
     account: AccountKey
     nonce: Nonce
     proven: bool
     timeout_ms: U64
-    """At most 60,000; then Failure(E_BUSY)."""
+    """At most 60,000. On timeout the reply is Failure(E_BUSY)."""
 
 
 class SubmitMany(Record, frozen=True, tag=20):
-    """Take in signed transactions and say what became of each. Replies: Outcomes, until every place has its outcome.
+    """Submit signed transactions and wait for their outcomes. Replies: Outcomes, until every transaction has one.
 
-    The same rules as for Submit, for each place by itself. A transaction that the chain has decided already is answered
-    with its receipt; another one with its nonce with E_NONCE, and so are decided ones of others for whoever is no
-    member. One that finds no room gets E_BUSY: send the same bytes again.
-
+    Each transaction is checked separately, as for Submit. One that is already in the chain is answered with its
+    receipt, and a different one with the same nonce with E_NONCE. A client that is not a member also gets E_NONCE for
+    other senders' transactions that are already in the chain. If the node has no room for a transaction, its outcome is
+    E_BUSY: send the same bytes again.
     """
 
     id: U64
@@ -103,27 +110,29 @@ class SubmitMany(Record, frozen=True, tag=20):
         Meta(min_length=1, max_length=limits.BATCH_TRANSACTIONS_MAX),
     ]
     timeout_ms: U64
-    """At most 60,000; then E_BUSY for every place that is not decided: its transaction may still be."""
+    """At most 60,000. On timeout every undecided transaction gets E_BUSY, although it may still be committed."""
 
 
 class GetBlock(Record, frozen=True, tag=13):
-    """A committed block; height 0 means the tip; its receipts for members only. Reply: BlockReply or Failure."""
+    """Get a committed block; height 0 means the tip. Only members get its receipts. Reply: BlockReply or Failure."""
 
     id: U64
     height: Height
 
 
 class GetState(Record, frozen=True, tag=14):
-    """A value of the state with its proof at the last checkpoint, by `queries.may_read_state`. Reply: StateReply."""
+    """Get a state value with its proof at the last checkpoint, if `queries.may_read_state` allows. Reply:
+    StateReply.
+    """
 
     id: U64
     key: Annotated[bytes, Meta(max_length=limits.STATE_KEY_BYTES_MAX)]
 
 
 class GetCurrent(Record, frozen=True, tag=47):
-    """A value of the state as it is now, which no checkpoint has proven; rights as for GetState. Reply: CurrentReply.
+    """Get the current state value, without a proof. Permissions are as for GetState. Reply: CurrentReply.
 
-    For a house that asks its own node: a checkpoint may be an hour old where little happens.
+    This is for an organisation that asks its own node: on a quiet chain, the last checkpoint may be an hour old.
     """
 
     id: U64
@@ -131,43 +140,43 @@ class GetCurrent(Record, frozen=True, tag=47):
 
 
 class GetLog(Record, frozen=True, tag=15):
-    """A patient's access log, complete up to the last checkpoint, from a line on. Reply: LogReply.
+    """Get a patient's access log from a given line on, proven complete up to the last checkpoint. Reply: LogReply.
 
-    A patient gets only the log of its own pid, others Failure(E_ROLE); so do practitioners. Organisations see all.
+    Patients may read only their own log, and organisations any log. Everybody else gets Failure(E_ROLE).
     """
 
     id: U64
     pid: Bytes16
     first: LineNumber = 1
-    """The first line wanted. A long log comes in pages: who got 1 to n asks for n + 1."""
+    """The first line to return. A long log comes in pages: after lines 1 to n, ask for n + 1."""
     first_release: LineNumber = 1
-    """The first report about released keys that is wanted."""
+    """The first report of released key shares to return."""
 
 
 class GetAccount(Record, frozen=True, tag=16):
-    """The next free nonce of the asking key, its role and its id. Reply: AccountReply."""
+    """Get the requesting key's next free nonce, role and id. Reply: AccountReply."""
 
     id: U64
 
 
 class GetConsents(Record, frozen=True, tag=17):
-    """The consents of a pid; same right as GetLog. Reply: ConsentsReply."""
+    """Get a patient's consents, if `queries.may_see_consents` allows. Reply: ConsentsReply."""
 
     id: U64
     pid: Bytes16
 
 
 class GetReviews(Record, frozen=True, tag=18):
-    """Emergency accesses that nobody has reviewed yet, the first due first; members only. Reply: ReviewsReply."""
+    """List the unreviewed emergency accesses, earliest deadline first. Members only. Reply: ReviewsReply."""
 
     id: U64
 
 
 class GetLine(Record, frozen=True, tag=21):
-    """One line of a patient's log with the proof of its receipt; same right as GetLog. Reply: LineReply.
+    """Get one line of a patient's log with its proven receipt. Permissions are as for GetLog. Reply: LineReply.
 
-    Failure(E_NOT_FOUND) where there is no such line or its receipt's events were pruned, E_BUSY where no
-    header has sealed its height yet.
+    Fails with E_NOT_FOUND if there is no such line or its receipt's events were pruned, and with E_BUSY if no committed
+    header covers its height yet.
     """
 
     id: U64
@@ -176,17 +185,17 @@ class GetLine(Record, frozen=True, tag=21):
 
 
 class GetOrganisations(Record, frozen=True, tag=23):
-    """The public names of all organisations; for anybody. Reply: OrganisationsReply."""
+    """List the public names of all organisations. Anybody may ask. Reply: OrganisationsReply."""
 
     id: U64
 
 
 class GetShares(Record, frozen=True, tag=24):
-    """This validator's shares for records of an allowed access, for its reader alone; or for recovered keys.
+    """Get this validator's decryption shares for the records of a granted access, or for a wallet recovery.
 
-    Reply: SharesReply. Failure with the code of `health.recovery_release.may_share`; E_ROLE for anybody but the reader
-    or the recovered patient, E_NO_SHARE where this node holds none of that key, E_KEY_EPOCH for openings of several
-    key epochs, E_BUSY while too many are being computed.
+    Reply: SharesReply, or Failure with the code from `health.key_release.recovery_release.may_share`. Other failures
+    are E_ROLE for anybody but the reader or the recovering patient, E_NO_SHARE if this node has no share of that key,
+    E_KEY_EPOCH if the openings span several key epochs, and E_BUSY if too many shares are being computed.
     """
 
     id: U64
@@ -194,24 +203,22 @@ class GetShares(Record, frozen=True, tag=24):
 
 
 class Judge(Record, frozen=True, tag=25):
-    """What this node would say to GetShares now, without releasing anything; for members and the access's reader.
+    """Ask how this node would answer GetShares now, without releasing anything. Reply: JudgeReply.
 
-    Reply: JudgeReply.
-
-    A vault service asks its own node before it hands out sealed objects.
+    Only members and the access's reader may ask. A vault service asks its own node before it serves encrypted records.
     """
 
     id: U64
     request: ReleaseRequest
     reader: AccountKey | None = None
-    """Whose question it would be: E_ROLE where the access is another's. None: not said."""
+    """If given, the verdict is E_ROLE unless this key requested the access."""
 
 
 class Deposit(Record, frozen=True, tag=19):
-    """One-time secrets of one batch, from its custodian or author: is this validator's share of each a good one?
+    """Ask this validator to check its shares of a record batch's one-time secrets. Sent by the custodian or author.
 
-    Reply: DepositReply; what is good the validator acknowledges on the chain. Failure with the code of
-    `health.deposit_check.to_check`, E_NO_SHARE where this node has no key in their table, E_BUSY.
+    Reply: DepositReply. The validator acknowledges the valid shares on the chain. A Failure has the code from
+    `health.key_release.deposit_check.to_check`, E_NO_SHARE if this node has no key in the deposit table, or E_BUSY.
     """
 
     id: U64
@@ -219,30 +226,30 @@ class Deposit(Record, frozen=True, tag=19):
 
 
 class GetAlerts(Record, frozen=True, tag=29):
-    """Integrity alerts about a pid's records; same right as GetLog. Reply: AlertsReply."""
+    """Get the integrity alerts about a patient's records. Permissions are as for GetLog. Reply: AlertsReply."""
 
     id: U64
     pid: Bytes16
 
 
 class GetGuardians(Record, frozen=True, tag=27):
-    """Who guards a patient, and what they are at. Reply: GuardiansReply, or Failure(E_NOT_FOUND) where nobody does.
+    """Get a patient's guardians and the state of a recovery. Reply: GuardiansReply, or Failure(E_NOT_FOUND) if none.
 
-    For those who may see the patient's log, for the new key of a recovery that waits, and for a guardian whose key and
-    `salt` open one of the commitments; others get Failure(E_ROLE).
+    Allowed for those who may read the patient's log, for the new key of a pending recovery, and for a guardian whose
+    key and `salt` open one of the commitments. Others get Failure(E_ROLE).
     """
 
     id: U64
     pid: Bytes16
     salt: Bytes32 | None = None
     recovery: Bytes16 | None = None
-    """Which of the patient's recoveries; None: the one that waits."""
+    """Which of the patient's recoveries to return. None means the pending one."""
 
 
 class GetErasures(Record, frozen=True, tag=28):
-    """Requests for erasure about a pid, with the right of GetLog; without one what is not finished, members only.
+    """List erasure requests, earliest deadline first. Reply: ErasuresReply.
 
-    The first due first. Reply: ErasuresReply.
+    With a pid, list that patient's; permissions are as for GetLog. Without one, list all unfinished ones; members only.
     """
 
     id: U64
@@ -276,9 +283,9 @@ Query: TypeAlias = (
     | Reload
     | Compact
 )
-"""What hands in no transaction, and has one reply."""
+"""A request that submits no transaction and has exactly one reply."""
 Question: TypeAlias = Submit | Query
-"""What has one reply."""
+"""A request that has exactly one reply."""
 Request: TypeAlias = Question | Subscribe | SubmitMany | InNameOf
 
 
@@ -286,7 +293,7 @@ Request: TypeAlias = Question | Subscribe | SubmitMany | InNameOf
 
 
 class Failure(Record, frozen=True, tag=30):
-    """Refused: the code, and words that name the value and the rule (never personal data)."""
+    """A refusal: its code, and text that names the offending value and the rule, but never personal data."""
 
     id: U64
     code: int
@@ -294,14 +301,14 @@ class Failure(Record, frozen=True, tag=30):
 
 
 class Accepted(Record, frozen=True, tag=31):
-    """Taken in; its receipt comes when the chain has decided."""
+    """The transaction was accepted for ordering. Its receipt exists once it has been committed."""
 
     id: U64
     transaction: TransactionId
 
 
 class ReceiptReply(Record, frozen=True, tag=32):
-    """The receipt; `evidence` is there when it was asked for as proven."""
+    """A receipt, with `evidence` if the request asked for a proof."""
 
     id: U64
     executed: Executed
@@ -309,27 +316,27 @@ class ReceiptReply(Record, frozen=True, tag=32):
 
 
 class Refusal(Record, frozen=True):
-    """Why the transaction at one place of a SubmitMany was not taken in."""
+    """Why the transaction at index `place` of a SubmitMany was refused."""
 
     place: U64
     code: int
     detail: str
-    """Words that name the value and the rule (never personal data)."""
+    """Text that names the offending value and the rule, but never personal data."""
 
 
 class Outcomes(Record, frozen=True, tag=62):
-    """What became of some places of a SubmitMany. Each of its places stands in one of its replies, once."""
+    """The outcomes of some transactions of a SubmitMany. Each transaction appears in exactly one reply."""
 
     id: U64
     receipts: tuple[tuple[U64, Executed], ...]
-    """Durable receipts by their places; not proven. Without their events where those are not the asking key's."""
+    """(index, durable receipt), without proofs. Events that the requesting key may not see are left out."""
     refusals: tuple[Refusal, ...]
     is_last: bool
-    """Whether every place has had its outcome now."""
+    """Whether every transaction now has its outcome."""
 
 
 class BlockReply(Record, frozen=True, tag=34):
-    """A committed block; `certificate` is None where a descendant's certificate commits it."""
+    """A committed block. `certificate` is None if the block was committed by a descendant's certificate."""
 
     id: U64
     header: Header
@@ -339,65 +346,73 @@ class BlockReply(Record, frozen=True, tag=34):
 
 
 class StateReply(Record, frozen=True, tag=35):
-    """`value` at the checkpoint that `anchor`'s first header carries the root of; None = proven absent."""
+    """A state value at a checkpoint whose root is in `anchor`'s first header. A `value` of None is proven absent."""
 
     id: U64
     height: Height
-    """Of the checkpoint."""
+    """The height of the checkpoint."""
     value: bytes | None
     proof: StateProof
     anchor: Anchor
 
 
 class CurrentReply(Record, frozen=True, tag=66):
+    """A current state value without a proof, or None if the key is absent."""
+
     id: U64
     value: bytes | None
 
 
 class LogReply(Record, frozen=True, tag=36):
-    """The lines of a pid's log up to a checkpoint, oldest first, with the proof of the log's head there.
+    """Lines of a patient's log up to a checkpoint, oldest first, with the proof of the log's head at that checkpoint.
 
-    Where the head counts more lines than these lead up to, the log is longer than a reply: this is a page of it.
+    If the head counts more lines than these reach, this is one page of a longer log.
     """
 
     id: U64
     pid: Bytes16
     height: Height
     lines: tuple[bytes, ...]
-    """From the line that was asked for on; some 4 MiB at most."""
+    """The lines from the requested one on, up to about 4 MiB."""
     head: bytes | None
-    """The state value of the log's head; None with a proof of absence where no line was ever written."""
+    """The state value of the log's head, or None, with a proof of absence, if the log is empty."""
     proof: StateProof
     anchor: Anchor
     newer: tuple[bytes, ...]
-    """Lines after the checkpoint: chained, not yet proven complete. With the last page only."""
+    """Lines after the checkpoint, which are hash-chained but not yet proven complete. Only on the last page."""
     releases: tuple[bytes, ...] = ()
-    """Reports about released keys from the wanted one on, chained up to the same head; after the last line only."""
+    """Reports of released key shares from the requested one on, chained to the same head. Only on the last page."""
 
 
 class AccountReply(Record, frozen=True, tag=37):
+    """The requesting key's role, next nonce and identity."""
+
     id: U64
     role: str
     next_nonce: Nonce
     """One above the highest nonce used."""
     identity: Bytes16 | None
-    """The organisation's id or the identity's did whose current key this is; None for a stranger."""
+    """The id of the organisation, or the DID of the person, whose current key this is. None for an unregistered key."""
 
 
 class ConsentsReply(Record, frozen=True, tag=38):
+    """A patient's consents."""
+
     id: U64
     consents: tuple[bytes, ...]
     """Canonical bytes of the consents' state values."""
 
 
 class ReviewsReply(Record, frozen=True, tag=39):
+    """The emergency accesses that await review."""
+
     id: U64
     uses: tuple[bytes, ...]
-    """Canonical bytes of their state values; the first thousand."""
+    """The canonical bytes of their state values, for the first thousand."""
 
 
 class LineReply(Record, frozen=True, tag=51):
-    """A line of a log; the receipt's event names its patient, its number and its hash."""
+    """One line of an access log. The receipt's event names the patient, the line's number and its hash."""
 
     id: U64
     line: bytes
@@ -405,58 +420,70 @@ class LineReply(Record, frozen=True, tag=51):
 
 
 class OrganisationsReply(Record, frozen=True, tag=53):
+    """Every organisation's id, public name and kind."""
+
     id: U64
     organisations: tuple[tuple[Bytes16, PublicName, OrganisationKind], ...]
 
 
 class SharesReply(Record, frozen=True, tag=54):
-    """One validator's shares, each sealed to the reader's ephemeral key."""
+    """One validator's decryption shares, each encrypted to the reader's ephemeral key."""
 
     id: U64
     validator: Bytes32
     index: U64
-    """Of its share, from 1."""
+    """The index of this validator's key share, starting at 1."""
     key_epoch: U64
     share_epoch: U64
-    """Only shares of one sharing open a capsule together. Of one-time secrets, key epoch 0, their table's number."""
+    """Only shares of one share epoch can be combined. For one-time secrets (key epoch 0), the deposit
+    table's number.
+    """
     shares: tuple[bytes, ...]
-    """One for each opening, in their order."""
+    """One share for each opening, in the order of the request."""
 
 
 class JudgeReply(Record, frozen=True, tag=55):
+    """The verdict of a dry run."""
+
     id: U64
     code: int
-    """A `Code`; OK: shares would be released at this height."""
+    """A `Code`. OK means that shares would be released at this height."""
 
 
 class DepositReply(Record, frozen=True, tag=60):
-    """What one validator has found of a deposit."""
+    """One validator's result of checking a deposit."""
 
     id: U64
     validator: Bytes32
     table: U64
     bad: Annotated[tuple[U64, ...], Meta(max_length=limits.RELEASE_RECORDS_MAX)]
-    """Records of which it has no good share and will acknowledge nothing, by their indices."""
+    """The indices of the records for which its share is invalid, and which it will not acknowledge."""
 
 
 class GuardiansReply(Record, frozen=True, tag=57):
+    """A patient's guardians and, if there is one, the requested recovery."""
+
     id: U64
     guardianship: bytes
-    """Its state value; `health.guardian_state` reads it."""
+    """The canonical bytes of the guardianship's state value."""
     recovery: bytes | None
-    """The state value of the recovery that was asked for."""
+    """The state value of the requested recovery."""
 
 
 class ErasuresReply(Record, frozen=True, tag=58):
+    """A list of erasure requests."""
+
     id: U64
     erasures: tuple[bytes, ...]
-    """Canonical bytes of their state values; some 4 MiB at most."""
+    """The canonical bytes of their state values, up to about 4 MiB."""
 
 
 class AlertsReply(Record, frozen=True, tag=59):
+    """The integrity alerts about a patient's records."""
+
     id: U64
     alerts: tuple[bytes, ...]
-    """Canonical bytes of their state values; the first thousand."""
+    """The canonical bytes of their state values, for the first thousand."""
 
 
 Reply: TypeAlias = (

@@ -1,6 +1,6 @@
-"""How much one peer may make us read per second. A pure token bucket; the caller brings the time.
+"""Limit how many bytes and frames a connection may send per second, with a token bucket that reads no clock.
 
-How often a peer may ask for blocks is limited in `engine/rate_limit.py`.
+How often a peer may ask for blocks is limited separately, in `engine/rate_limit.py`.
 """
 
 from dataclasses import dataclass
@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 @dataclass(frozen=True, slots=True)
 class Rates:
-    """What one side may send for ever; a burst of `burst_s` seconds' worth comes on top."""
+    """The sustained rates that a sender may use, plus a burst of `burst_s` seconds' worth."""
 
     bytes_per_s: float
     frames_per_s: float
@@ -16,7 +16,7 @@ class Rates:
 
 
 class Budget:
-    """The purse of one connection. Spending more than is there puts it into debt, to be waited off."""
+    """One connection's token bucket. It may go negative, and the reader then pauses until it has refilled."""
 
     __slots__ = ("_bytes", "_frames", "_now", "_rates")
 
@@ -27,7 +27,7 @@ class Budget:
         self._frames = rates.frames_per_s * rates.burst_s
 
     def spend(self, size: int, frames: int, now: float) -> float:
-        """Pay for what was just read; the seconds not to read any more, 0.0 within the budget."""
+        """Charge for what was just read. Return how many seconds to pause reading, or 0.0 if within the budget."""
         rates, passed = self._rates, now - self._now
         self._now = now
         self._bytes = min(self._bytes + passed * rates.bytes_per_s, rates.bytes_per_s * rates.burst_s) - size

@@ -1,4 +1,7 @@
-"""How a browser asks for many proven values at once; see `api`. Nodes of 0.1.0 end the session at these questions."""
+"""Client protocol: read many proven state values at once, as the portal does. See `api`.
+
+Nodes of release 0.1.0 do not know these requests and end the session.
+"""
 
 from typing import Annotated, TypeAlias
 
@@ -11,32 +14,35 @@ from p2pledger.primitives.ids import U64, Bytes16, Height
 from p2pledger.state.tree import StateProof
 
 KEYS_MAX = 64
-"""In one question: proofs are made on the thread that votes."""
+"""Keys per request. It is small because proofs are built on the thread that votes."""
 StateKey: TypeAlias = Annotated[bytes, Meta(min_length=1, max_length=limits.STATE_KEY_BYTES_MAX)]
 
 
 class GetAffairs(Record, frozen=True, tag=80):
-    """What stands about a patient (`health.affairs.of_patient`); for the patient and members. Reply: ValuesReply."""
+    """Get the state about a patient (`health.watched_keys.of_patient`). For the patient and members.
+
+    Reply: ValuesReply.
+    """
 
     id: U64
     pid: Bytes16
 
 
 class GetValues(Record, frozen=True, tag=81):
-    """Values by `health.affairs.may_read`; one key that is not the asker's refuses all. Reply: ValuesReply."""
+    """Get state values. If `health.watched_keys.may_read` forbids any key, all are refused. Reply: ValuesReply."""
 
     id: U64
     keys: Annotated[tuple[StateKey, ...], Meta(max_length=KEYS_MAX)]
 
 
 class GetDuties(Record, frozen=True, tag=82):
-    """What an auditor's organisation has to review and to erase, the first due first. Reply: ValuesReply."""
+    """Get the reviews and erasures that an auditor's organisation owes, earliest deadline first. Reply: ValuesReply."""
 
     id: U64
 
 
 class ProvenValue(Record, frozen=True):
-    """`value` None: proven absent."""
+    """A state key with its value and proof. A `value` of None is proven absent."""
 
     key: bytes
     value: bytes | None
@@ -44,16 +50,17 @@ class ProvenValue(Record, frozen=True):
 
 
 class ValuesReply(Record, frozen=True, tag=83):
-    """Values of one checkpoint."""
+    """Proven values from one checkpoint."""
 
     id: U64
     height: Height
     values: tuple[ProvenValue, ...]
     anchor: Anchor
-    """From the checkpoint's own header, past the one with its root, and on while blocks are empty: for so long no
-    transaction has changed anything."""
+    """Headers from the checkpoint's own, through the one that lists its root, and on over any empty blocks. They show
+    for how long no transaction has changed the values.
+    """
     is_cut: bool
-    """There are more than fit into a reply."""
+    """Whether there were more values than fit in one reply."""
 
 
 AffairsQuery: TypeAlias = GetAffairs | GetValues | GetDuties

@@ -1,8 +1,8 @@
-"""Transport certificates: a node key in the clothes that TLS asks for.
+"""Create and check the X.509 certificates that wrap a node key for TLS.
 
-A certificate says nothing but the key: self-signed, the common name is the key in hexadecimal, not a CA (a member
-whose certificate were one could mint others), valid for as long as the chain may live. All of it is fixed, so the
-same seed always gives the same DER, and that DER is what the genesis registers.
+A certificate carries nothing but the key. It is self-signed, its common name is the key in hexadecimal, and it is valid
+for as long as the chain may live. It must not be a CA, or a member could issue further certificates. Every field is
+fixed, so the same seed always gives the same DER, which is what the genesis registers.
 """
 
 import datetime
@@ -18,14 +18,14 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import NodeId
 
 CERTIFICATE_BYTES_MAX = 1024
-"""Ours have about 350 bytes; 50 of them must fit into a genesis."""
+"""Ours are about 350 bytes, and 50 of them must fit in a genesis."""
 _FROM = datetime.datetime(2020, 1, 1, tzinfo=datetime.UTC)
 _UNTIL = datetime.datetime(2120, 1, 1, tzinfo=datetime.UTC)
-"""Keys end by a transaction that removes them, not by a date on which a hospital's clock may disagree."""
+"""A key is revoked by a transaction, not by an expiry date on which the members' clocks could disagree."""
 
 
 def make_certificate(key: SigningKey) -> bytes:
-    """The DER of the certificate of a node key; the same bytes every time."""
+    """Return the certificate for a node key, in DER. The result is deterministic."""
     private = Ed25519PrivateKey.from_private_bytes(key.seed)
     name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, key.public.hex())])
     certificate = (
@@ -43,26 +43,28 @@ def make_certificate(key: SigningKey) -> bytes:
 
 
 def node_id_of(der: bytes) -> NodeId:
-    """The raw Ed25519 key that a certificate carries; raises InvalidInput."""
+    """Return the raw Ed25519 key in a certificate. Raises InvalidInput."""
     return NodeId(_key(_load(der)).public_bytes_raw())
 
 
 def check_certificate(der: bytes, node: NodeId) -> None:
-    """Raises InvalidInput unless `der` may stand in a trust store for `node`: its key, self-signed, not a CA."""
+    """Raise InvalidInput unless `der` is safe to trust for `node`: it has that key, is self-signed and is not a CA."""
     certificate = _load(der)
     key = _key(certificate)
     if key.public_bytes_raw() != node:
         raise InvalidInput(f"certificate of key {key.public_bytes_raw().hex()} where node {node.hex()} was expected")
-    try:  # each is parsed when it is asked for
+    try:  # each of these is parsed lazily, and may fail here
         constraints = certificate.extensions.get_extension_for_class(x509.BasicConstraints)
         names = certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
         is_its_own = certificate.issuer == certificate.subject
     except (x509.ExtensionNotFound, x509.DuplicateExtension, ValueError) as error:
-        raise InvalidInput(f"certificate of node {node.hex()} does not say who it is, or if a CA: {error}") from error
+        raise InvalidInput(
+            f"certificate of node {node.hex()} has no valid subject or basic constraints: {error}"
+        ) from error
     if constraints.value.ca or not constraints.critical:
-        raise InvalidInput(f"certificate of node {node.hex()} must say CA:FALSE, critically")
+        raise InvalidInput(f"certificate of node {node.hex()} must have the critical basic constraint CA:FALSE")
     if [name.value for name in names] != [node.hex()] or not is_its_own:
-        raise InvalidInput(f"certificate of node {node.hex()} must name exactly that node, twice")
+        raise InvalidInput(f"certificate of node {node.hex()} must name exactly that node as both subject and issuer")
     try:
         key.verify(certificate.signature, certificate.tbs_certificate_bytes)
     except InvalidSignature as error:
@@ -70,12 +72,12 @@ def check_certificate(der: bytes, node: NodeId) -> None:
 
 
 def certificate_pem(der: bytes) -> str:
-    """The same certificate as text."""
+    """Convert a certificate from DER to PEM."""
     return _load(der).public_bytes(serialization.Encoding.PEM).decode()
 
 
 def certificate_der(pem: str) -> bytes:
-    """The DER inside a PEM text; raises InvalidInput."""
+    """Convert a certificate from PEM to DER. Raises InvalidInput."""
     try:
         return x509.load_pem_x509_certificate(pem.encode()).public_bytes(serialization.Encoding.DER)
     except ValueError as error:
@@ -83,7 +85,7 @@ def certificate_der(pem: str) -> bytes:
 
 
 def key_pem(key: SigningKey) -> str:
-    """The private key as PKCS#8 text, for the TLS library. Secret."""
+    """Return the private key as PKCS#8 PEM for the TLS library. The result is secret."""
     private = Ed25519PrivateKey.from_private_bytes(key.seed)
     return private.private_bytes(
         serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()

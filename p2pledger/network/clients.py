@@ -1,7 +1,7 @@
-"""The port of a server for clients, a node's or a vault's: TLS, a signed hello, then requests and replies.
+"""Serve the client port of a node, vault or signer: TLS, a signed hello, then requests and replies.
 
-This part knows who asks and how much at once; what the answer is, is the handler's business. Whatever one session does
-wrong ends that session only.
+This module authenticates clients and limits their load. A handler supplies the answers. A client's mistake ends only
+that client's session.
 """
 
 import math
@@ -60,9 +60,9 @@ __all__ = ["STRANGER", "ClientConnection", "ClientServer", "ClientSettings", "Se
 _log = structlog.get_logger(__name__)
 
 _REST_S = 1.0
-"""More for a stranger that has to wait: it gets several answers then, for each of which we would have to wake up."""
+"""An extra pause for a throttled unregistered client, so that we wake up once for several of its requests."""
 _FAREWELL_S = 2.0
-"""Time to write the last replies to a client whose session ends."""
+"""Time allowed for writing the last replies when a session ends."""
 _RECEIVE_BYTES = 64 * 1024
 NODE = Dialect(
     requests=Shape(Request),
@@ -78,19 +78,20 @@ NODE = Dialect(
 """The client port of a node (`network/api.py`)."""
 
 Handler = Callable[[Session, Any], Awaitable[Record]]
-"""The answer to one request of the port's dialect."""
+"""Answers one request of the port's dialect."""
 Decided = Callable[[Reply | Rejected], None]
 Taker = Callable[[Session, Request, Decided], bool]
-"""Answers what comes with every transaction: calls back once, now or later, for as long as the session is there; for
-SubmitMany until the last Outcomes. False leaves a request to the handler; may raise as a handler does. Neither calls
-back."""
+"""Handles high-volume requests without starting a task. It returns True and calls back once, now or later, if the
+session still exists; for SubmitMany it calls back until the last Outcomes. It may instead return False, which leaves
+the request to the handler, or raise as a handler does. In both of these cases it must not call back.
+"""
 Feeder = Callable[[Session, Subscribe, Cursor], Awaitable[FeedReply]]
-"""The next reply of a subscription from a place on; waits until there is one."""
+"""Returns a subscription's next reply from a given position, waiting until there is one."""
 
 
 @dataclass(slots=True)
 class _Connection:
-    """What belongs to one session while it lasts."""
+    """The state of one open session."""
 
     accounts: Accounts
     is_stranger: bool
@@ -105,12 +106,14 @@ class _Connection:
 
 
 class ClientServer:
-    """Serves clients. `handler` answers one request, `feeder` goes on with a subscription, `role_of` knows accounts.
-    `taker` answers instead of the handler what there is so much of that a task for each would cost too much.
+    """The server of a client port.
 
-    The handler's InvalidInput, Rejected, Refused and Unavailable become a Failure; StoreError, Divergence and failed
-    assertions stop the node; anything else is a bug that costs one reply and a line in the log, because no client may
-    stop a validator by finding it.
+    `handler` answers one request, `feeder` produces the pages of a subscription, and `role_of` looks up an account's
+    role. `taker` is offered each request first, and handles those that are too frequent to afford a task each.
+
+    InvalidInput, Rejected, Refused and Unavailable from the handler become a Failure. StoreError, Divergence and failed
+    assertions stop the node. Any other exception is a bug, but only fails that request and is logged, so that a client
+    cannot stop a validator by finding one.
     """
 
     def __init__(
@@ -131,7 +134,7 @@ class ClientServer:
         self.settings = settings or ClientSettings()
         self.counters = ClientCounters()
         self.refusals: deque[tuple[str, str]] = deque(maxlen=32)
-        """(address, reason) of the last connections that did not become a session."""
+        """(address, reason) for the most recent connections that were refused."""
         self.sessions: set[Session] = set()
         self._per_account: Counter[AccountKey] = Counter()
         self._chain = chain
@@ -144,14 +147,14 @@ class ClientServer:
         self._secured = transport.client_port(key, certificate)
         self._lobby = Lobby(self.settings.pre_auth_max)
         self.readers = Readers(self.settings.all_unread_max)
-        """Whom replies wait for; strangers are counted apart."""
+        """The unread replies of all registered clients. Those of unregistered clients are counted in `strangers`."""
         self.strangers = Readers(self.settings.strangers_unread_max)
         self._strangers_budget = Budget(self.settings.strangers_rates, 0.0)
 
     async def serve(
         self, host: str, port: int, *, task_status: trio.TaskStatus[int] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        """Serve until cancelled; reports the bound port. Raises OSError if it cannot listen."""
+        """Serve until cancelled, and report the bound port once listening. Raises OSError if it cannot listen."""
         listeners, bound = await self._transport.listen(host, port)
         async with trio.open_nursery() as nursery:
             for listener in listeners:
@@ -203,13 +206,19 @@ class ClientServer:
     def _seat(self, session: Session) -> Iterator[None]:
         settings, dialect = self.settings, self._dialect
         if len(self.sessions) >= settings.sessions_max:
-            raise Rejected(Code.E_BUSY, f"this {dialect.place} serves {settings.sessions_max} sessions already")
+            raise Rejected(
+                Code.E_BUSY,
+                f"this {dialect.place} has reached its limit of {settings.sessions_max} sessions; try again later",
+            )
         is_stranger = session.role == dialect.stranger
         most = settings.sessions_per_stranger_max if is_stranger else settings.sessions_per_account_max
         if self._per_account[session.account] >= most:
-            raise Rejected(Code.E_BUSY, f"this account has {most} sessions already")
+            raise Rejected(Code.E_BUSY, f"this account already has {most} sessions open; close one first")
         if is_stranger and self._strangers() >= settings.strangers_max:
-            full = f"this {dialect.place} serves {settings.strangers_max} {dialect.strangers} already"
+            full = (
+                f"this {dialect.place} has reached its limit of {settings.strangers_max} {dialect.strangers}; try "
+                "again later"
+            )
             raise Rejected(Code.E_BUSY, full)
         self.sessions.add(session)
         self._per_account[session.account] += 1
@@ -230,12 +239,12 @@ class ClientServer:
         self.refusals.append((address, reason))
 
     async def _say_why(self, stream: trio.abc.Stream, error: Rejected) -> None:
-        failure = Failure(0, error.code, error.detail[:DETAIL_CHARS_MAX])  # at every port
+        failure = Failure(0, error.code, error.detail[:DETAIL_CHARS_MAX])  # the handshake is the same in every dialect
         with trio.move_on_after(_FAREWELL_S):
             try:
                 await stream.send_all(encode_frame(encode(failure), Tag.HELLO))
             except (trio.BrokenResourceError, trio.ClosedResourceError):
-                return  # it is not there to hear it
+                return  # the client has already gone
 
     # A session
 
@@ -278,7 +287,7 @@ class ClientServer:
             connection.scope.cancel()
 
     async def _read(self, connection: _Connection, requests: trio.Nursery) -> None:
-        """Start an answer for every request until the session ends. Each transaction costs as much as a frame."""
+        """Read and dispatch requests until the session ends. For rate limits, each transaction counts as a frame."""
         dialect = self._dialect
         decoder = FrameDecoder(dialect.stranger_frame_bytes_max if connection.is_stranger else dialect.frame_bytes_max)
         heard = trio.current_time()
@@ -295,7 +304,8 @@ class ClientServer:
                     self.counters.requests += 1
                     if not self._is_taken(connection, session, request):
                         requests.start_soon(self._answer, connection, session, request)
-                        await trio.lowlevel.checkpoint()  # its reply counts before the next question is looked at
+                        # let its reply count as unread before we read the next request
+                        await trio.lowlevel.checkpoint()
                     await self._turn(connection)
                 if decoder.frames > before:
                     heard = trio.current_time()
@@ -307,7 +317,7 @@ class ClientServer:
             connection.scope.cancel()
 
     async def _turn(self, connection: _Connection) -> None:
-        """Return when the next request may be read: few are under way, and the replies so far are being read."""
+        """Wait until another request may be read: a slot is free, and the client is reading its replies."""
         await _take(connection.slots)
         if connection.outbox.size > connection.unread_max:
             with trio.move_on_after(self._patience_s(self.settings.unread_s, connection.outbox.size)) as scope:
@@ -316,7 +326,7 @@ class ClientServer:
                 connection.outbox.give_up()
 
     async def _pause(self, budget: Budget, size: int, frames: int) -> float:
-        """Pay for what was read; the seconds that it took until the budget allows more."""
+        """Charge the budget for what was read, sleep if it is exceeded, and return the seconds slept."""
         pause_s = budget.spend(size, frames, trio.current_time())
         if pause_s:
             self.counters.throttled += 1
@@ -324,10 +334,10 @@ class ClientServer:
         return pause_s
 
     async def _receive(self, connection: _Connection, decoder: FrameDecoder, heard: float) -> bytes:
-        """The next bytes; none: the session is over. `heard`: when the last whole frame was dealt with."""
+        """Return the next bytes, or none at the end of the stream. `heard` is when the last frame was handled."""
         connection.silence.set(heard + self._patience_s(self.settings.silence_s, decoder.unfinished))
         data = bytes(await connection.stream.receive_some(_RECEIVE_BYTES))
-        connection.silence.set(math.inf)  # while we do not read, the silence is ours
+        connection.silence.set(math.inf)  # time in which we are not reading does not count as the client's silence
         self.counters.bytes_in += len(data)
         return data
 
@@ -343,7 +353,9 @@ class ClientServer:
         if isinstance(request, Subscribe):
             await self._feed(connection, session, request)
         elif isinstance(request, SubmitMany):
-            self._reply(connection, request, Failure(request.id, Code.E_BUSY, "nothing is taken in in bulk here"))
+            self._reply(
+                connection, request, Failure(request.id, Code.E_BUSY, "this port does not accept bulk submissions")
+            )
         else:
             handler = self._handler
             reply = await self._tried(request, lambda: handler(session, request))
@@ -367,11 +379,11 @@ class ClientServer:
             return True
 
     async def _feed(self, connection: _Connection, session: Session, request: Subscribe) -> None:
-        """Reply after reply, each made when the one before has almost been read: nothing piles up here."""
+        """Serve a subscription. Each reply is built only when the last is nearly read, so that none pile up."""
         feeder = self._feeder
         if feeder is None or connection.feeds >= self.settings.feeds_max:
             limit = self.settings.feeds_max if feeder else 0
-            refusal = Failure(request.id, Code.E_BUSY, f"{limit} subscriptions for each session here")
+            refusal = Failure(request.id, Code.E_BUSY, f"the limit here is {limit} subscriptions for each session")
             self._reply(connection, request, refusal)
             return
         connection.feeds += 1
@@ -395,10 +407,10 @@ class ClientServer:
         return False
 
     def _end_slow(self, connection: _Connection, request: Subscribe, place: Cursor) -> None:
-        """The last word of a session that does not keep up; whether or not it is read, the client knows its place."""
+        """End the session of a subscriber that is too slow. It knows where to resume even if it misses this reply."""
         self.counters.slow_readers += 1
         waited = f"{self.settings.feed_slow_s:g} s"
-        detail = f"the feed was not read for {waited}; subscribe anew from {place} on"
+        detail = f"the feed was not read for {waited}; subscribe again from {place}"
         self._reply(connection, request, Failure(request.id, Code.E_BUSY, detail))
         connection.scope.deadline = trio.current_time() + _FAREWELL_S
         connection.outbox.finish()
@@ -410,7 +422,7 @@ class ClientServer:
             return self._failure(request, error)
 
     def _failure(self, request: Any, error: Exception) -> Record:
-        """What the client is told; raises what stops the server."""
+        """Turn an exception into the client's reply. Re-raise those that must stop the server."""
         self.counters.failures += 1
         failure = self._dialect.failure
         match error:
@@ -424,10 +436,12 @@ class ClientServer:
                 return failure(request, Code.E_BUSY, str(error)[:DETAIL_CHARS_MAX])
             case StoreError() | Divergence() | AssertionError():
                 raise error
-        # Only kinds and places: the values in it could be a patient's.
+        # Log only types and locations, because the values could be patient data.
         self.counters.handler_errors += 1
         _log.error("request_failed", request=type(request).__name__, error=type(error).__name__, at=_place(error))
-        return failure(request, Code.E_INTERNAL, f"this {self._dialect.place} made a mistake")
+        return failure(
+            request, Code.E_INTERNAL, f"internal error in this {self._dialect.place}; its log has the details"
+        )
 
     def _in_words(self, request: Any, error: Rejected) -> Record:
         return self._dialect.failure(request, error.code, error.detail[:DETAIL_CHARS_MAX])
@@ -455,7 +469,7 @@ def _halves(reply: Outcomes) -> tuple[Outcomes, Outcomes]:
 
 
 def _asked(dialect: Dialect, accounts: Accounts, body: bytes, bytes_max: int) -> tuple[Session, Any]:
-    """(who asks, what); raises InvalidInput, also for a hello that does not answer this session's challenge."""
+    """Decode a request and return (session, request). Raises InvalidInput, also for an invalid hello in InNameOf."""
     request = _parse(dialect.requests, body, bytes_max)
     if not isinstance(request, InNameOf):
         return accounts.own, request
@@ -466,14 +480,14 @@ def _parse(requests: Shape[Any], body: bytes, bytes_max: int) -> Any:
     try:
         return decode(requests, body, bytes_max)
     except InvalidInput as error:
-        raise InvalidInput(f"not a request in its canonical spelling: {error.__cause__}") from error
+        raise InvalidInput(f"not a request in canonical encoding: {error.__cause__}") from error
 
 
 async def _take(slots: trio.Semaphore) -> None:
     try:
         slots.acquire_nowait()
     except trio.WouldBlock:
-        await slots.acquire()  # and meanwhile nothing more is read
+        await slots.acquire()  # nothing more is read in the meantime
 
 
 def _place(error: BaseException) -> str:

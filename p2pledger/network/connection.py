@@ -1,4 +1,4 @@
-"""A client's connection to one node: pinned, authenticated, with any number of calls under way."""
+"""A client's authenticated connection to one node with a pinned key. It carries any number of concurrent calls."""
 
 import itertools
 from collections.abc import AsyncIterator, Iterator
@@ -40,10 +40,10 @@ async def connect(
     chain: ChainId,
     transport: Transport = TLS_OVER_TCP,
 ) -> "AsyncIterator[ClientConnection]":
-    """A connection to the node with the key `server`, in the name of `account`.
+    """Connect to the node with the key `server`, and authenticate as `account`.
 
-    Raises Unavailable when the node cannot be reached or is full, PeerFault when another key or chain answers, Rejected
-    when the node does not accept the account's signature. What the body raises comes out as it is.
+    Raises Unavailable if the node is unreachable or full, PeerFault if a different key or chain answers, and Rejected
+    if the node refuses the account's signature. Exceptions from the `async with` body propagate unwrapped.
     """
     where = f"node at {host}:{port}"
     async with authenticated(where, host, port, server, account, chain, transport) as (stream, role, speaker):
@@ -54,7 +54,7 @@ async def connect(
             nursery.start_soon(connection._read, stream)
             try:
                 yield connection
-            except Exception as error:  # a nursery would wrap it into a group
+            except Exception as error:  # a nursery would wrap it in an ExceptionGroup
                 failure = error
             connection._end("this side has closed it")
             nursery.cancel_scope.cancel()
@@ -63,14 +63,14 @@ async def connect(
 
 
 class ClientConnection:
-    """Calls to one node. Made by `connect`."""
+    """An open connection to one node. Create it with `connect`."""
 
     def __init__(self, server: NodeId, role: str, speaker: "Speaker | None" = None) -> None:
         self.server = server
         self.role = role
-        """What the node takes our account for."""
+        """The role that the node has found for our account."""
         self.is_misunderstood = False
-        """Whether the node has ended the session because it did not know a question."""
+        """Whether the node ended the session because it did not understand a request."""
         self._speaker = speaker
         self._outbox = Outbox(_OUT_BYTES_MAX)
         self._ids = itertools.count(1)
@@ -80,13 +80,14 @@ class ClientConnection:
 
     @property
     def is_open(self) -> bool:
-        """Whether calls still have a chance."""
+        """Whether the connection can still carry calls."""
         return self._ended is None
 
     async def call(self, request: Question, account: SigningKey | None = None) -> Reply:
-        """The reply to `request`, whose id is set here; a Failure is a reply. Raises Unavailable, InvalidInput.
+        """Send a request and return its reply, which may be a Failure. Raises Unavailable or InvalidInput.
 
-        In the name of another `account` where one is given, which nodes of 0.1.0 do not understand.
+        The request's id is assigned here. With `account`, the request is made on behalf of that account, which nodes of
+        release 0.1.0 do not support.
         """
         number = self._send(request, account)
         call = self._waiting[number] = _Call()
@@ -99,7 +100,7 @@ class ClientConnection:
         return call.reply
 
     def _send(self, request: Question | Subscribe | SubmitMany, account: SigningKey | None = None) -> int:
-        """Its id, set here. Raises Unavailable, InvalidInput."""
+        """Assign the request an id, queue it, and return the id. Raises Unavailable or InvalidInput."""
         if self._ended is not None:
             raise Unavailable(f"no connection to the node: {self._ended}")
         number = next(self._ids)
@@ -110,19 +111,21 @@ class ClientConnection:
         if len(frame) > limits.CLIENT_FRAME_BYTES_MAX:
             raise InvalidInput(f"request of {len(frame)} bytes, the limit is {limits.CLIENT_FRAME_BYTES_MAX}")
         if not self._outbox.push(frame):
-            raise Unavailable(f"{self._outbox.size} bytes wait to be sent to the node, the limit is {_OUT_BYTES_MAX}")
+            raise Unavailable(
+                f"{self._outbox.size} bytes are waiting to be sent to the node, and the limit is {_OUT_BYTES_MAX}"
+            )
         return number
 
     @contextmanager
     def subscribe(
         self, request: Subscribe | SubmitMany, account: SigningKey | None = None
     ) -> Iterator[trio.MemoryReceiveChannel[Reply]]:
-        """The replies to what has many of them, its id set here; they end with the connection (`ended` says why).
+        """Send a request that has many replies, and yield a channel of them. Raises Unavailable or InvalidInput.
 
-        What is submitted can be in the name of another `account`, as in `call`.
+        The channel closes when the connection does, and `ended` then says why. A SubmitMany can be made on behalf of
+        another `account`, as in `call`.
 
-        While a reply is not taken, nothing more is read from the node: for a feed, use a connection of its own.
-        Raises Unavailable where there is no connection any more, and InvalidInput.
+        Nothing more is read from the node until each reply has been received, so give a feed its own connection.
         """
         number = self._send(request, account)
         replies, received = trio.open_memory_channel[Reply](0)
@@ -136,7 +139,7 @@ class ClientConnection:
 
     @property
     def ended(self) -> str | None:
-        """Why the connection is over; None while it is not."""
+        """Why the connection ended, or None while it is open."""
         return self._ended
 
     def _end(self, reason: str) -> None:
@@ -164,12 +167,12 @@ class ClientConnection:
             self._end(tls_reason(error))
 
     async def _deliver(self, reply: Reply) -> None:
-        if reply.id == 0:  # the last word on a session that the node ends
+        if reply.id == 0:  # the node's reason for ending the session
             self.is_misunderstood = isinstance(reply, Failure) and reply.code == Code.E_FORMAT
             self._end(f"the node ended it: {reply.detail if isinstance(reply, Failure) else 'no reason given'}")
         stream = self._streams.get(reply.id)
         if stream is not None:
-            with suppress(trio.BrokenResourceError, trio.ClosedResourceError):  # its taker has left
+            with suppress(trio.BrokenResourceError, trio.ClosedResourceError):  # the subscriber has left
                 await stream.send(reply)
         call = self._waiting.get(reply.id)
         if call is not None:  # its caller may have given up
@@ -178,7 +181,7 @@ class ClientConnection:
 
 
 class _Call:
-    """A question under way."""
+    """A request that is waiting for its reply."""
 
     __slots__ = ("done", "reply")
 
@@ -189,16 +192,16 @@ class _Call:
 
 @dataclass(slots=True)
 class Speaker:
-    """Puts questions into the names of accounts whose keys we have, on one session."""
+    """Wraps requests so that one session can make them on behalf of other accounts whose keys we hold."""
 
     server: NodeId
     challenge: Challenge
     nonce: bytes
-    """Ours."""
+    """The client's nonce for this session."""
     _hellos: dict[bytes, Hello] = field(default_factory=dict)
 
     def in_name_of(self, account: SigningKey, question: bytes) -> bytes:
-        """The request that asks it."""
+        """Return the encoded InNameOf that makes the encoded request `question` on behalf of `account`."""
         hello = self._hellos.get(account.public)
         if hello is None:
             if len(self._hellos) >= ACCOUNTS_MAX:
@@ -211,9 +214,9 @@ class Speaker:
 async def authenticated(
     where: str, host: str, port: int, server: NodeId, account: SigningKey, chain: ChainId, transport: Transport
 ) -> AsyncIterator[tuple[trio.abc.Stream, str, Speaker]]:
-    """A stream to a port for clients after its hello, what the server takes `account` for, and who can speak for more.
+    """Connect to a client port and authenticate. Raises as `connect` does.
 
-    Raises as `connect`.
+    Yields the stream, the role that the server reports for `account`, and a `Speaker` for further accounts.
     """
     with _blaming(server, where), trio.fail_after(CONNECT_S_MAX):
         metered = MeteredStream(await transport.connect(host, port))
@@ -231,7 +234,7 @@ async def authenticated(
 
 @contextmanager
 def _blaming(server: NodeId, where: str) -> Iterator[None]:
-    """Raise Unavailable for a server that is not there, and PeerFault for one that speaks nonsense."""
+    """Translate errors: Unavailable if the server is unreachable, PeerFault if it violates the protocol."""
     try:
         yield
     except trio.TooSlowError as error:
@@ -249,7 +252,7 @@ async def _authenticate(
 ) -> tuple[str, Challenge]:
     challenge = decode(Challenge, await receive_first(stream, Tag.HELLO), limits.HANDSHAKE_BYTES_MAX)
     if challenge.chain != chain:
-        raise PeerFault(server, f"is of chain {challenge.chain.hex()}, expected {chain.hex()}")
+        raise PeerFault(server, f"belongs to chain {challenge.chain.hex()}, expected {chain.hex()}")
     hello = make_hello(challenge, server, account, nonce)
     await stream.send_all(encode_frame(encode(hello), Tag.HELLO))
     answer: Welcome | Failure = decode(
@@ -263,7 +266,7 @@ async def _authenticate(
 
 
 def refusal(where: str, number: int, detail: str) -> Rejected | Unavailable:
-    """What a server's refusal is for its client: some of them pass."""
+    """Return the exception for a server's refusal: Unavailable if it is temporary, otherwise Rejected."""
     code = Code(number) if number in Code.__members__.values() else Code.E_INTERNAL
     if code in (Code.E_BUSY, Code.E_UNAVAILABLE):
         return Unavailable(f"{where}: {detail}")

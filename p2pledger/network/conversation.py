@@ -1,4 +1,4 @@
-"""Questions over one authenticated stream, one at a time."""
+"""Exchange requests and replies over an authenticated stream, one request at a time."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -17,27 +17,30 @@ _RECEIVE_BYTES = 256 * 1024
 
 @dataclass
 class Conversation:
-    """Of one task at a time."""
+    """A request-reply channel, for use by one task at a time."""
 
     where: str
-    """Who is asked, in words."""
+    """A description of the server, for error messages."""
     server: NodeId
     stream: trio.abc.Stream
     frame_bytes_max: int
     answer_s_max: float
     is_open: bool = True
-    """Whether another question has a chance."""
+    """Whether the stream can carry another request."""
     _decoder: FrameDecoder = field(init=False)
 
     def __post_init__(self) -> None:
         self._decoder = FrameDecoder(self.frame_bytes_max)
 
     async def ask(self, question: bytes) -> bytes:
-        """The answer. Raises InvalidInput for what is too long; Unavailable and PeerFault, which end it."""
+        """Send a request and return the reply.
+
+        Raises InvalidInput if the request is too long. Unavailable and PeerFault end the conversation.
+        """
         frame = encode_frame(question)
         if len(frame) > self.frame_bytes_max:
-            raise InvalidInput(f"question of {len(frame)} bytes, the limit is {self.frame_bytes_max}")
-        self.is_open = False  # until the answer has come as a whole
+            raise InvalidInput(f"request of {len(frame)} bytes, the limit is {self.frame_bytes_max}")
+        self.is_open = False  # until the whole reply has arrived
         with self._as_unavailable(), trio.fail_after(self.answer_s_max):
             await self.stream.send_all(frame)
             answer = await self._receive()
@@ -51,7 +54,7 @@ class Conversation:
             except InvalidInput as error:
                 raise PeerFault(self.server, str(error)) from error
             if len(bodies) > 1:
-                raise PeerFault(self.server, f"gave {len(bodies)} answers to one question")
+                raise PeerFault(self.server, f"sent {len(bodies)} replies to one request")
             if bodies:
                 return bodies[0]
         raise Unavailable(f"{self.where}: closed the connection")

@@ -1,4 +1,4 @@
-"""A deadline that is moved far more often than it comes; a cancel scope for each wait costs as much as a message."""
+"""A deadline that is cheap to move. A new cancel scope for each wait would cost as much as handling a message."""
 
 import math
 
@@ -6,22 +6,22 @@ import trio
 
 
 class Alarm:
-    """One task waits for it, and others move it. Moving it later costs an assignment."""
+    """A deadline that one task waits for and others move. Postponing it costs only an assignment."""
 
     def __init__(self, at: float = math.inf) -> None:
         self._at = at
         self._wakes_at = -math.inf
-        """When the waiting task looks again."""
+        """When the waiting task next wakes to check the deadline."""
         self._scope = trio.CancelScope()
 
     def set(self, at: float) -> None:
-        """To this moment of trio's clock, earlier or later; `math.inf`: never."""
+        """Move the deadline to a time on trio's clock, earlier or later. `math.inf` means never."""
         self._at = at
         if at < self._wakes_at:
             self._wakes_at = self._scope.deadline = at
 
     async def wait(self) -> None:
-        """Return once the moment that was set last has come."""
+        """Wait until the most recently set deadline has passed."""
         await trio.lowlevel.checkpoint_if_cancelled()
         while True:
             self._wakes_at = self._at

@@ -1,4 +1,4 @@
-"""How a client asks what the chain would say, without having it said; see `api`."""
+"""Client protocol: ask how the chain would decide an access, without recording anything. See `api`."""
 
 from typing import Annotated, TypeAlias
 
@@ -9,26 +9,25 @@ from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16
 
 FORESEE_MAX = 256
-"""Requests in one question: some 20 ms of a node's thread, in between of which it does other things."""
+"""Access requests per dry run: about 20 ms of the node's thread, interleaved with its other work."""
 
 
 class JudgeAccess(Record, frozen=True, tag=43):
-    """Whether an access would still be allowed now, whatever it is about; for its reader and for members.
+    """Ask whether an access is still allowed, whatever its records. For its reader and members. Reply: JudgeReply.
 
-    Reply: JudgeReply; E_ROLE in it where the access is another's than `reader`. Who keeps records elsewhere than in a
-    vault asks before it shows them.
+    A service that keeps records outside a vault asks this before it shows them.
     """
 
     id: U64
     access_id: Bytes16
     reader: AccountKey | None = None
-    """Whose access it must be; None: not said."""
+    """If given, the verdict is E_ROLE unless this key requested the access."""
 
 
 class Foresee(Record, frozen=True, tag=44):
-    """What the chain would decide now if this reader made these requests; members only. Reply: ForeseeReply.
+    """Ask how the chain would decide these access requests from `reader` now. Members only. Reply: ForeseeReply.
 
-    Neither their ids nor their signatures matter. Nothing is written down.
+    The requests' ids and signatures are ignored, and nothing is recorded.
     """
 
     id: U64
@@ -37,18 +36,20 @@ class Foresee(Record, frozen=True, tag=44):
 
 
 class Foreseen(Record, frozen=True):
-    """One decision."""
+    """One predicted decision."""
 
     code: int
-    """A `Code`; OK: it would be allowed."""
+    """A `Code`. OK means that the access would be allowed."""
     consent_id: Bytes16 | None
-    """On which it would rest."""
+    """The consent on which the decision would be based."""
 
 
 class ForeseeReply(Record, frozen=True, tag=63):
+    """The predicted decisions."""
+
     id: U64
     decisions: tuple[Foreseen, ...]
-    """One for each request, in their order."""
+    """One for each request, in the same order."""
 
 
 JudgeQuery: TypeAlias = JudgeAccess | Foresee

@@ -1,17 +1,17 @@
-"""How a client asks who votes in the epochs after the first, and what a node answers; see `api`."""
+"""Client protocol: fetch the epoch change proofs, which show who the later validators are. See `api`."""
 
 from p2pledger.consensus.epoch_change import Passage
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, Epoch
 
 PAGE_BYTES_MAX = 1024 * 1024
-"""Of passages in one reply: over a hundred, whatever the number of members."""
+"""Bytes of proofs in one reply: enough for over a hundred, whatever the number of members."""
 
 
 class GetPassages(Record, frozen=True, tag=40):
-    """The passages out of an epoch and those after it; for anybody. Reply: PassagesReply.
+    """Get the proofs that end epoch `first` and each later epoch. Anybody may ask. Reply: PassagesReply.
 
-    Nodes of 0.1.0 do not know it and end the session: their chain is in epoch 0, so there are none.
+    Nodes of release 0.1.0 do not know this request and end the session. Their chain is in epoch 0, so it has no proofs.
     """
 
     id: U64
@@ -19,7 +19,7 @@ class GetPassages(Record, frozen=True, tag=40):
 
 
 class PassagesReply(Record, frozen=True, tag=41):
-    """In their order, as many as fit; none where the epoch goes on."""
+    """Epoch change proofs in order, as many as fit. There are none if the requested epoch has not ended."""
 
     id: U64
     passages: tuple[Passage, ...]

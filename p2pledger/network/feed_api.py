@@ -1,4 +1,4 @@
-"""How a client subscribes to what happens on the chain, and what it is told then (F-08); see `api`."""
+"""Client protocol: subscribe to the feed of events on the chain. See `api`."""
 
 from typing import Annotated
 
@@ -11,11 +11,11 @@ from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, Bytes16, Height
 
 START_AHEAD_MAX = 1_000
-"""Heights above its tip at which a node still takes a subscription: another node may have been further."""
+"""How far beyond its tip a node accepts a subscription's start. The client may come from a node that was ahead."""
 
 
 class Cursor(Record, frozen=True):
-    """A place in the chain: the transaction `index` of block `height`."""
+    """A position in the chain: transaction `index` of block `height`."""
 
     height: Height
     index: U64
@@ -25,39 +25,39 @@ class Cursor(Record, frozen=True):
 
 
 class Subscribe(Record, frozen=True, tag=22):
-    """What happened from a place on, and whatever happens from now on. Replies: FeedReply, until the session ends.
+    """Subscribe to events from a position on, including future ones. Replies: FeedReply, until the session ends.
 
-    A patient gets what concerns its own pid, organisations everything or what concerns `pid`; others Failure(E_ROLE).
-    A Failure ends the subscription; its words name the place to go on from.
+    Patients get the events about themselves. Organisations get all events, or those about `pid`. Others get
+    Failure(E_ROLE). A Failure ends the subscription; for a slow reader, it names the position to resume from.
     """
 
     id: U64
     start: Cursor
-    """The first place wanted; one above the tip: only what is to come."""
+    """The first position to report. Start one block above the tip to get only future events."""
     topics: Annotated[tuple[Topic, ...], Meta(min_length=1, max_length=8)]
     pid: Bytes16 | None
-    """None: whatever the asking key may see."""
+    """None means everything that the requesting key may see."""
 
 
 class FeedItem(Record, frozen=True):
-    """A transaction that a subscription is about."""
+    """A transaction that matches a subscription."""
 
     executed: Executed
-    """Its receipt, and of its events those that the asking key may see."""
+    """Its receipt, with those of its events that the requesting key may see."""
     is_whole: bool
-    """Whether these are all its events: then their hash is that of the receipt. Else it also concerned others."""
+    """Whether these are all its events, so that they match the receipt's hash. If not, it also concerned others."""
     proof: ReceiptProof
 
 
 class FeedReply(Record, frozen=True, tag=52):
-    """Some of what happened at one height, in order; or a sign that nothing did up to `next`.
+    """Matching transactions of one height, in order. An empty reply means that nothing matched before `next`.
 
-    Such a sign comes every 15 s and every 1,000 heights at the latest. Rights are judged anew for each reply.
+    A reply is sent at least every 15 s and every 1,000 heights. Permissions are checked again for each reply.
     """
 
     id: U64
     items: tuple[FeedItem, ...]
     anchor: Anchor | None
-    """Proves the receipts of `items`; None where there are none."""
+    """Proves the receipts in `items`. None if there are no items."""
     next: Cursor
-    """Where the next reply goes on; a client that lost its node subscribes there anew, at any other."""
+    """Where the next reply starts. A client that loses its node can resume from here at any other node."""

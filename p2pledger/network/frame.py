@@ -1,7 +1,7 @@
-"""Frames: how a stream of bytes is cut into messages. No input or output here.
+"""Split a byte stream into frames, and encode frames. This module does no I/O.
 
-A frame is a u32 big-endian length, a u8 tag and a body; the length counts the tag and the body. A length that is
-zero or above the limit is refused as soon as its four bytes are there, before anything is kept for it (T1).
+A frame is a big-endian u32 length, a u8 tag and a body; the length counts the tag and the body. A length of zero or
+above the limit is refused as soon as its four bytes arrive, before any memory is allocated for the frame.
 """
 
 from enum import IntEnum
@@ -12,18 +12,18 @@ HEAD_BYTES = 4
 
 
 class Tag(IntEnum):
-    """What the body of a frame is."""
+    """The type of a frame."""
 
     MESSAGE = 1
-    """A message of the layer above: never empty."""
+    """A message of the layer above. It is never empty."""
     PING = 2
-    """Nothing to say, but still here: no body, no answer."""
+    """A keep-alive, with no body and no reply."""
     HELLO = 3
-    """The first frame of a link between nodes, and only that."""
+    """A handshake message, allowed only at the start of a connection."""
 
 
 def encode_frame(body: bytes, tag: Tag = Tag.MESSAGE) -> bytes:
-    """The frame that carries `body`."""
+    """Return the frame that carries `body`."""
     return (len(body) + 1).to_bytes(HEAD_BYTES, "big") + bytes([tag]) + body
 
 
@@ -31,35 +31,35 @@ PING = encode_frame(b"", Tag.PING)
 
 
 def check_length(length: int, bytes_max: int) -> None:
-    """Raises InvalidInput unless a frame may claim this length."""
+    """Raise InvalidInput unless this is a valid frame length."""
     if length == 0:
-        raise InvalidInput("frame of length 0: not even a tag")
+        raise InvalidInput("frame of length 0, which leaves no room for a tag")
     if length > bytes_max:
         raise InvalidInput(f"frame of {length} bytes is longer than the limit of {bytes_max}")
 
 
 class FrameDecoder:
-    """Cuts what a stream delivers into message bodies; pings are counted and left out.
+    """An incremental decoder from stream data to message bodies. Pings are counted and skipped.
 
-    It never keeps more than one frame of at most `bytes_max` bytes plus what one `feed` brought. After InvalidInput
-    the stream has lost its place: close it.
+    It buffers at most one frame of `bytes_max` bytes, plus the data of one `feed`. After InvalidInput the framing is
+    lost, so close the stream.
     """
 
     def __init__(self, bytes_max: int) -> None:
         self.bytes_max = bytes_max
         self.frames = 0
-        """All complete frames so far, pings too: what a message budget counts."""
+        """The number of complete frames so far, including pings. Rate limits use this count."""
         self._rest = bytearray()
         self._wanted = HEAD_BYTES
-        """Bytes that `_rest` must reach before another look at it is worth while."""
+        """The length that `_rest` must reach before it is worth parsing again."""
 
     @property
     def unfinished(self) -> int:
-        """Bytes of a frame whose rest has not come yet."""
+        """The bytes received so far of an incomplete frame."""
         return len(self._rest)
 
     def feed(self, data: bytes) -> list[bytes]:
-        """The bodies of all messages that `data` completes. Raises InvalidInput naming the length and the limit."""
+        """Return the bodies of all messages that `data` completes. Raises InvalidInput for a bad length or tag."""
         if self._rest:
             self._rest += data
             if len(self._rest) < self._wanted:
@@ -80,7 +80,7 @@ class FrameDecoder:
             if tag == Tag.MESSAGE and length > 1:
                 bodies.append(data[start + HEAD_BYTES + 1 : stop])
             elif tag != Tag.PING or length > 1:
-                raise InvalidInput(f"frame of tag {tag} and length {length} has no place here")
+                raise InvalidInput(f"frame of tag {tag} and length {length} is not allowed here")
             self.frames += 1
             start = stop
         self._rest += data[start:]

@@ -1,6 +1,6 @@
-"""One link between two nodes: who is there, what it sends, what it is sent.
+"""Run one link between two nodes: exchange hellos, then read and write messages.
 
-Both sides say Hello as their first frame; after that a link carries messages both ways until one side drops it.
+Each side sends a hello as its first frame. The link then carries messages both ways until one side drops it.
 """
 
 import math
@@ -22,15 +22,16 @@ from p2pledger.primitives.errors import InvalidInput, PeerFault
 from p2pledger.primitives.ids import U64, ChainId, NodeId, short
 
 WIRE_VERSION = 1
-"""Of everything in docs/reference/formats.md. Beyond a change of rules nodes say the number of the new ones instead.
+"""The version of the formats in docs/formats.md. After a protocol upgrade, nodes send the new protocol version instead.
 
-So those who do not know these learn of it, and lose their links; whoever knows them takes older numbers, too.
+A node that does not support the new version thus learns of it and loses its links. A node that supports it also accepts
+lower numbers.
 """
 RECEIVE_BYTES = 256 * 1024
 
 
 class PeerHello(Record, frozen=True):
-    """The first frame of either side: which language, which chain, who."""
+    """Each side's first frame: its wire version, chain and node key."""
 
     version: U64
     chain: ChainId
@@ -38,12 +39,12 @@ class PeerHello(Record, frozen=True):
 
 
 def encode_hello(hello: PeerHello) -> bytes:
-    """The frame of a hello."""
+    """Return the frame that carries a hello."""
     return encode_frame(encode(hello), Tag.HELLO)
 
 
 def check_hello(data: bytes, chain: ChainId, proven: NodeId) -> PeerHello:
-    """The other side's hello. Raises PeerFault naming what differs; `proven` is the key that TLS has proven (T4)."""
+    """Decode and check the peer's hello against `proven`, the key from the TLS handshake. Raises PeerFault."""
     try:
         hello = decode(PeerHello, data, limits.HANDSHAKE_BYTES_MAX)
     except InvalidInput as error:
@@ -51,14 +52,14 @@ def check_hello(data: bytes, chain: ChainId, proven: NodeId) -> PeerHello:
     if not WIRE_VERSION <= hello.version <= PROTOCOL_VERSION:
         raise OtherVersion(proven, hello.version)
     if hello.chain != chain:
-        raise PeerFault(proven, f"is of chain {hello.chain.hex()}, this is {chain.hex()}")
+        raise PeerFault(proven, f"belongs to chain {hello.chain.hex()}, but this node to {chain.hex()}")
     if hello.node != proven:
-        raise PeerFault(proven, f"calls itself {hello.node.hex()}, its key is {proven.hex()}")
+        raise PeerFault(proven, f"claims to be {hello.node.hex()}, but its key is {proven.hex()}")
     return hello
 
 
 async def exchange_hellos(stream: trio.abc.Stream, own: PeerHello, proven: NodeId) -> PeerHello:
-    """Say hello and hear the other side's. Raises PeerFault, Unavailable or what the stream raises."""
+    """Send our hello and return the peer's. Raises PeerFault, Unavailable or the stream's errors."""
     await stream.send_all(encode_hello(own))
     try:
         return check_hello(await receive_first(stream, Tag.HELLO), own.chain, proven)
@@ -67,7 +68,7 @@ async def exchange_hellos(stream: trio.abc.Stream, own: PeerHello, proven: NodeI
 
 
 class OtherVersion(PeerFault):
-    """The other side speaks another language than this program."""
+    """The peer uses a wire version that this node does not support."""
 
     def __init__(self, peer: NodeId, version: int) -> None:
         super().__init__(peer, f"speaks wire version {version}, this is {PROTOCOL_VERSION}")
@@ -76,14 +77,14 @@ class OtherVersion(PeerFault):
 
 @dataclass(frozen=True, slots=True)
 class Connected:
-    """A link stands; what was said on an earlier one may be lost."""
+    """A link is up. Messages sent on an earlier link may have been lost."""
 
     node: NodeId
 
 
 @dataclass(frozen=True, slots=True)
 class Disconnected:
-    """The link is gone."""
+    """A link has ended."""
 
     node: NodeId
     reason: str
@@ -91,7 +92,7 @@ class Disconnected:
 
 @dataclass(frozen=True, slots=True)
 class LinkFailed:
-    """A dialed node could not be reached or was not who it should be; said once until the reason changes."""
+    """Dialling a node failed, or the wrong node answered. It is reported again only when the reason changes."""
 
     node: NodeId
     reason: str
@@ -109,13 +110,13 @@ LinkEvent = Connected | Disconnected | LinkFailed | Frames
 
 
 class LinkEvents(Protocol):
-    """Where links tell what happens: a channel, or whoever would read one."""
+    """The receiver of link events: a channel, or an object with the same sending methods."""
 
     def send_nowait(self, event: LinkEvent, /) -> None:
-        """Raises trio.WouldBlock while there is no room."""
+        """Deliver an event. Raises trio.WouldBlock if there is no room."""
 
     async def send(self, event: LinkEvent, /) -> None:
-        """Waits for room."""
+        """Deliver an event, waiting for room if necessary."""
 
 
 PEER_RATES = Rates(bytes_per_s=32 * 1024 * 1024, frames_per_s=20_000)
@@ -123,33 +124,33 @@ PEER_RATES = Rates(bytes_per_s=32 * 1024 * 1024, frames_per_s=20_000)
 
 @dataclass(frozen=True, slots=True)
 class LinkSettings:
-    """Local choices about links; none of them is agreed on with anybody."""
+    """Local settings for links. Nodes need not agree on any of them."""
 
     rates: Rates = PEER_RATES
-    """Far above what an honest node sends; one validator alone must not fill the others' processors."""
+    """Far above what a correct node sends, but low enough that one validator cannot saturate the others' CPUs."""
     out_bytes_max: int = 2 * limits.FRAME_BYTES_MAX
     inbox_batches: int = 64
     ping_s: float = 10.0
     silence_s: float = 30.0
-    """Without a complete frame for so long a link is dropped, so a dripped frame cannot hold it open (T2)."""
+    """A link is dropped after this long without a complete frame, so trickling bytes cannot keep it open."""
     patience_s: float = 5.0
-    """Whose turn it is to dial has so long; then the other side does, too."""
+    """How long to wait for a peer whose turn it is to dial, before we dial it ourselves."""
     backoff_s_min: float = 0.1
     backoff_s_max: float = 5.0
     quarantine_s: float = 2.0
-    """A node that was disconnected for a fault is not talked to for so long."""
+    """How long to refuse a peer after disconnecting it for a protocol violation."""
     pre_auth_max: int = 64
 
 
 @dataclass(slots=True)
 class LinkCounters:
-    """For metrics: plain numbers that only grow."""
+    """Running totals for the metrics."""
 
     links_up: int = 0
     links_down: int = 0
     handshakes_failed: int = 0
     refused: int = 0
-    """Connections to us that did not become a link."""
+    """Incoming connections that did not become a link."""
     out_queue_full: int = 0
     throttled: int = 0
     bytes_in: int = 0
@@ -157,13 +158,13 @@ class LinkCounters:
     messages_in: int = 0
     messages_out: int = 0
     accept_pauses: int = 0
+    """Times that accepting paused for lack of file descriptors."""
     oversized: int = 0
-    """Messages of ours that were longer than a frame and not sent: a defect on this side."""
-    """Times the accept loop had no file descriptor."""
+    """Messages that we did not send because they exceed a frame. Any of these is a bug on our side."""
 
 
 class Link:
-    """A link that stands, from the first message to its end."""
+    """An established link to one node."""
 
     def __init__(
         self, node: NodeId, dialer: NodeId, stream: trio.abc.Stream, settings: LinkSettings, counters: LinkCounters
@@ -179,20 +180,22 @@ class Link:
         self._silence = Alarm()
         self._reason = "closed by the other side"
         self.is_up = True
-        """Nobody has dropped it yet."""
+        """Whether the link has not been dropped yet."""
         self.is_taken = True
-        """The other side knows our wire version; who said an older one shows it by a first message, or leaves."""
+        """Whether the peer accepts our wire version. One that announced an older version shows this by sending a
+        message.
+        """
 
     @property
     def unsent_bytes(self) -> int:
-        """What waits to be written."""
+        """The bytes waiting to be written."""
         return self._outbox.size
 
     def push(self, frame: bytes) -> bool:
-        """Queue a frame. A full queue drops the link instead.
+        """Queue a frame, and return whether that succeeded. If the queue is full, the link is dropped.
 
-        To leave out frames in the middle would be a gap that nobody notices, and to keep them all would let one slow
-        peer take our memory. On a new link both sides say where they stand (P16, P20), so nothing stays lost.
+        Skipping frames would leave a gap that nobody notices, and keeping them all would let one slow peer exhaust our
+        memory. On a new link both sides exchange their positions (P16, P20), so whatever was lost is recovered.
         """
         if not self.is_up:
             return False
@@ -205,14 +208,14 @@ class Link:
         return True
 
     def drop(self, reason: str) -> None:
-        """End the link; the first reason stands."""
+        """End the link. Only the first reason is kept."""
         if self.is_up:
             self.is_up = False
             self._reason = reason
             self._scope.cancel()
 
     async def run(self, events: LinkEvents) -> str:
-        """Carry messages until the link ends; why it ended."""
+        """Carry messages until the link ends, and return the reason."""
         try:
             with self._scope:
                 async with trio.open_nursery() as nursery:
@@ -220,7 +223,7 @@ class Link:
                     nursery.start_soon(self._drop_when_silent)
                     await self._read(events)
         finally:
-            self._outbox.close()  # at once: what refers to this link may be found to be garbage much later
+            self._outbox.close()  # free the queue now: the link itself may be garbage-collected much later
         return self._reason
 
     async def _write(self) -> None:
@@ -256,7 +259,7 @@ class Link:
             if decoder.frames == before:
                 continue
             counters.messages_in += len(bodies)
-            silence.set(math.inf)  # while we do not read, the silence is ours
+            silence.set(math.inf)  # time in which we are not reading does not count as the peer's silence
             pause_s = budget.spend(unpaid, decoder.frames - before, trio.current_time())
             unpaid = 0
             if bodies and not self.is_taken:
@@ -267,7 +270,7 @@ class Link:
                 try:
                     events.send_nowait(batch)
                 except trio.WouldBlock:
-                    await events.send(batch)  # a full inbox stops the reading, and so the other side
+                    await events.send(batch)  # backpressure: a full inbox stops our reading, and so the peer's writing
             if pause_s:
                 counters.throttled += 1
                 await trio.sleep(pause_s)

@@ -1,4 +1,4 @@
-"""How a client asks who has medicines of a lot; see `api`."""
+"""Client protocol: find out who holds medicines of a lot. See `api`."""
 
 from typing import Annotated, TypeAlias
 
@@ -11,20 +11,20 @@ from p2pledger.primitives.ids import U64, AccountKey
 CONTENTS_PACKS_MAX = 1_024
 """The most packs that one GetPackContents may name."""
 HOLDERS_MAX = 5_000
-"""In one reply, some 3 MB at most; `after` asks for more."""
+"""Holders per reply, which is at most about 3 MB. Use `after` to get more."""
 
 
 class GetHolders(Record, frozen=True, tag=48):
-    """Who has units of a lot now; members only, who run the chain and could look. Reply: HoldersReply."""
+    """List who holds units of a lot now. Members only, since they have the whole state anyway. Reply: HoldersReply."""
 
     id: U64
     lot: ShortHandle
     after: ShortHandle | None = None
-    """The last pack of the reply before."""
+    """The last pack of the previous reply."""
 
 
 class LotHolder(Record, frozen=True):
-    """An outermost pack with some of the lot."""
+    """An outermost pack that contains units of the lot, and its owner."""
 
     pack: ShortHandle
     owner: AccountKey
@@ -34,9 +34,11 @@ class LotHolder(Record, frozen=True):
 
 
 class HoldersReply(Record, frozen=True, tag=67):
+    """One page of a lot's holders."""
+
     id: U64
     holders: tuple[LotHolder, ...]
-    """By pack; fewer than HOLDERS_MAX: these are all."""
+    """Ordered by pack. A reply with fewer than HOLDERS_MAX is the last."""
 
 
 class GetPackContents(Record, frozen=True, tag=84):

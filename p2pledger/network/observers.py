@@ -1,9 +1,9 @@
-"""Links between observers and the nodes that serve them, over a port of their own.
+"""Links between observers and the nodes that serve them, on a port of their own.
 
-TLS proves the key of whoever serves, as it does for clients. The observer answers the Challenge with `[hello, pass or
-nil, address]`, the hello signed with its node key, and is told whether it is served and whom else it may follow. What
-stands then is a link as between members, on which the observer may send `messages.ObserverQuestion` only.
-Who is let in, and whom to follow, is up to the caller (`p2pledger/observers.py`).
+TLS authenticates the serving node, as it does for clients. The observer answers the Challenge with `[hello, pass or
+nil, address]`, where the hello is signed with its node key. The reply says whether it is served and which other nodes
+it could follow. From then on the link works like one between members, except that the observer may only send
+`messages.ObserverQuestion`. The caller decides whom to admit and whom to follow (`p2pledger/observers.py`).
 """
 
 from collections.abc import Callable, Iterable
@@ -42,24 +42,24 @@ class Knock(Record, frozen=True):
     """An observer's answer to the challenge."""
 
     hello: Hello
-    """Signed with its node key."""
+    """Signed with the observer's node key."""
     observer_pass: ObserverPass | None
     address: Annotated[str, Meta(max_length=260)]
-    """Where it serves others itself; empty: nowhere."""
+    """The address at which it serves other observers, or empty if it serves none."""
 
 
 Receive = Callable[[NodeId, Knock], Reception]
 
 TO_OBSERVERS = LinkSettings(rates=Rates(1024 * 1024, 200))
-"""An observer asks for one range of blocks after the other, and hands on its clients' transactions."""
+"""Low limits suffice: an observer only requests block ranges one at a time and forwards its clients' transactions."""
 TO_SOURCES = LinkSettings()
 
 
 class ObserverLinks:
-    """All such links of one node, to observers and to sources; there is one at most between any two nodes.
+    """One node's links to its observers and its sources. Two nodes have at most one such link.
 
-    `receive` says what an observer is told that has come, `leave` hears when one is gone. What arrives comes from
-    sources or from observers, and either channel has one reader.
+    `receive` decides the reply to an observer that connects, and `leave` is called when one has gone. Events arrive on
+    the channels `from_sources` and `from_observers`, each of which has one reader.
     """
 
     def __init__(
@@ -85,10 +85,10 @@ class ObserverLinks:
         self._sources, self.from_sources = trio.open_memory_channel[LinkEvent](TO_SOURCES.inbox_batches)
         self._observers, self.from_observers = trio.open_memory_channel[LinkEvent](TO_OBSERVERS.inbox_batches)
 
-    # What the node calls
+    # Called by the node
 
     def send_many(self, nodes: Iterable[NodeId], body: bytes) -> None:
-        """Queue one message for several nodes; those without a link here miss it."""
+        """Queue one message for several nodes, skipping those that have no link here."""
         links = [self._links[node] for node in nodes if node in self._links]
         if links and len(body) < limits.FRAME_BYTES_MAX:
             frame = encode_frame(body)
@@ -105,7 +105,7 @@ class ObserverLinks:
     async def serve(
         self, host: str, port: int, *, task_status: trio.TaskStatus[int] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        """Serve observers until cancelled; reports the bound port. Raises OSError if it cannot listen."""
+        """Serve observers until cancelled, and report the bound port. Raises OSError if it cannot listen."""
         listeners, bound = await self._transport.listen(host, port)
         accept = partial(self._accept, self._transport.client_port(self._key, self._certificate))
         async with trio.open_nursery() as nursery:
@@ -151,7 +151,7 @@ class ObserverLinks:
         return knock
 
     async def _make_way(self, node: NodeId) -> None:
-        """Whoever comes again has lost its link: the old one must have ended before the new one is spoken of."""
+        """End any old link to a node that reconnects, so that its Disconnected comes before the new Connected."""
         while (old := self._links.get(node)) is not None:
             old.drop("replaced by a newer link")
             await old.closed.wait()
@@ -166,9 +166,9 @@ class ObserverLinks:
         own_address: str,
         received: Callable[[Reception], None],
     ) -> str:
-        """Ask that node to serve this one, tell `received` what it says, and keep the link; why that has ended.
+        """Ask a node to serve us, pass its reply to `received`, and run the link. Return why it ended or was refused.
 
-        Raises one of `ENDS_A_CONNECTION`, or trio.TooSlowError if it says nothing.
+        Raises one of `ENDS_A_CONNECTION`, or trio.TooSlowError if the node does not answer.
         """
         with trio.fail_after(limits.HANDSHAKE_S_MAX):
             metered = MeteredStream(await self._transport.connect(*address))
@@ -179,7 +179,7 @@ class ObserverLinks:
                 await secured.handshake()
                 reception = await self._ask(stream, node, observer_pass, own_address)
             if node in self._links:
-                raise PeerFault(node, "has a link to this node already")
+                raise PeerFault(node, "already has a link to this node")
             metered.trust()
             received(reception)
             if reception.refusal:
@@ -194,7 +194,7 @@ class ObserverLinks:
     ) -> Reception:
         challenge = decode(Challenge, await receive_first(stream, Tag.HELLO), limits.HANDSHAKE_BYTES_MAX)
         if challenge.chain != self._chain:
-            raise PeerFault(node, f"is of chain {challenge.chain.hex()}, this is {self._chain.hex()}")
+            raise PeerFault(node, f"belongs to chain {challenge.chain.hex()}, but this node to {self._chain.hex()}")
         hello = make_hello(challenge, node, self._key, self._transport.random_bytes(32))
         await stream.send_all(encode_frame(encode(Knock(hello, observer_pass, own_address)), Tag.HELLO))
         return decode(Reception, await receive_first(stream, Tag.HELLO), limits.HANDSHAKE_BYTES_MAX)

@@ -1,4 +1,4 @@
-"""What waits to be written to one stream: appended to without waiting, joined into few writes."""
+"""The send queue of one stream. Frames are added without waiting, and combined into few writes."""
 
 import math
 import sys
@@ -12,13 +12,14 @@ from p2pledger.network.readers import Readers
 from p2pledger.network.streams import TlsOver
 
 WRITE_BYTES_MAX = 64 * 1024
-"""At once: TLS copies what it is given, and only a finished write shows that the other side reads."""
+"""The largest single write. TLS copies its input, and only a completed write shows that the peer is reading."""
 
 
 class Outbox:
-    """The out-list of one stream. `push` and `send` never wait; `run` is the writer task.
+    """A stream's send queue. `push` and `send` never wait; `run` is the writer task.
 
-    `among` counts it with others until it is closed, and may call `end` to have the connection ended.
+    Until it is closed, its bytes count towards the shared limit of `among`, which may call `end` to close the
+    connection.
     """
 
     def __init__(self, bytes_max: int, among: Readers | None = None, end: Callable[[], None] = lambda: None) -> None:
@@ -26,8 +27,8 @@ class Outbox:
         self.size = 0
         """Bytes waiting or being written."""
         self.moved = 0
-        """The turn of `among` at which something was written last, or began to wait."""
-        self._among = among or Readers(sys.maxsize)  # alone
+        """The `among.turn` at which it last wrote something, or last went from empty to non-empty."""
+        self._among = among or Readers(sys.maxsize)  # no shared limit
         self._end = end
         self._frames: deque[bytes | memoryview] = deque()
         self._wake = trio.Event()
@@ -35,12 +36,12 @@ class Outbox:
         self._is_closed = False
         self._written = trio.lowlevel.ParkingLot()
         self._idle: TlsOver | None = None
-        """The stream, while its writer has nothing to do."""
+        """The stream, while the writer task is idle."""
         self._sent_at = 0.0
         self._among.enter(self)
 
     def push(self, frame: bytes) -> bool:
-        """Append a frame; False (and nothing appended) where it would not fit any more, or the outbox is closed."""
+        """Queue a frame. Return False, and queue nothing, if it does not fit or the outbox is closed."""
         if self.size + len(frame) > self.bytes_max:
             return False
         if self._is_closed:
@@ -54,7 +55,7 @@ class Outbox:
         return not self._is_closed
 
     def send(self, frame: bytes) -> bool:
-        """As `push`, for what should not wait for company: written on the spot if nothing is ahead of it."""
+        """Write a frame immediately if nothing is queued, and otherwise `push` it. For latency-sensitive messages."""
         stream = self._idle
         if stream is None or self._frames or len(frame) > min(self.bytes_max, WRITE_BYTES_MAX) or self._is_closed:
             return self.push(frame)
@@ -64,7 +65,7 @@ class Outbox:
         return not stream.is_behind or self.push(b"")
 
     async def room(self, bytes_max: int) -> None:
-        """Return once at most so many bytes wait."""
+        """Wait until at most `bytes_max` bytes are queued."""
         while self.size > bytes_max:
             await self._written.park()
 
@@ -74,7 +75,7 @@ class Outbox:
         self._wake.set()
 
     def close(self) -> None:
-        """Throw away what waits; nothing more is taken. Twice does no harm."""
+        """Discard the queue and refuse further frames. Closing twice is harmless."""
         if self._is_closed:
             return
         self._among.leave(self)
@@ -84,12 +85,12 @@ class Outbox:
         self._written.unpark_all()
 
     def give_up(self) -> None:
-        """The other side does not read."""
+        """Close the outbox and end the connection, because the other side is not reading."""
         self.close()
         self._end()
 
     async def run(self, stream: trio.abc.SendStream, ping_s: float = math.inf) -> None:
-        """Write until `finish` or `close`, a ping after `ping_s` without anything else. Raises what the stream does."""
+        """Write until `finish` or `close`, with a ping after `ping_s` of idleness. Raises the stream's errors."""
         self._sent_at = trio.current_time()
         while not self._is_closed:
             if not self._frames:
@@ -108,11 +109,11 @@ class Outbox:
                 await trio.lowlevel.checkpoint()
 
     async def _rest(self, stream: trio.abc.SendStream, ping_s: float) -> None:
-        """Until something is pushed, which a ping is when it is due."""
+        """Wait for a frame to be pushed, or push a ping when one is due."""
         self._wake = trio.Event()
         self._idle = stream if isinstance(stream, TlsOver) else None
         try:
-            if ping_s == math.inf:  # a scope costs as much as a frame
+            if ping_s == math.inf:  # avoid a cancel scope, which costs as much as a frame
                 await self._wake.wait()
                 return
             with trio.move_on_at(self._sent_at + ping_s):
@@ -123,7 +124,7 @@ class Outbox:
             self.push(PING)
 
     def _next(self) -> bytes | memoryview:
-        """All that waits, or the first `WRITE_BYTES_MAX` of it."""
+        """Take the queued data, up to `WRITE_BYTES_MAX`."""
         frames = self._frames
         if self.size <= WRITE_BYTES_MAX:
             data = frames[0] if len(frames) == 1 else b"".join(frames)

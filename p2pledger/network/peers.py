@@ -1,12 +1,13 @@
-"""The mesh: one link to every other node that we may talk to, kept up for as long as the node runs.
+"""Maintain the mesh: one link to every permitted peer, for as long as the node runs.
 
-One side of a pair dials, so that there is one link. If it does not come, its settings may have an old address, and
-the other side dials, too; of two links the one dialed by the smaller id stays. What arrives goes in batches to the
-node's driver, or into one bounded channel; what leaves is written or queued at once.
+In each pair, the node with the smaller id dials. If it does not, its settings may have an outdated address, so after a
+while the other side dials too. Of two links, the one dialled by the smaller id is kept; of two by the same dialler, the
+newer. Received messages go in batches to the driver or into one bounded channel. Outgoing messages are written or
+queued immediately.
 
-Of two links by the same dialer the newer stays. A dialer's TLS handshake ends before the acceptor has judged it, so a
-link stands only once the other side's hello has come. Frames queued on a broken link are lost; on a new link both sides
-say where they stand. `link.LinkSettings` has the times.
+A dialler's TLS handshake finishes before the acceptor has checked its certificate, so a link only counts as up once the
+peer's hello has arrived. Frames queued on a broken link are lost; on a new link, both sides exchange their positions.
+The timeouts are in `link.LinkSettings`.
 """
 
 from collections import deque
@@ -53,7 +54,7 @@ _ENDS_A_CONNECTION = (
 
 @dataclass(frozen=True, slots=True)
 class Peer:
-    """Another member's node: the registered certificate, and where it listens, if we know."""
+    """Another member's node: its registered certificate and, if known, its address."""
 
     certificate: bytes
     address: Address | None = None
@@ -61,14 +62,14 @@ class Peer:
 
 @dataclass(frozen=True, slots=True)
 class LinkRefused:
-    """A connection to us that did not become a link."""
+    """An incoming connection that did not become a link."""
 
     address: str
     reason: str
 
 
 def whom_to_dial(own: NodeId, peers: Mapping[NodeId, Peer], is_reachable: bool = True) -> dict[NodeId, Address]:
-    """The peers with a larger id, whose links are ours to dial; all peers, if nobody can reach us."""
+    """Return the peers that we should dial: those with a larger id, or all of them if they cannot reach us."""
     return {
         node: peer.address
         for node, peer in sorted(peers.items())
@@ -77,11 +78,11 @@ def whom_to_dial(own: NodeId, peers: Mapping[NodeId, Peer], is_reachable: bool =
 
 
 class PeerLinks:
-    """All links of one node.
+    """All peer links of one node.
 
-    `peers` are the nodes we talk to, in both directions; leave some out to cut links. `dial` are those of them that
-    we call (default: `whom_to_dial`, and after `patience_s` without a link the others). `events` has one reader; while
-    it is full, nothing more is read from any peer.
+    `peers` are the nodes with which links are allowed, in either direction. `dial` are those that we dial; by default
+    these are `whom_to_dial` at once, and the others after `patience_s` without a link. `events` has one reader, and
+    while it is full nothing is read from any peer.
     """
 
     def __init__(
@@ -97,19 +98,19 @@ class PeerLinks:
     ) -> None:
         self.node = NodeId(key.public)
         self.port = 0
-        """Where we listen; 0 before `serve` has reported it."""
+        """The port on which we listen; 0 until `serve` has bound it."""
         self.settings = settings or LinkSettings()
         self.counters = LinkCounters()
         self.refusals: deque[LinkRefused] = deque(maxlen=32)
-        """The last connections that were turned away, for people who look for the reason."""
+        """The most recently refused connections, for troubleshooting."""
         self.failures: dict[NodeId, str] = {}
-        """Why a dialed node is not linked, while it is not."""
+        """Why dialling failed, for each node that is still unlinked."""
         self.is_calling = True
-        """Whether it dials anybody; without, links stand as long as the others want them."""
+        """Whether we dial at all. If not, existing links stay up and incoming ones are still accepted."""
         self.versions: dict[NodeId, int] = {}
-        """In which version a node last said hello, where this program does not know it."""
+        """The wire version in each node's last hello, if this node does not support it."""
         self._greeted: dict[NodeId, int] = {}
-        """In which version the others last did."""
+        """The wire version in each node's last hello, if this node supports it."""
         self._transport = transport
         self._hello = PeerHello(WIRE_VERSION, chain, self.node)
         sent, self.events = trio.open_memory_channel[LinkEvent](self.settings.inbox_batches)
@@ -125,7 +126,7 @@ class PeerLinks:
         self.set_peers(peers, dial)
 
     def set_peers(self, peers: Mapping[NodeId, Peer], dial: Mapping[NodeId, Address] | None = None) -> None:
-        """From now on talk to exactly these nodes; links to others end. Raises InvalidInput for a bad certificate."""
+        """Replace the set of peers, and drop links to all others. Raises InvalidInput for an invalid certificate."""
         others = {node: peer for node, peer in peers.items() if node != self.node}
         for node, peer in others.items():
             check_certificate(peer.certificate, node)
@@ -138,16 +139,16 @@ class PeerLinks:
             self._links[node].drop("no longer a peer")
         self._start_dialers()
 
-    # What the driver calls
+    # Called by the driver
 
     def report_to(self, taker: LinkEvents) -> None:
-        """Instead of `events`, which costs a turn of the event loop for each; before `serve`."""
+        """Deliver events directly to `taker`, saving an event loop turn compared with `events`. Call before `serve`."""
         self._send_events = taker
 
     async def serve(
         self, host: str, port: int, *, task_status: trio.TaskStatus[int] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        """Listen and keep dialing until cancelled; reports the bound port. Raises OSError if it cannot listen."""
+        """Listen and dial until cancelled, and report the bound port. Raises OSError if it cannot listen."""
         listeners, bound = await self._transport.listen(host, port)
         try:
             async with trio.open_nursery() as nursery:
@@ -162,21 +163,21 @@ class PeerLinks:
             self._dialers.clear()
 
     def up(self) -> frozenset[NodeId]:
-        """The nodes with a live link."""
+        """Return the nodes with a live link."""
         return frozenset(node for node, link in self._links.items() if link.is_up)
 
     @property
     def unsent_bytes(self) -> int:
-        """What waits to be written to all nodes together."""
+        """The bytes waiting to be written, over all links."""
         return sum(link.unsent_bytes for link in self._links.values())
 
     def send(self, node: NodeId, body: bytes) -> bool:
-        """Queue a message; False if there is no link or its queue was full, which ends it (see Link.push)."""
+        """Queue a message. Return False if there is no link or its queue was full, which drops it (`Link.push`)."""
         link = self._links.get(node)
         return link is not None and self._fits(body) and link.push(encode_frame(body))
 
     def send_many(self, nodes: Iterable[NodeId], body: bytes) -> None:
-        """Queue one message for several nodes; those without a link miss it."""
+        """Queue one message for several nodes, skipping those without a link."""
         if not self._fits(body):
             return
         frame = encode_frame(body)
@@ -186,23 +187,23 @@ class PeerLinks:
                 link.push(frame)
 
     def _fits(self, body: bytes) -> bool:
-        """A message that no frame can carry is dropped and counted: what peers ask for must not end this process."""
+        """Return whether a message fits in a frame, and count it if not. A peer's request must not crash the node."""
         fits = 0 < len(body) < limits.FRAME_BYTES_MAX
         if not fits:
             self.counters.oversized += 1
         return fits
 
     def speak(self, version: int) -> None:
-        """Say hello in this version from now on, also to those who have a link and may not know it."""
+        """Announce this wire version from now on, and reconnect to the peers that have announced an older one."""
         if version == self._hello.version:
             return
         self._hello = PeerHello(version, self._hello.chain, self.node)
         for node, link in self._links.items():
             if self._greeted[node] < version:
-                link.drop(f"greeted anew in wire version {version}")
+                link.drop(f"reconnecting with wire version {version}")
 
     def disconnect(self, node: NodeId, reason: str) -> None:
-        """End the link to a node that broke the protocol, and do not talk to it for `quarantine_s`."""
+        """Drop the link to a node that violated the protocol, and refuse it for `quarantine_s`."""
         self._quarantined[node] = trio.current_time() + self.settings.quarantine_s
         link = self._links.get(node)
         if link is not None:
@@ -258,7 +259,7 @@ class PeerLinks:
                 self._nursery.start_soon(self._keep_dialing, node, address)
 
     async def _keep_dialing(self, node: NodeId, address: Address) -> None:
-        """Hold a link to `node`: at once, then with growing pauses; a link that held ends the growth."""
+        """Keep a link to `node` up, redialling with exponential backoff. A link that lasts resets the backoff."""
         settings = self.settings
         pause_s = settings.backoff_s_min
         while self._dial.get(node) == address:
@@ -271,7 +272,7 @@ class PeerLinks:
                 await link.closed.wait()
             if node not in self.failures and trio.current_time() - since >= settings.backoff_s_max:
                 pause_s = settings.backoff_s_min
-            # Jitter, so that a consortium does not come back all at once after a power cut
+            # Add jitter, so that the nodes do not all reconnect at once after a power cut.
             await trio.sleep(pause_s * jitter(self._transport))
             pause_s = min(pause_s * 2, settings.backoff_s_max)
         self._dialers.discard((node, address))
@@ -304,7 +305,7 @@ class PeerLinks:
             self.failures[node] = reason
             await self._send_events.send(LinkFailed(node, reason))
 
-    # Standing links
+    # Established links
 
     async def _run_link(self, stream: trio.abc.Stream, node: NodeId, dialer: NodeId) -> None:
         link = Link(node, dialer, stream, self.settings, self.counters)
@@ -318,20 +319,20 @@ class PeerLinks:
             if link.is_taken:
                 await self._send_events.send(Disconnected(node, reason))
         finally:
-            del self._links[node]  # only now may another take its place, so that its LinkUp comes after our LinkDown
+            del self._links[node]  # only now may a new link replace it, so that Connected follows Disconnected
             self.counters.links_down += 1
             link.closed.set()
 
     async def _takes_its_place(self, link: Link) -> bool:
-        """Whether `link` becomes the one link to its node.
+        """Register `link` as the only link to its node, and return False if an existing link wins instead.
 
-        Of two, the one dialed by the smaller id stays, so that both sides keep the same one; of two by the same
-        dialer, the newer, because nobody dials while its own end of the older one lives.
+        The link dialled by the smaller id wins, so that both sides keep the same one. Of two by the same dialler the
+        newer wins, because a node dials only when its end of the older link is dead.
         """
         node = link.node
         while (rival := self._links.get(node)) is not None:
             if rival.dialer < link.dialer:
-                self._refuse(node.hex(), "there is a link already, dialed by the smaller id")
+                self._refuse(node.hex(), "there is already a link, dialled by the smaller id")
                 return False
             rival.drop("replaced by a newer link")
             await rival.closed.wait()

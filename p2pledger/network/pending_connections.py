@@ -1,8 +1,8 @@
-"""Where connections wait until they have shown who they are: few, short and small (T2, T3).
+"""Limit connections that have not authenticated yet: in number, in duration and in bytes.
 
-Nobody in here is known, so a flood looks like everybody else. When the lobby is full the oldest visitor of the most
-crowded address has to go: whoever floods from one address throws out only itself, and a flood from many still leaves
-a member the time that a handshake takes.
+Before authentication, an attacker looks like anybody else. When the limit is reached, the oldest connection from the
+address with the most connections is closed. A flood from one address thus only evicts itself, and a flood from many
+still leaves a member enough time for a handshake.
 """
 
 import errno
@@ -23,7 +23,7 @@ _CAPACITY_PAUSE_S = 0.1
 
 
 class MeteredStream(trio.abc.Stream):
-    """A transport that hands over at most `HANDSHAKE_BYTES_MAX` until its user is trusted."""
+    """A stream that delivers at most `bytes_max` bytes until `trust` is called."""
 
     def __init__(self, transport: trio.abc.Stream, bytes_max: int = limits.HANDSHAKE_BYTES_MAX) -> None:
         self._transport = transport
@@ -32,7 +32,7 @@ class MeteredStream(trio.abc.Stream):
         self._left: int | None = bytes_max
 
     def trust(self) -> None:
-        """Lift the meter: the other side is known now."""
+        """Remove the limit, because the other side has authenticated."""
         self._left = None
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes | bytearray:
@@ -41,7 +41,7 @@ class MeteredStream(trio.abc.Stream):
         if self._left == 0:
             raise InvalidInput(f"more than {self._bytes_max} bytes before the handshake was over")
         data = await self._transport.receive_some(min(max_bytes or self._left, self._left))
-        if self._left is not None:  # it may have been lifted meanwhile
+        if self._left is not None:  # the limit may have been removed in the meantime
             self._left -= len(data)
         return data
 
@@ -59,7 +59,7 @@ class MeteredStream(trio.abc.Stream):
 
 
 async def receive_first(stream: trio.abc.ReceiveStream, tag: Tag) -> bytes:
-    """The body of the first frame, and not a byte more. Raises InvalidInput, or Unavailable when the stream ends."""
+    """Read exactly one handshake frame and return its body. Raises InvalidInput, or Unavailable if the stream ends."""
     head = await _receive_exactly(stream, HEAD_BYTES + 1)
     length = int.from_bytes(head[:HEAD_BYTES], "big")
     check_length(length, limits.HANDSHAKE_BYTES_MAX)
@@ -85,7 +85,7 @@ class _Visitor:
 
 
 class Lobby:
-    """At most `visitors_max` at a time, each for at most `seconds`."""
+    """The handshakes in progress: at most `visitors_max` at a time, each for at most `seconds`."""
 
     def __init__(self, visitors_max: int, seconds: float = limits.HANDSHAKE_S_MAX) -> None:
         self.visitors_max = visitors_max
@@ -98,7 +98,7 @@ class Lobby:
 
     @asynccontextmanager
     async def visit(self, address: str) -> AsyncIterator[None]:
-        """Run a handshake from `address`. Raises Unavailable when it took too long or had to make room."""
+        """Run a handshake from `address` in this context. Raises Unavailable if it times out or is evicted."""
         if len(self._visitors) >= self.visitors_max:
             self._make_room(address)
         with trio.move_on_after(self.seconds) as scope:
@@ -125,7 +125,7 @@ async def accept_forever(
     nursery: trio.Nursery,
     on_full: Callable[[], None],
 ) -> None:
-    """Start `handle` for every connection; without file descriptors to spare, wait a moment and go on (T3)."""
+    """Start `handle` for every connection. If file descriptors or memory run out, pause briefly and continue."""
     async with listener:
         while True:
             try:

@@ -1,4 +1,4 @@
-"""What a port is told: how it is spoken to, who may ask, and how much at once. And what it counts."""
+"""The types that describe a client port: its sessions, protocol dialect, limits and counters."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -10,24 +10,24 @@ from p2pledger.primitives.codec import Record, Shape
 from p2pledger.primitives.ids import AccountKey
 
 STRANGER = "stranger"
-"""The role of a key without an identity: anybody can make as many of them as they like."""
+"""The role of an unregistered key. Anybody can create as many of these as they like."""
 MEMBER_RATES = Rates(bytes_per_s=16 * 1024 * 1024, frames_per_s=20_000)
-"""One gateway may carry the load of its whole hospital."""
+"""One gateway may carry the load of a whole hospital."""
 STRANGER_RATES = Rates(bytes_per_s=1024 * 1024, frames_per_s=200)
 STRANGERS_RATES = Rates(bytes_per_s=4 * 1024 * 1024, frames_per_s=100)
-"""Of all of them together: a question costs this node some 0.1 ms, so they take 1 % of its thread."""
+"""For all unregistered clients together. A request costs about 0.1 ms, so they use at most 1% of the node's thread."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Session:
-    """A client that has shown who it is; one for each connection, and for each account that asks over it."""
+    """An authenticated client. There is one per connection, and one more for each other account that uses it."""
 
     account: AccountKey
     role: str
-    """As it was at the hello."""
+    """The account's role at the time of its hello."""
     address: str
     carrier: "Session | None" = None
-    """The session over which this account asks, where that is another's."""
+    """The connection's own session, if this account uses another account's connection."""
 
     @property
     def connection(self) -> "Session":
@@ -37,75 +37,77 @@ class Session:
 
 @dataclass(frozen=True, slots=True)
 class Dialect:
-    """How one kind of port is spoken to; hello, seats, budgets, frames and back-pressure are the same at all."""
+    """The messages and sizes of one kind of port. The handshake, limits, framing and backpressure are common to all."""
 
     requests: Shape[Any]
     questions: Shape[Any]
-    """Those that can be asked in the name of another account."""
+    """The requests that may be made on behalf of another account."""
     failure: Callable[[Any, int, str], Record]
-    """What refuses a request, by code and words; without a request: the last word on a session."""
+    """Builds a refusal from (request, code, text). With no request, it builds the reason for ending a session."""
     frame_bytes_max: int
     stranger_frame_bytes_max: int
     reply_bytes_max: int
     place: str
-    """What such a port belongs to, for those whom it turns away."""
+    """What to call the server in refusals, such as "node" or "signer"."""
     stranger: str
-    """The role of a key that anybody may have made."""
+    """The role of an unregistered key."""
     strangers: str
+    """What to call unregistered clients in refusals."""
 
 
 @dataclass(frozen=True, slots=True)
 class ClientSettings:
-    """Local choices about a port for clients."""
+    """Local limits for a client port."""
 
     sessions_max: int = 1024
     strangers_max: int = 256
-    """Keys cost nothing, so strangers never get all the seats."""
+    """Sessions of unregistered keys. Keys are free to create, so they must never get all the sessions."""
     sessions_per_account_max: int = 16
     sessions_per_stranger_max: int = 16
     in_flight_max: int = 256
-    """Unanswered requests of one session; beyond it nothing more is read from it."""
+    """Unanswered requests per session. Beyond that, nothing more is read from it."""
     stranger_in_flight_max: int = 32
     pre_auth_max: int = 256
     silence_s: float = 120.0
-    """For the next whole frame. Clients ping every 30 s; after four missed ones the seat is free again."""
+    """The timeout for the next complete frame. Clients ping every 30 s, so this allows four missed pings."""
     line_bytes_per_s: int = 32 * 1024
-    """A quarter of a megabit: `silence_s` and `unread_s` are longer by the time that such a line takes."""
+    """The slowest line that we allow for (256 kbit/s). `silence_s` and `unread_s` are extended by its transfer time."""
     out_bytes_max: int = 16 * limits.CLIENT_FRAME_BYTES_MAX
-    """Replies that one session has not taken; beyond it the session ends."""
+    """Unread reply bytes per session. Beyond that, the session ends."""
     unread_max: int = 1024 * 1024
-    """Replies that a session has not taken, while its next request is answered; beyond it that waits."""
+    """Unread reply bytes per session above which its next request has to wait."""
     stranger_unread_max: int = 64 * 1024
     all_unread_max: int = 256 * 1024 * 1024
-    """Of all sessions together; beyond it the one that has taken nothing for the longest time ends."""
+    """Unread reply bytes of all sessions. Beyond that, the one that has not read for the longest time ends."""
     strangers_unread_max: int = 16 * 1024 * 1024
-    """The same for all strangers, so that they crowd out only each other."""
+    """The same for all unregistered clients, so that they can only evict each other."""
     unread_s: float = 60.0
-    """A session that has taken nothing of its replies for so long ends, and so does one that is not answered on because
-    of them."""
+    """A session ends if it reads none of its replies for this long, or if unread replies block its requests
+    this long.
+    """
     feeds_max: int = 4
-    """Subscriptions of one session."""
+    """Subscriptions per session."""
     feed_bytes_max: int = 1024 * 1024
-    """Waiting to be read by a subscriber, before the next reply of its feed is made."""
+    """A subscription's next reply is built only when at most this many bytes are unread."""
     feed_slow_s: float = 30.0
-    """For a subscriber to read so much; then its session ends, and it goes on from its last place."""
+    """How long a subscriber may take to get below that. Then its session ends, and it must resume from its cursor."""
     member_rates: Rates = MEMBER_RATES
     stranger_rates: Rates = STRANGER_RATES
     strangers_rates: Rates = STRANGERS_RATES
-    """Of all strangers together."""
+    """For all unregistered clients together."""
 
 
 @dataclass(slots=True)
 class ClientCounters:
-    """For metrics: plain numbers that only grow."""
+    """Running totals for the metrics."""
 
     sessions: int = 0
     refused: int = 0
     silent: int = 0
-    """Sessions that have sent no whole frame in time."""
+    """Sessions ended because no complete frame arrived in time."""
     requests: int = 0
     failures: int = 0
-    """Of the handler, for whatever reason."""
+    """Requests for which the handler raised an exception of any kind."""
     malformed: int = 0
     throttled: int = 0
     handler_errors: int = 0

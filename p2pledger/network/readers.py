@@ -1,60 +1,60 @@
-"""Everybody whom one port writes to: what is queued for a reader counts until it was taken (T27)."""
+"""Limit the total of unread replies at a port, by disconnecting the clients that do not read theirs."""
 
 from typing import Protocol
 
 
 class ReaderOutbox(Protocol):
-    """One of them: an outbox."""
+    """One client's outbox, as `Readers` sees it."""
 
     size: int
-    """Bytes that wait for it."""
+    """The bytes that are queued."""
     moved: int
-    """The turn at which it took something last, or began to wait."""
+    """The turn at which the client last read something, or at which the queue became non-empty."""
 
     def give_up(self) -> None:
-        """Forget what waits, and end the connection."""
+        """Discard the queue and end the connection."""
 
 
 class Readers:
-    """All readers of one kind together.
+    """A group of outboxes with a shared size limit.
 
-    Where they would leave more than `bytes_max` unread, whoever has taken nothing for the longest time is given up; and
-    so is, at each `sweep`, whoever had something waiting at the last one and has taken nothing since.
+    If they exceed `bytes_max` together, the client that has not read for the longest time is disconnected. Each `sweep`
+    also disconnects those that had data queued at the previous sweep and have read nothing since.
     """
 
     def __init__(self, bytes_max: int) -> None:
         self.bytes_max = bytes_max
         self.size = 0
-        """Bytes that wait for all of them."""
+        """The bytes queued in all outboxes."""
         self.turn = 0
-        """Grows with whatever anybody takes: an order of events that needs no clock."""
+        """A logical clock that advances whenever any client reads."""
         self.given_up = 0
         self._readers: dict[ReaderOutbox, None] = {}
         self._swept = 0
 
     def enter(self, reader: ReaderOutbox) -> None:
-        """From now on its bytes count."""
+        """Add an outbox to the group."""
         self._readers[reader] = None
 
     def leave(self, reader: ReaderOutbox) -> None:
-        """What still waits for it is thrown away."""
+        """Remove an outbox, and stop counting its queued bytes."""
         del self._readers[reader]
         self.size -= reader.size
 
     def queued(self, size: int) -> None:
-        """So much more waits for one of them; another may have to go."""
+        """Count newly queued bytes, and disconnect clients until the total is within the limit."""
         self.size += size
         while self.size > self.bytes_max:
             self._give_up(min(self._waiting(), key=lambda reader: reader.moved))
 
     def taken(self, size: int) -> int:
-        """One of them has taken so much; the turn."""
+        """Count bytes that a client has read, and return the new turn."""
         self.size -= size
         self.turn += 1
         return self.turn
 
     def sweep(self) -> None:
-        """Give up who has taken nothing since the last call."""
+        """Disconnect the clients that have had data queued since the last call without reading any."""
         for reader in self._waiting():
             if reader.moved < self._swept:
                 self._give_up(reader)

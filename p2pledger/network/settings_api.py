@@ -1,4 +1,4 @@
-"""How whoever has a node's home manages it while it runs; see `api`."""
+"""Client protocol: manage a running node with its own key. See `api`."""
 
 from typing import Literal
 
@@ -7,34 +7,34 @@ from p2pledger.primitives.ids import U64
 
 
 class Reload(Record, frozen=True, tag=46):
-    """Take over what the settings file says now, as after SIGHUP; for the node's own key alone. Reply: ReloadReply."""
+    """Reload the settings file, as SIGHUP does. Only the node's own key may ask. Reply: ReloadReply."""
 
     id: U64
     log_level: Literal["debug", "info", "warning", "error"] | None = None
-    """In place of the file's, until the next reload."""
+    """Overrides the file's log level until the next reload."""
 
 
 class Compact(Record, frozen=True, tag=49):
-    """Leave the chain, compact the stores, and come back; for the node's own key alone. Reply: CompactReply."""
+    """Restart the node and compact its stores. Only the node's own key may ask. Reply: CompactReply."""
 
     id: U64
     anyway: bool = False
-    """Even if the chain stands meanwhile."""
+    """Compact even if the chain stalls in the meantime."""
 
 
 class CompactReply(Record, frozen=True, tag=68):
-    """The node leaves now, unless something is in the way."""
+    """The node is about to restart, unless `failure` says why it cannot."""
 
     id: U64
     failure: str = ""
 
 
 class ReloadReply(Record, frozen=True, tag=65):
-    """Settings by their dotted names."""
+    """The settings that were changed by a reload, by dotted name."""
 
     id: U64
     changed: tuple[str, ...]
     pending: tuple[str, ...]
-    """These need a restart."""
+    """Changed settings that need a restart."""
     failure: str = ""
-    """What is wrong with the file; nothing has changed then."""
+    """What is wrong with the file, if anything. In that case nothing was changed."""

@@ -1,4 +1,4 @@
-"""How a client asks a node how it is, and what it answers; see `api`."""
+"""Client protocol: ask a node for its status and health, or for another member's. See `api`."""
 
 from p2pledger.chain.statement import StatementKind
 from p2pledger.engine.diagnosis import Problem, Seen
@@ -7,13 +7,15 @@ from p2pledger.primitives.ids import U64, Bytes32, ChainId, Height
 
 
 class GetStatus(Record, frozen=True, tag=12):
+    """Get the node's position in the chain and its links. Anybody may ask. Reply: StatusReply."""
+
     id: U64
 
 
 class GetCondition(Record, frozen=True, tag=26):
-    """What is wrong as the node sees it, and how it sees every validator; for anybody. Reply: ConditionReply.
+    """Get the problems that the node sees, and its view of each validator. Anybody may ask. Reply: ConditionReply.
 
-    Nodes of 0.1.0 do not know it and end the session.
+    Nodes of release 0.1.0 do not know this request and end the session.
     """
 
     id: U64
@@ -29,7 +31,7 @@ class ValidatorStatus(Record, frozen=True):
 
 
 class Equivocation(Record, frozen=True):
-    """A validator that said two things at one place (P14)."""
+    """A validator that signed two conflicting messages for the same slot (P14)."""
 
     organisation: str
     validator: Bytes32
@@ -37,9 +39,9 @@ class Equivocation(Record, frozen=True):
     epoch: U64
     view: U64
     height: U64
-    """Of the block that it spoke about; 0 for statements about a view."""
+    """The height of the block concerned, or 0 for messages about a view."""
     recorded: Height | None
-    """The block that put the proof onto the chain; None: only this node has it, in its journal."""
+    """The block that recorded the proof on the chain. None if it is only in this node's journal."""
 
 
 class StatusReply(Record, frozen=True, tag=33):
@@ -68,41 +70,41 @@ class StatusReply(Record, frozen=True, tag=33):
 
 
 class MachineFacts(Record, frozen=True):
-    """What a node runs on, and how it is set."""
+    """A node's disk space, protocol support and settings."""
 
     free_mib: U64
-    """On the disk of its stores."""
+    """Free space on the stores' disk."""
     used_mib: U64
-    """By its stores."""
+    """Space used by the stores."""
     rules: U64
-    """The newest that its program knows."""
+    """The newest protocol version that its software supports."""
     settings: tuple[tuple[str, str], ...]
-    """Those that members can compare, by their dotted names."""
+    """The settings that members can compare, by dotted name."""
 
 
 class LinkedNode(Record, frozen=True):
     """A node at the other end of an observer's link."""
 
     name: str
-    """Of its member, or as the settings have it; else its id."""
+    """The member's name or the observer's name in the settings, and otherwise the node id."""
     node: Bytes32
     height: Height
-    """How far it is: proven by a source, said by an observer."""
+    """How far the node has got. A source has proven its height; an observer only claims it."""
 
 
 class ObservingFacts(Record, frozen=True):
-    """Links without votes."""
+    """A node's links to sources and observers."""
 
     sources: tuple[LinkedNode, ...]
-    """Whom this node follows, if it is an observer."""
+    """The nodes that this one follows, if it is an observer."""
     observers: tuple[LinkedNode, ...]
-    """Whom it serves."""
+    """The observers that it serves."""
     places: U64
-    """For how many it has room; 0: it serves none."""
+    """How many observers it can serve; 0 if it serves none."""
 
 
 class ConditionReply(Record, frozen=True, tag=61):
-    """The node is ready while no trouble breaks a check."""
+    """A node's health. The node is ready as long as none of `troubles` fails a readiness check."""
 
     id: U64
     validators: tuple[Seen, ...]
@@ -112,24 +114,24 @@ class ConditionReply(Record, frozen=True, tag=61):
 
 
 class GetMember(Record, frozen=True, tag=45):
-    """How another node is, by its own words, which this one gets over their link; for anybody. Reply: MemberReply."""
+    """Get another node's own report, which this node fetches over their link. Anybody may ask. Reply: MemberReply."""
 
     id: U64
     node: Bytes32
 
 
 class Report(Record, frozen=True):
-    """All that a node says of itself."""
+    """A node's full report on itself."""
 
     status: StatusReply
     condition: ConditionReply
 
 
 class MemberReply(Record, frozen=True, tag=64):
-    """What the other node has said, or why it has said nothing."""
+    """The other node's report, or the reason why there is none."""
 
     id: U64
     report: Report | None
     failure: str = ""
     is_still: bool = False
-    """It has a link and does nothing."""
+    """Whether the node is linked but does not answer."""

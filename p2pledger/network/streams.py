@@ -1,8 +1,8 @@
-"""TCP and TLS with few turns of the event loop: one for each read, and none for a write that fits.
+"""TCP and TLS streams that need few event loop turns: one per read, and none for a write that fits the buffer.
 
-Trio's own streams take three turns or more for either, which is half of what a node does under light load. OpenSSL
-still does all of TLS, through `ssl.SSLObject`. These streams differ from trio's in one way: a write that need not wait
-lets no other task run. Whoever writes without end needs a checkpoint of its own.
+Trio's own streams take three or more turns for either, which is half of a node's work under light load. OpenSSL still
+does all of TLS, through `ssl.SSLObject`. Unlike with trio's streams, a write that need not wait does not let other
+tasks run, so a loop that only writes needs its own checkpoint.
 """
 
 import errno
@@ -14,17 +14,17 @@ import trio
 
 Data = bytes | bytearray | memoryview
 RECEIVE_BYTES = 64 * 1024
-"""Of one read from a socket."""
+"""The size of one read from a socket."""
 _RECORD_BYTES = 16 * 1024
-"""The most that a record of TLS holds."""
+"""The largest payload of a TLS record."""
 
 
 @runtime_checkable
 class Prompt(Protocol):
-    """A stream that can be written to without a task."""
+    """A stream that can be written to synchronously."""
 
     def send_now(self, data: Data) -> int:
-        """How many of the first bytes it has taken; none where it is broken, which `send_all` then says."""
+        """Write without waiting and return the bytes accepted. A broken stream accepts none; `send_all` then raises."""
 
 
 class TcpStream(trio.abc.Stream):
@@ -49,7 +49,7 @@ class TcpStream(trio.abc.Stream):
         await self._stream.wait_send_all_might_not_block()
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes:
-        """Waits first and reads then: mostly nothing has come yet."""
+        """Wait until the socket is readable, then read. Trying to read first would usually find nothing."""
         while True:
             if self.socket.fileno() < 0:
                 raise trio.ClosedResourceError("this socket was already closed")
@@ -68,7 +68,7 @@ class TcpStream(trio.abc.Stream):
 
 
 class TcpListener(trio.abc.Listener[trio.abc.Stream]):
-    """Accepts such streams."""
+    """A listener that returns TcpStreams."""
 
     def __init__(self, listener: trio.SocketListener) -> None:
         self.socket = listener.socket
@@ -82,10 +82,10 @@ class TcpListener(trio.abc.Listener[trio.abc.Stream]):
 
 
 class TlsOver(trio.abc.Stream):
-    """TLS 1.3 over a stream, for one reader and one writer, after `do_handshake`.
+    """TLS 1.3 over a stream, for one reader and one writer. Call `do_handshake` first.
 
-    It ends without a closing alert, and takes such an end from the other side: frames show what was cut off. What TLS
-    refuses is a trio.BrokenResourceError with the reason as its cause, and so is everything after it.
+    It closes without a close_notify alert and accepts the same from the peer, because framing reveals any truncation. A
+    TLS failure raises trio.BrokenResourceError with the reason as its cause, and so does every later call.
     """
 
     def __init__(self, transport: trio.abc.Stream, context: ssl.SSLContext, *, server_side: bool = False) -> None:
@@ -94,14 +94,14 @@ class TlsOver(trio.abc.Stream):
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=server_side)
         self._unsent = b""
-        """Encrypted by `send_now`, and not taken by the transport."""
+        """Ciphertext from `send_now` that the transport has not accepted yet."""
         self._is_sending = self._is_closed = self._has_ended = False
         self._is_usable = False
-        """From the end of the handshake until something fails."""
+        """True from the end of the handshake until the first failure."""
         self._failure: ssl.SSLError | None = None
 
     def getpeercert(self, binary_form: bool = True) -> bytes | None:
-        """The other side's certificate, in DER."""
+        """Return the peer's certificate, in DER."""
         assert binary_form
         return self._tls.getpeercert(binary_form=True)
 
@@ -109,7 +109,7 @@ class TlsOver(trio.abc.Stream):
         return self._tls.selected_alpn_protocol()
 
     async def do_handshake(self) -> None:
-        """Once, before anything else."""
+        """Perform the TLS handshake. Call this once, before anything else."""
         while not self._is_usable:
             try:
                 self._tls.do_handshake()
@@ -123,7 +123,9 @@ class TlsOver(trio.abc.Stream):
                 await self._take_in()
 
     def send_now(self, data: Data) -> int:
-        """All or nothing. While `is_behind`, the end of it waits for the next `send_all`, which may be of no bytes."""
+        """Accept all of `data` or none. If `is_behind` afterwards, the next `send_all`, even of b"", writes
+        the rest.
+        """
         if self._prompt is None or self._unsent or self._is_sending or not self._is_usable:
             return 0
         try:
@@ -137,7 +139,7 @@ class TlsOver(trio.abc.Stream):
 
     @property
     def is_behind(self) -> bool:
-        """Whether something of the last `send_now` is not written yet."""
+        """Whether part of the last `send_now` has not been written yet."""
         return bool(self._unsent)
 
     async def send_all(self, data: Data) -> None:
@@ -160,7 +162,7 @@ class TlsOver(trio.abc.Stream):
             if encrypted:
                 await self._transport.send_all(encrypted)
         except BaseException:
-            self._is_usable = False  # a part of a record may be out
+            self._is_usable = False  # part of a record may have been sent
             raise
         finally:
             self._is_sending = False
@@ -170,7 +172,7 @@ class TlsOver(trio.abc.Stream):
         await self._transport.wait_send_all_might_not_block()
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes:
-        """All whole records that have come, up to so many bytes; none once the other side has ended."""
+        """Return the plaintext of the complete records received, up to `max_bytes`, or b"" at the end of the stream."""
         room = max_bytes or RECEIVE_BYTES
         if self._has_ended or self._incoming.pending or self._tls.pending():
             await trio.lowlevel.checkpoint()
@@ -181,7 +183,7 @@ class TlsOver(trio.abc.Stream):
         return data
 
     def _decrypted(self, room: int) -> bytes:
-        """What came before a failure is still handed on; the next call raises."""
+        """Return up to `room` bytes of plaintext. Data before a failure is still returned; the next read raises."""
         tls, incoming, parts = self._tls, self._incoming, []
         try:
             while room and not self._has_ended and (incoming.pending or tls.pending() or incoming.eof):

@@ -1,13 +1,13 @@
-"""TLS 1.3 between nodes and for clients: who is at the other end, and nothing older, weaker or resumed.
+"""Set up TLS for peers and clients, and check who is at the other end. Only TLS 1.3 is used, without resumption.
 
-Between nodes both sides must show a certificate, and the trust store is exactly the members' certificates. That alone
-is not identity: the raw key of the peer must also be the one expected. With either check gone the other one still
-keeps outsiders out; with both in place a member can pass for nobody but itself (T36).
+Between nodes, both sides must present a certificate, and the trust store holds exactly the members' certificates. In
+addition, the peer's raw key must be the expected one. Either check alone keeps outsiders out; together they also keep
+one member from impersonating another.
 
-A client knows only the key of its node. It skips the chain check and compares the key that the server has proven
-instead: in TLS 1.3 the server signs the handshake with the key of the certificate it shows (CertificateVerify), and
-that signature is checked whatever the verify mode; so a handshake that ended with the pinned key ended with its owner.
-Nothing is sent before the comparison, and names and dates in the certificate mean nothing.
+A client knows only its node's key. It skips chain validation and instead compares the key that the server has proven.
+In TLS 1.3 the server signs the handshake with its certificate's key (CertificateVerify), and that signature is checked
+in every verify mode. So a handshake that completes with the pinned key was made with that key's owner. Nothing is sent
+before the comparison, and the certificate's names and dates are ignored.
 """
 
 import os
@@ -28,9 +28,9 @@ ALPN_CLIENT = "p2pledger-client/1"
 ALPN_VAULT = "p2pledger-vault/1"
 ALPN_SIGNER = "p2pledger-signer/1"
 ALPN_OBSERVER = "p2pledger-observer/1"
-"""Other names, so that a handshake for one port is never good for another."""
+"""Each kind of port has its own ALPN name, so that a handshake meant for one is never accepted by another."""
 _OPEN_FILES = ("/dev/fd", "/proc/self/fd")
-"""Where a process finds its own open files; a chroot may lack either."""
+"""Where a process can find its own file descriptors. A chroot may lack either."""
 
 TlsStream = TlsOver | trio.SSLStream[trio.abc.Stream]
 
@@ -38,7 +38,7 @@ TlsStream = TlsOver | trio.SSLStream[trio.abc.Stream]
 def peer_contexts(
     key: SigningKey, certificate: bytes, members: Iterable[bytes]
 ) -> tuple[ssl.SSLContext, ssl.SSLContext]:
-    """(for accepting, for dialing) between nodes: both sides show a certificate out of `members` (DER)."""
+    """Return (accepting, dialling) contexts for peer links. Both require a certificate from `members` (DER)."""
     trusted = b"".join(members)
     contexts = _context(ssl.PROTOCOL_TLS_SERVER, ALPN_PEER), _context(ssl.PROTOCOL_TLS_CLIENT, ALPN_PEER)
     for context in contexts:
@@ -51,7 +51,7 @@ def peer_contexts(
 
 
 def client_port_context(key: SigningKey, certificate: bytes, alpn: str = ALPN_CLIENT) -> ssl.SSLContext:
-    """For the client port of a node or a vault: clients say who they are inside, not with a certificate."""
+    """Return the server context for a client port. Clients authenticate inside TLS, not with a certificate."""
     context = _context(ssl.PROTOCOL_TLS_SERVER, alpn)
     _present(context, key, certificate)
     context.verify_mode = ssl.CERT_NONE
@@ -59,7 +59,7 @@ def client_port_context(key: SigningKey, certificate: bytes, alpn: str = ALPN_CL
 
 
 def pinning_client_context(alpn: str = ALPN_CLIENT) -> ssl.SSLContext:
-    """For a client; use it only with `handshake(stream, {pinned key}.__contains__)`, which is its check."""
+    """Return a client context that verifies nothing itself. Use it only with `handshake`, which checks the key."""
     context = _context(ssl.PROTOCOL_TLS_CLIENT, alpn)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
@@ -67,23 +67,22 @@ def pinning_client_context(alpn: str = ALPN_CLIENT) -> ssl.SSLContext:
 
 
 async def handshake(stream: TlsStream, is_expected: Callable[[NodeId], bool], alpn: str) -> NodeId:
-    """The key that the other side has proven to hold; raises PeerFault, InvalidInput
-    or trio.BrokenResourceError.
+    """Perform the TLS handshake, check the peer's key and ALPN name, and return the key.
 
-    The caller sets the deadline. A dialer's handshake succeeds before the acceptor has judged it: believe in the link
-    when the first frame has arrived.
+    Raises PeerFault, InvalidInput or trio.BrokenResourceError. The caller sets the deadline. A dialler's handshake
+    succeeds before the acceptor has checked it, so rely on the link only once its first frame has arrived.
     """
     await stream.do_handshake()
     node = proven_key(stream)
     if not is_expected(node):
-        raise PeerFault(node, f"is not who was expected: its key is {node.hex()}")
+        raise PeerFault(node, f"is not the expected node: its key is {node.hex()}")
     if stream.selected_alpn_protocol() != alpn:
         raise PeerFault(node, f"speaks {stream.selected_alpn_protocol()!r}, not {alpn!r}")
     return node
 
 
 def proven_key(stream: TlsStream) -> NodeId:
-    """The key that signed the other side of a finished handshake; raises InvalidInput for other kinds of keys."""
+    """Return the peer's key from a completed handshake. Raises InvalidInput unless it is an Ed25519 key."""
     der = stream.getpeercert(binary_form=True)
     if der is None:
         raise InvalidInput("the other side showed no certificate")
@@ -91,9 +90,9 @@ def proven_key(stream: TlsStream) -> NodeId:
 
 
 def tls_reason(error: BaseException) -> str:
-    """Why a stream broke: trio says only that it did and keeps the TLS library's reason in the cause."""
+    """Return why a stream broke, in words. Trio's error only says that it did; the reason is in its cause."""
     cause = error.__cause__
-    if isinstance(cause, BaseExceptionGroup):  # one for each address that a name has
+    if isinstance(cause, BaseExceptionGroup):  # one error for each address of a host name
         cause = cause.exceptions[-1]
     if isinstance(cause, ssl.SSLCertVerificationError):
         return f"certificate refused: {cause.verify_message}"
@@ -116,23 +115,24 @@ def _context(protocol: int, alpn: str) -> ssl.SSLContext:
 
 def _present(context: ssl.SSLContext, key: SigningKey, certificate: bytes) -> None:
     if node_id_of(certificate) != key.public:
-        raise InvalidInput(
-            f"certificate of {node_id_of(certificate).hex()} cannot be shown with key {key.public.hex()}"
-        )
+        raise InvalidInput(f"certificate of {node_id_of(certificate).hex()} cannot be used with key {key.public.hex()}")
     with _as_path(certificate_pem(certificate)) as certificate_path, _as_path(key_pem(key)) as key_path:
         context.load_cert_chain(certificate_path, key_path)
 
 
 @contextmanager
 def _as_path(text: str) -> Iterator[str]:
-    """A path that reads as `text` once: the TLS library takes only paths, and a key has no business on a disk."""
+    """Yield a path from which `text` can be read once. `ssl` only loads paths, and a key must not go to disk."""
     reading, writing = os.pipe()
     try:
         with os.fdopen(writing, "w") as pipe:
-            pipe.write(text)  # far below what a pipe holds
+            pipe.write(text)  # far less than a pipe's buffer, so this cannot block
         path = next((path for folder in _OPEN_FILES if os.path.exists(path := f"{folder}/{reading}")), None)
         if path is None:
-            raise ConfigError(f"neither {' nor '.join(_OPEN_FILES)} is there to hand over a key by; mount /proc")
+            raise ConfigError(
+                f"neither {' nor '.join(_OPEN_FILES)} exists, so the key cannot be passed to the TLS library; mount "
+                "/proc"
+            )
         yield path
     finally:
         os.close(reading)

@@ -1,8 +1,8 @@
-"""Where connections come from, and who is proven to be at their other end: the one seam below the network layer.
+"""The interface below the network layer, which makes connections and authenticates their other end.
 
-Everything above it (frames, hellos, lobby, links, budgets, sessions) is the same over any transport. In production it
-is TLS 1.3 over TCP and the system's randomness. The whole-node simulation puts a memory network in its place, whose
-connections know their two ends, so that a run depends on nothing but its seed.
+Everything above it (frames, hellos, links, rate limits, sessions) works the same over any transport. Production uses
+TLS 1.3 over TCP and the system's randomness. The whole-node simulation substitutes an in-memory network whose
+connections know both ends, so that a run depends only on its seed.
 """
 
 import errno
@@ -41,9 +41,10 @@ IsExpected = Callable[[NodeId], bool]
 
 @dataclass(frozen=True, slots=True)
 class Secured(Generic[Proof]):
-    """A connection whose other end is nobody yet; `handshake` says who it has proven to be, or raises.
+    """A connection that is not authenticated yet. `handshake` returns the identity that the other end proves.
 
-    It raises PeerFault for somebody else, InvalidInput for an unusable key, trio.BrokenResourceError otherwise.
+    It raises PeerFault for the wrong identity, InvalidInput for an unusable key, and otherwise
+    trio.BrokenResourceError.
     """
 
     stream: trio.abc.Stream
@@ -61,42 +62,42 @@ class PeerSecurity(Protocol):
     """How the connections between nodes are secured, for one node."""
 
     def trust(self, members: Iterable[bytes]) -> None:
-        """From now on believe exactly these certificates (DER)."""
+        """Trust exactly these certificates (DER) from now on."""
 
     def accept(self, stream: trio.abc.Stream, is_expected: IsExpected) -> Secured[NodeId]:
-        """The accepting end of a connection."""
+        """Secure the accepting end of a connection."""
 
     def dial(self, stream: trio.abc.Stream, is_expected: IsExpected) -> Secured[NodeId]:
-        """The dialing end of a connection."""
+        """Secure the dialling end of a connection."""
 
 
 class Transport(Protocol):
-    """Listens, connects and secures, and knows no more than that."""
+    """A way to listen, connect and secure connections."""
 
     async def listen(self, host: str, port: int) -> Listening:
-        """Listen at an address, port 0 for any free one; raises OSError."""
+        """Listen at an address; port 0 means any free port. Raises OSError."""
 
     async def connect(self, host: str, port: int) -> trio.abc.Stream:
-        """A connection to an address; raises OSError."""
+        """Connect to an address. Raises OSError."""
 
     def origin(self, stream: trio.abc.Stream) -> str:
-        """The host at the other end of a connection that a listener gave, as far as it is still there."""
+        """Return the remote host of an accepted connection, or a placeholder if it has already closed."""
 
     def peer_security(self, key: SigningKey, certificate: bytes) -> PeerSecurity:
-        """For the links of the node with this key; raises InvalidInput where the certificate is not the key's."""
+        """Return the security for a node's peer links. Raises InvalidInput if the certificate is not for `key`."""
 
     def client_port(self, key: SigningKey, certificate: bytes) -> Callable[[trio.abc.Stream], Secured[None]]:
-        """For the client port of the node with this key: clients say who they are inside."""
+        """Return a function that secures connections to a client port. Clients authenticate afterwards."""
 
     def to_client_port(self, stream: trio.abc.Stream, server: NodeId) -> Secured[NodeId]:
-        """For a client that knows the key of its node."""
+        """Secure a client's connection to the server with this pinned key."""
 
     def random_bytes(self, size: int) -> bytes:
-        """Bytes that nobody can guess: for nonces, and for spreading what should not happen all at once."""
+        """Return unpredictable bytes, for nonces and jitter."""
 
 
 class TlsOverTcp:
-    """The transport of every real node, vault and client; `protocol` is what their ports for clients speak."""
+    """The production transport. `protocol` is the ALPN name of the client port."""
 
     def __init__(self, protocol: str = ALPN_CLIENT) -> None:
         self._protocol = protocol
@@ -144,11 +145,11 @@ class TlsOverTcp:
 
 
 UNIX = "unix:"
-"""What the name of a host begins with that is the path of a socket on this machine."""
+"""The prefix of a "host" that is really the path of a Unix socket."""
 
 
 class TlsOverAnySocket(TlsOverTcp):
-    """The same, also over sockets of this machine: there TLS shows who is at the other end."""
+    """TLS over TCP or a Unix socket. TLS authenticates the other end in both cases."""
 
     async def listen(self, host: str, port: int) -> Listening:
         if not host.startswith(UNIX):
@@ -158,9 +159,9 @@ class TlsOverAnySocket(TlsOverTcp):
             socket = trio.socket.socket(trio.socket.AF_UNIX, trio.socket.SOCK_STREAM)
             opened.callback(socket.close)
             if os.path.exists(path) and stat.S_ISSOCK(os.stat(path).st_mode):
-                os.unlink(path)  # of an earlier life; whoever listens here is alone
+                os.unlink(path)  # left by an earlier run; only one process listens here
             await socket.bind(path)
-            os.chmod(path, 0o660)  # for the group's other accounts; TLS shows who may ask
+            os.chmod(path, 0o660)  # let the group's other users connect; they must still authenticate
             socket.listen()
             opened.pop_all()
         return Listening([trio.SocketListener(socket)], 0)
@@ -176,11 +177,11 @@ class TlsOverAnySocket(TlsOverTcp):
 
 
 _ABSENT = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
-"""What binding says of an address that this machine does not have, like ::1 where IPv6 is off."""
+"""The errors from binding an address that this machine does not have, such as ::1 with IPv6 disabled."""
 
 
 async def _listeners_at(host: str, port: int) -> list[trio.SocketListener]:
-    """One for every address of `host` that this machine has; raises OSError where it has none, or one is taken."""
+    """Listen on every local address of `host`. Raises OSError if it has none, or if one is in use."""
     listeners: list[trio.SocketListener] = []
     absent: OSError | None = None
     with _as_os_error(host):
@@ -196,7 +197,7 @@ async def _listeners_at(host: str, port: int) -> list[trio.SocketListener]:
                 continue
             opened.callback(listener.socket.close)
             listeners.append(listener)
-            port = int(listener.socket.getsockname()[1])  # the same for all, where any free one was asked for
+            port = int(listener.socket.getsockname()[1])  # if port 0 was requested, use the same port for the rest
         if absent is not None:
             if not listeners:
                 raise absent
@@ -207,15 +208,15 @@ async def _listeners_at(host: str, port: int) -> list[trio.SocketListener]:
 
 @contextmanager
 def _as_os_error(host: str) -> Iterator[None]:
-    """The system library refuses some names before it looks them up, and not with an OSError."""
+    """Convert the UnicodeError with which the resolver rejects a malformed host name into an OSError."""
     try:
         yield
     except UnicodeError as error:
-        raise OSError(f"{host!r} cannot be the name of a host") from error
+        raise OSError(f"{host!r} is not a valid host name") from error
 
 
 class _MutualTls:
-    """Both sides show a certificate out of those that are trusted."""
+    """Mutual TLS: both sides must present one of the trusted certificates."""
 
     def __init__(self, key: SigningKey, certificate: bytes) -> None:
         self._key = key
@@ -237,7 +238,7 @@ def _peer_end(tls: TlsOver, is_expected: IsExpected) -> Secured[NodeId]:
 
 
 def jitter(transport: Transport) -> float:
-    """A factor between a half and one."""
+    """Return a random factor between 0.5 and 1."""
     return 0.5 + int.from_bytes(transport.random_bytes(2), "big") / 131_070
 
 

@@ -1,8 +1,10 @@
-"""A node's own settings: where it listens, whom it dials, how much it takes in.
+"""A node's local settings (config.toml): where it listens, which peers it dials, and how much load it accepts.
 
-What all nodes must agree on stands in the genesis parameters and never here: two nodes with different files differ in
-how busy they get, not in which blocks they accept (T35). Precedence: flag > P2PLEDGER_SECTION__KEY > file > default.
-Every mistake raises ConfigError with the dotted path, the value and the rule.
+Everything that nodes must agree on is a genesis parameter, never a setting. Two nodes with different settings may
+differ in how busy they get, but not in which blocks they accept.
+
+A flag overrides the environment (P2PLEDGER_SECTION__KEY), which overrides the file, which overrides the default. Every
+mistake raises ConfigError with the dotted name of the setting, its value and the rule that it breaks.
 """
 
 import re
@@ -21,7 +23,7 @@ from p2pledger.primitives.text import text_of
 
 ENV_PREFIX = "P2PLEDGER_"
 _PLACE = re.compile(r"([^=]+)=([^=,]+)")
-"""Names may have commas, addresses have none."""
+"""One name=value pair in an environment variable. Names may contain commas; addresses do not."""
 CONFIG_BYTES_MAX = 256 * 1024
 MIB = 1024 * 1024
 
@@ -29,27 +31,27 @@ Positive = Annotated[int, Meta(ge=1, le=2**31 - 1)]
 
 
 class Address(NamedTuple):
-    """Where somebody listens or is dialled; port 0 = any free one."""
+    """A host and port to listen on or to dial. When listening, port 0 means any free port."""
 
     host: str
     port: int
 
     @staticmethod
     def parse(text: str) -> "Address":
-        """`host:port` or `[v6]:port`; raises ConfigError."""
+        """Parse `host:port` or `[v6]:port`. Raises ConfigError."""
         match = re.fullmatch(r"(?:\[([0-9A-Fa-f:.]+)\]|([A-Za-z0-9._-]+)):([0-9]{1,5})", text)
         if match is None or int(match[3]) > 65_535:
             raise ConfigError(f"{text!r} is not host:port (IPv6 as [::1]:7420)")
         host = match[1] or match[2]
         try:
-            host.encode("idna")  # as the system library does before it looks a name up
+            host.encode("idna")  # the resolver does the same before it looks up a name
         except UnicodeError as error:
-            raise ConfigError(f"{text!r}: each part of a host's name has 1 to 63 characters") from error
+            raise ConfigError(f"{text!r}: each part of a host name must have 1 to 63 characters") from error
         return Address(host, int(match[3]))
 
     @property
     def is_loopback(self) -> bool:
-        """Whether only this machine can reach it; names other than localhost do not count."""
+        """Whether only this machine can reach the address. The only host name that counts is localhost."""
         try:
             return ip_address(self.host).is_loopback
         except ValueError:
@@ -60,146 +62,231 @@ class Address(NamedTuple):
 
 
 class _Section(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """A table of the file."""
+    """A table in config.toml."""
 
 
 class NodeSection(_Section, frozen=True):
-    """The process itself."""
+    """The node's stores and log."""
 
     data: str = "data"
-    """Folder of the stores, inside the home or absolute."""
+    """Directory of the stores, absolute or relative to the home. Change it to put the stores on a volume of their own,
+    which must be a local disk and never a network share.
+    """
     map_gib: Annotated[int, Meta(ge=1, le=4096)] = 64
-    """Address space reserved for each store; disk is used only as it fills."""
+    """Minimum address space to reserve for each store, in GiB; more is reserved if the disk is larger. Disk space is
+    used only as the store fills. Raise it if a store reports that it is full although the disk is not.
+    """
     free_mib_min: Annotated[int, Meta(ge=0, le=MIB)] = 256
-    """A node with less free disk does not start (T30)."""
+    """Free disk space, in MiB, below which the node refuses to start and the vault is not ready. A running node warns
+    when less than eight times as much is left. Raise it to be warned earlier.
+    """
     log_level: Literal["debug", "info", "warning", "error"] = "info"
+    """The lowest level that is logged. Use `debug` while you investigate a problem."""
     log_format: Literal["json", "console"] = "json"
+    """`json` writes one JSON object per line, for log collectors. `console` is easier for people to read."""
 
 
 class P2PSection(_Section, frozen=True):
-    """Links to the other nodes."""
+    """Links to the other members' nodes, over mutual TLS."""
 
     listen: str = "0.0.0.0:7420"
+    """The host:port on which this node accepts links from other members. Open this port to them in your firewall."""
     advertise: str = ""
-    """Where others reach this node, if that is not where it listens: it then dials all of them at once, because their
-    settings may still have another address."""
+    """The host:port at which other members reach this node, if that differs from `listen`. Set it after a move or
+    behind NAT: the node then dials all peers itself, because their settings may still have another address.
+    """
     peers: dict[str, str] = msgspec.field(default_factory=dict)
-    """Member name, organisation or node id in hexadecimal -> host:port."""
+    """The addresses of the other members. Each key is a member name, or an organisation or node id in hexadecimal; each
+    value is host:port. List every other member: unless the table is empty, founders that are not listed get no direct
+    link.
+    """
     handshakes_max: Annotated[int, Meta(ge=1, le=1024)] = 64
-    """Connections that have not shown their certificate yet (T3)."""
+    """How many incoming connections may be in the TLS handshake at once, before they have shown a member's certificate.
+    It limits what outsiders can tie up; raise it only for a large consortium.
+    """
     queue_bytes_max: Annotated[int, Meta(ge=limits.FRAME_BYTES_MAX, le=1024 * MIB)] = 32 * MIB
-    """Unsent bytes for one peer; beyond it the link is dropped and dialled again, and what was lost is asked for."""
+    """How many unsent bytes may be queued for one peer. Beyond that, the link is dropped and dialled again, and the
+    peer fetches what it missed. Raise it if bursts keep dropping the link to a slow peer.
+    """
     bytes_per_s_max: Annotated[int, Meta(ge=limits.FRAME_BYTES_MAX)] = 64 * MIB
-    """What one peer may send; above it we read more slowly."""
+    """How many bytes per second one peer may send. A faster peer is throttled, not disconnected. Lower it to protect a
+    small machine; raise it if catching up is limited by it.
+    """
     messages_per_s_max: Positive = 20_000
+    """How many messages per second one peer may send. A faster peer is throttled, not disconnected."""
     idle_s_max: Annotated[int, Meta(ge=5, le=3600)] = 30
-    """A link that stays silent for longer is closed and dialled again."""
+    """Seconds of silence after which a link is closed and dialled again. Healthy peers send pings in between. Lower it
+    to notice dead links sooner; raise it on an unreliable network.
+    """
 
 
 class SignerSection(_Section, frozen=True):
-    """Who signs this validator's votes; as it stands, keys/consensus.key does."""
+    """Where this validator's consensus key is. By default the node signs its votes itself, with keys/consensus.key."""
 
     at: str = ""
-    """host:port or unix:PATH of its signer, which serves several copies of this node ('p2pledger node signer')."""
+    """The address of a remote signer ('p2pledger node signer'), as host:port or unix:/path. Set it to run standby
+    copies of this node: the signer holds the key and signs for one copy at a time. keys/consensus.key must then not be
+    in this home.
+    """
     listen: str = ""
-    """Where 'p2pledger node signer' listens, in either form."""
+    """The address on which 'p2pledger node signer' listens, as host:port or unix:/path. Set it in the signer's home
+    only.
+    """
     module: str = ""
-    """The PKCS#11 library of a device that holds the key; its PIN stands in keys/pin."""
+    """Path of the PKCS#11 library of a hardware security module (HSM). Set it to keep the consensus key in the HSM, and
+    put the PIN in keys/pin.
+    """
     token: str = ""
-    """The label of the token in it."""
+    """The label of the HSM token that holds the consensus key. Required with `module`."""
     label: str = "p2pledger consensus"
-    """That of the key."""
+    """The label of the consensus key in that token. Change it if one token holds the keys of several validators."""
 
 
 class ClientSection(_Section, frozen=True):
-    """The port for wallets and gateways."""
+    """The client port, which wallets, gateways and the command line use."""
 
     listen: str = "127.0.0.1:7421"
+    """The host:port on which this node accepts clients. In production, open it to all members' gateways, because a
+    reader collects key shares from most of the validators.
+    """
     connections_max: Annotated[int, Meta(ge=1, le=65_536)] = 256
+    """How many client connections may be open at once. Unregistered clients may use half of them. The node lowers the
+    limit if the process may not open enough files.
+    """
     requests_max: Annotated[int, Meta(ge=1, le=65_536)] = 1024
-    """Unanswered requests of one client; above it we read more slowly."""
+    """How many unanswered requests one connection may have. Beyond that, the node stops reading from it until some are
+    answered. Raise it for a gateway that carries many users over one connection.
+    """
     pending_bytes_max: Annotated[int, Meta(ge=limits.CLIENT_FRAME_BYTES_MAX)] = 16 * MIB
+    """How many bytes of replies may be waiting for one client to read them. Beyond that, its connection is closed.
+    Raise it only for clients that request many large replies at once.
+    """
 
 
 class OpsSection(_Section, frozen=True):
-    """Health and metrics, without a password and therefore on loopback only."""
+    """The ops port: /livez, /readyz, /version and /metrics over plain HTTP."""
 
     listen: str = "127.0.0.1:7422"
+    """The host:port of the ops port. It has no authentication, so it must be a loopback address. Change the port if
+    several nodes share a machine.
+    """
 
 
 class VerifySection(_Section, frozen=True):
-    """Signature checking."""
+    """Signature verification."""
 
     threads: Annotated[int, Meta(ge=-1, le=64)] = -1
-    """0 = in the main thread; -1 = one fewer than there are processors, at least one."""
+    """How many worker threads verify signatures. -1 means one fewer than there are CPUs, but at least one. 0 verifies
+    in the main thread, which is best when several nodes share a CPU.
+    """
 
 
 class MempoolSection(_Section, frozen=True):
-    """Transactions that wait at this node. Smaller is allowed; larger than the built-in bounds is not."""
+    """The mempool: transactions that wait at this node to be ordered. The defaults are also the upper limits."""
 
     transactions_max: Annotated[int, Meta(ge=1, le=limits.MEMPOOL_TRANSACTIONS_MAX)] = limits.MEMPOOL_TRANSACTIONS_MAX
+    """How many transactions may wait. When the mempool is full, clients are told to try again. Lower it to
+    save memory.
+    """
     bytes_max: Annotated[int, Meta(ge=limits.TRANSACTION_BYTES_MAX, le=limits.MEMPOOL_BYTES_MAX)] = (
         limits.MEMPOOL_BYTES_MAX
     )
+    """How many bytes of transactions may wait. Lower it to save memory."""
 
 
 class RetentionSection(_Section, frozen=True):
-    """What this node keeps of old blocks beside their headers and the state. The rest goes into archives."""
+    """How long this node keeps old blocks' transactions and receipts. Headers and the state are always kept."""
 
     days: Annotated[int, Meta(ge=0, le=36_500)] = 0
-    """Older blocks go; 0: none by age."""
+    """Archive blocks that are older than this many days. 0 means no age limit. Set it to stop the stores from growing
+    without bound.
+    """
     mib_max: Annotated[int, Meta(ge=0, le=2**31 - 1)] = 0
-    """The oldest blocks go while transactions and receipts take more; 0: none by size."""
+    """Archive the oldest blocks while transactions and receipts take more than this many MiB. 0 means no size limit."""
     archives: str = "archives"
-    """Folder, inside the home or absolute; empty: what goes is kept by other members, or by nobody."""
+    """Directory for archives, absolute or relative to the home. If empty, old blocks are dropped without an archive, so
+    leave it empty only if other members keep them.
+    """
 
 
 class ReleaseSection(_Section, frozen=True):
-    """This validator's part in the keys that records are sealed to."""
+    """This validator's part in the threshold key that records are encrypted to."""
 
     begin: Literal["auto", "manual"] = "auto"
-    """auto: begin the ceremony for the first joint key once this node is linked to its peers; a later key, or new
-    shares, only 'p2pledger chain threshold-key' begins. What others begin, this validator joins either way."""
+    """`auto` starts distributed key generation for the first threshold key once this node is linked to its peers.
+    `manual` waits for 'p2pledger chain threshold-key create'; use it if the consortium stores no records yet. Later
+    keys and resharings are always started by hand, and a validator always joins a ceremony that another has started.
+    """
 
 
 class ObserversSection(_Section, frozen=True):
-    """Nodes without a vote that follow the chain: those that this node serves, and what makes it one of them."""
+    """Observers are nodes that follow the chain without voting. This section serves them, or makes this node one."""
 
     listen: str = ""
-    """Where it serves observers; empty: it serves none."""
+    """The host:port on which this node serves observers, such as 0.0.0.0:7426. If empty, it serves none."""
     advertise: str = ""
-    """Where they reach that; empty: others send nobody here."""
+    """The host:port at which observers reach `listen`. Set it on an observer so that its sources, when full, can refer
+    other observers here. If empty, nobody is referred here.
+    """
     places: Annotated[int, Meta(ge=1, le=256)] = 8
-    """Observers served at a time; further ones are sent on to these."""
+    """How many observers this node serves at once. Further observers are referred to the ones being served. Raise it if
+    you have bandwidth to spare.
+    """
     admitted: dict[str, str] = msgspec.field(default_factory=dict)
-    """Whom this member lets follow: a name of your choice -> node key in hexadecimal."""
+    """The observers that this member allows to follow the chain. Each key is a name of your choice; each value is the
+    observer's node key in hexadecimal, which 'p2pledger node init-observer' prints.
+    """
     sources: dict[str, str] = msgspec.field(default_factory=dict)
-    """Makes this node an observer, of these: member name, organisation or node id in hexadecimal -> host:port."""
+    """The nodes to follow. Setting this makes the node an observer. Each key is a member name, or an organisation or
+    node id in hexadecimal; each value is the host:port of that node's `observers.listen`.
+    """
 
 
 class VaultSection(_Section, frozen=True):
-    """The vault and its service, a process of its own."""
+    """The vault, which stores encrypted records, and its service ('p2pledger vault serve'), a separate process."""
 
     store: str = ""
-    """s3://BUCKET/PREFIX; empty: the folder `vault` in the home."""
+    """Where the encrypted records are stored. Set it to s3://BUCKET/PREFIX to use object storage. If empty, they are in
+    the directory `vault` in the home.
+    """
     s3_endpoint: str = ""
-    """Of a store that is not Amazon's, like https://s3.example.org."""
+    """The URL of an S3-compatible store, such as https://s3.example.org. Leave it empty for Amazon S3."""
     s3_region: str = "us-east-1"
+    """The region of the S3 bucket, which is used to sign requests."""
     listen: str = "127.0.0.1:7423"
+    """The host:port on which the vault service listens. Open it to readers' gateways and to the custodians that keep
+    replicas with you.
+    """
     ops_listen: str = "127.0.0.1:7424"
+    """The host:port of the vault service's health checks and metrics. It must be a loopback address."""
     replicas: dict[str, str] = msgspec.field(default_factory=dict)
-    """Who keeps copies for us: member name, organisation or node id in hexadecimal -> host:port of its vault."""
+    """The members that keep replicas of this organisation's encrypted records. Each key is a member name, or an
+    organisation or node id in hexadecimal; each value is the host:port of that member's vault service.
+    """
     stand_ins: dict[str, str] = msgspec.field(default_factory=dict)
-    """Lines of `replicas` again: who also serves our readers, and sees our manifests and consent cards for that."""
+    """The failover replicas: entries of `replicas`, repeated here, that also serve this organisation's readers while
+    its own service is down. To do so they receive its manifests and consent cards, but they cannot decrypt any record.
+    """
     copies: Annotated[int, Meta(ge=0, le=50)] = 0
-    """Durable ones before a record counts as kept, our own included; 0: two where there are replicas, else one."""
+    """How many durable copies, including this organisation's own, must exist before a record counts as stored. 0 means
+    two if there are replicas and one if not. Raise it to survive the loss of more vaults.
+    """
     sessions_max: Annotated[int, Meta(ge=4, le=65_536)] = 64
+    """How many connections the vault service accepts at once. Readers may use three quarters of them. Raise it if
+    readers are refused at busy times.
+    """
     gateways: dict[str, str] = msgspec.field(default_factory=dict)
-    """This house's own gateways, which may ask everything: a name of your choice -> account key in hexadecimal."""
+    """This organisation's own gateways, which may make any request. Each key is a name of your choice; each value is
+    the gateway's account key in hexadecimal.
+    """
     partners: dict[str, str] = msgspec.field(default_factory=dict)
-    """Gateways of other houses, which ask what their readers are allowed: a name of your choice -> account key."""
+    """Other organisations' gateways, which may ask what their readers are allowed to read. Each key is a name of your
+    choice; each value is the gateway's account key in hexadecimal.
+    """
     staff: str = "staff.csv"
-    """The staff list, inside the home or absolute; its people are entered on the chain as they sign in at a gateway."""
+    """The staff list, a CSV file, absolute or relative to the home. The people in it are registered on the chain when
+    they sign in at a gateway.
+    """
 
 
 class Config(_Section, frozen=True):
@@ -223,12 +310,12 @@ class Config(_Section, frozen=True):
 
     @property
     def signer_at(self) -> Address | None:
-        """Where the signer of this node's votes is; None: the node signs them itself."""
+        """The address of the remote signer, or None if the node signs its own votes."""
         return _any_socket(self.signer.at) if self.signer.at else None
 
     @property
     def signer_listen(self) -> Address | None:
-        """Where a signer with this home listens."""
+        """The address on which a signer that runs in this home listens, if one is set."""
         return _any_socket(self.signer.listen) if self.signer.listen else None
 
     @property
@@ -249,36 +336,36 @@ class Config(_Section, frozen=True):
 
     @property
     def vault_replicas(self) -> dict[str, Address]:
-        """Name or id as written -> address; `Home.vault_replicas` turns them into node ids."""
+        """The replicas' addresses by name or id as written. `Home.vault_replicas` resolves these to node ids."""
         return {name: Address.parse(address) for name, address in self.vault.replicas.items()}
 
     @property
     def vault_copies(self) -> int:
-        """How many durable copies make a record kept."""
+        """How many durable copies must exist before a record counts as stored."""
         return self.vault.copies or min(2, 1 + len(self.vault.replicas))
 
     @property
     def p2p_peers(self) -> dict[str, Address]:
-        """Name or id as written -> address; `Home.peers` turns them into node ids."""
+        """The peers' addresses by name or id as written. `Home.peers` resolves these to node ids."""
         return {name: Address.parse(address) for name, address in self.p2p.peers.items()}
 
     @property
     def observer_sources(self) -> dict[str, Address]:
-        """Name or id as written -> address; `Home.sources` turns them into node ids."""
+        """The sources' addresses by name or id as written. `Home.sources` resolves these to node ids."""
         return {name: Address.parse(address) for name, address in self.observers.sources.items()}
 
     @property
     def comparable(self) -> dict[str, str]:
-        """What members may want to have alike, by dotted names; neither addresses nor folders."""
+        """The settings that are worth comparing between members, by dotted name. No addresses or paths."""
         return {f"{section}.{key}": str(getattr(getattr(self, section), key)) for section, key in _COMPARABLE}
 
     def verify_threads(self, processors: int) -> int:
-        """How many threads check signatures on a machine with so many processors."""
+        """Return the number of signature verification threads for a machine with this many CPUs."""
         return max(1, processors - 1) if self.verify.threads < 0 else self.verify.threads
 
 
 def _any_socket(text: str) -> Address:
-    """As `Address.parse`, or a socket of this machine."""
+    """Parse an address as `Address.parse` does, but also accept a Unix socket (`unix:/path`)."""
     return Address(text, 0) if re.fullmatch("unix:/.+", text) else Address.parse(text)
 
 
@@ -307,7 +394,10 @@ _SECTIONS: dict[str, type[_Section]] = {
 
 
 def load_config(path: Path, environ: Mapping[str, str], flags: Mapping[str, Any] | None = None) -> Config:
-    """The settings of a home; a missing file means defaults. `flags` maps `section.key` to a value or None."""
+    """Load the settings from the file, the environment and `flags`. Raises ConfigError.
+
+    A missing file means defaults. `flags` maps `section.key` to a value, or to None if the flag was not given.
+    """
     settings = _read(path)
     _convert(settings, str(path))  # so that a mistake in the file is blamed on the file
     for variable, value in _environment(environ).items():
@@ -339,7 +429,7 @@ def _read(path: Path) -> dict[str, Any]:
 
 
 def read_toml(data: bytes, source: str) -> dict[str, Any]:
-    """The settings in a file, not yet looked at; raises ConfigError."""
+    """Parse a TOML file without validating its keys. Raises ConfigError."""
     try:
         return tomllib.loads(text_of(data, source, CONFIG_BYTES_MAX))
     except InvalidInput as error:
@@ -349,7 +439,7 @@ def read_toml(data: bytes, source: str) -> dict[str, Any]:
 
 
 def _environment(environ: Mapping[str, str]) -> dict[str, tuple[str, str, Any]]:
-    """Variables with a double underscore are settings; an unknown one is a mistake, not a stranger's."""
+    """Read the settings in environment variables. Any of ours with a double underscore must be a known setting."""
     found = {}
     for variable in sorted(environ):
         if variable.startswith(ENV_PREFIX) and "__" in variable:
@@ -361,10 +451,10 @@ def _environment(environ: Mapping[str, str]) -> dict[str, tuple[str, str, Any]]:
 
 def _field_type(section: str, key: str, source: str) -> Any:
     if section not in _SECTIONS:
-        raise ConfigError(f"{source}: {section!r} is no section, known are {', '.join(_SECTIONS)}")
+        raise ConfigError(f"{source}: {section!r} is not a known section; the sections are {', '.join(_SECTIONS)}")
     fields = {field.name: field.type for field in msgspec.structs.fields(_SECTIONS[section])}
     if key not in fields:
-        raise ConfigError(f"{source}: {section}.{key} is no setting, known are {', '.join(fields)}")
+        raise ConfigError(f"{source}: {section}.{key} is not a known setting; this section has {', '.join(fields)}")
     return fields[key]
 
 
@@ -372,7 +462,7 @@ def _parse(variable: str, text: str, kind: Any) -> Any:
     if get_origin(kind) is dict:  # name=host:port,name=host:port
         rest = text.strip().removesuffix(",")
         if rest and not re.fullmatch(f"{_PLACE.pattern}(?:,{_PLACE.pattern})*", rest):
-            raise ConfigError(f"{variable}={text!r} is not name=host:port, several with commas between")
+            raise ConfigError(f"{variable}={text!r} is not a comma-separated list of name=host:port")
         return {name.strip(): value.strip() for name, value in re.findall(f"{_PLACE.pattern}(?:,|$)", rest)}
     try:
         return msgspec.convert(text, kind, strict=False)
@@ -388,7 +478,7 @@ def _convert(settings: dict[str, Any], source: str) -> Config:
 
 
 def _explain(message: str, settings: dict[str, Any]) -> str:
-    """msgspec's words with the dotted path in front and the offending value behind."""
+    """Rewrite msgspec's error message so that it starts with the setting's dotted name and value."""
     rule, _, where = message.partition(" - at `$")
     path = [part for part in re.split(r"[.`]", where) if part]
     unknown = re.fullmatch(r"Object contains unknown field `(.*)`", rule)
@@ -437,19 +527,19 @@ def _check_addresses(config: Config) -> None:
         except ConfigError as error:
             raise ConfigError(f"{path}: {error}") from error
         if path.startswith(_DIALED) and address.port == 0 and not address.host.startswith("unix:"):
-            raise ConfigError(f"{path} = {text!r}: others cannot dial port 0")
+            raise ConfigError(f"{path} = {text!r}: port 0 cannot be dialled; give the real port")
     for path, listen in (("ops.listen", config.ops.listen), ("vault.ops_listen", config.vault.ops_listen)):
         _check_loopback(path, listen)
     if config.vault.copies > 1 + len(config.vault.replicas):
         raise ConfigError(
             f"vault.copies = {config.vault.copies}: with {len(config.vault.replicas)} replicas there are at most "
-            f"{1 + len(config.vault.replicas)}"
+            f"{1 + len(config.vault.replicas)} copies; lower it or add to vault.replicas"
         )
 
 
 def _check_loopback(path: str, text: str) -> None:
     if not Address.parse(text).is_loopback:
         raise ConfigError(
-            f"{path} = {text!r}: the ops port asks nobody who they are, so it must be a loopback "
-            "address; let a local agent fetch the metrics"
+            f"{path} = {text!r}: the ops port has no authentication, so it must be a loopback address; let a local "
+            "agent fetch the metrics"
         )

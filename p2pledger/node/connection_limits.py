@@ -1,4 +1,4 @@
-"""How many connections a node takes, and how much over each: from its settings, as far as open files allow."""
+"""Derive a node's connection limits from its settings and from how many files the process may open."""
 
 from p2pledger.network.budget import Rates
 from p2pledger.network.clients import ClientSettings
@@ -8,30 +8,31 @@ from p2pledger.node.home.home import Home
 from p2pledger.node.process import connections_that_fit
 
 _CLIENT_HANDSHAKES_MAX = 256
-"""Connections to the client port that have not said who they are."""
+"""Connections to the client port that have not authenticated yet."""
 
 
 def seats_that_fit(home: Home) -> float:
-    """The share of all connections that others may open for which this process may have open files."""
+    """Return the fraction of the configured incoming connections that fits within the limit on open files."""
     wanted = home.config.client.connections_max + _CLIENT_HANDSHAKES_MAX + home.config.p2p.handshakes_max
-    links = 2 * home.founding.validators.n  # one may be about to take another's place
+    links = 2 * home.founding.validators.n  # two per peer, while a new link replaces an old one
     return connections_that_fit(wanted, links) / wanted
 
 
 def link_settings(config: Config, seats: float) -> LinkSettings:
-    """Of links to come; standing ones keep theirs."""
+    """Return the settings for new peer links. `seats` is the fraction from `seats_that_fit`."""
     p2p = config.p2p
     return LinkSettings(
         rates=Rates(p2p.bytes_per_s_max, p2p.messages_per_s_max),
         out_bytes_max=p2p.queue_bytes_max,
-        ping_s=min(10.0, p2p.idle_s_max / 3),  # a quiet peer that is well is heard three times before it is given up
+        # an idle but healthy peer pings three times before its link would time out
+        ping_s=min(10.0, p2p.idle_s_max / 3),
         silence_s=float(p2p.idle_s_max),
         pre_auth_max=max(1, int(p2p.handshakes_max * seats)),
     )
 
 
 def client_settings(config: Config, seats: float) -> ClientSettings:
-    """Of sessions to come."""
+    """Return the settings for new client sessions. `seats` is the fraction from `seats_that_fit`."""
     client = config.client
     sessions_max = max(1, int(client.connections_max * seats))
     return ClientSettings(

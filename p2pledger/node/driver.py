@@ -1,7 +1,8 @@
-"""Performs what the engine asks for and decides nothing: own batches, durable writes, signatures, other sends.
+"""Feed events to the engine and perform its effects. The driver makes no decisions.
 
-One task owns the engine. Whoever has news calls `post`; the driver takes all news of a turn together, so that one
-durable write serves them all.
+One task owns the engine; others hand it events with `post`. The driver handles all waiting events in one turn, so that
+a single durable write serves them all. Effects are performed in this order: sending our own batches, which commit us to
+nothing; durable writes; then signatures and all other messages.
 """
 
 import logging
@@ -62,12 +63,13 @@ from p2pledger.primitives.ids import ChainId, NodeId, Signature
 from p2pledger.storage.sign_floor import SignFloor
 
 RIDE_ALONG_MS = 25
-"""The longest that a client's transactions wait for a turn."""
+"""The longest that a client's transactions wait for the driver's next turn."""
 EVENTS_AT_ONCE = 256
-"""Twice in a turn: before the verifier's look, and after it."""
+"""Events handled in one go. A turn does this twice: before and after the inline signature checks."""
 INBOX_HIGH = 4_096
-"""News waiting for the driver at which links are not read any further."""
+"""With this many events waiting, the driver stops reading from links."""
 FLOOR_EVERY_HEIGHTS = 64
+"""The sign floor is raised each time the chain has grown by this many blocks."""
 LEVELS = {
     "equivocation_seen": logging.ERROR,
     "rollback_seen": logging.ERROR,
@@ -79,36 +81,36 @@ LEVELS = {
     "state_refused": logging.WARNING,
     "sync_refused": logging.WARNING,
 }
-"""Of the engine's notes; all others tell what is ordinary."""
+"""Log levels of the engine's notes. All others are logged as info."""
 Answered = Callable[[Sequence[Rejected | None]], None]
-"""Called with what was said of each transaction of a group: None, or why not."""
+"""A callback with the outcome of each transaction in a group: None if accepted, otherwise the refusal."""
 _HandedIn: TypeAlias = tuple[Sequence[Transaction], Answered]
 
 log = structlog.get_logger()
 
 
 class StatementSigner(Protocol):
-    """Signs agreement statements."""
+    """Signs consensus messages."""
 
     def sign(self, message: Message) -> Signature | None:
-        """The signature; None where it will be posted as an OwnSigned, or P16 has to ask again."""
+        """Return the signature, or None if it will be posted later as OwnSigned or must be requested again (P16)."""
 
 
 @dataclass(frozen=True, slots=True)
 class ConsensusSigner:
-    """Signs with a key that is at hand."""
+    """Signs with a local key, in a file or an HSM."""
 
     key: Ed25519Signer
     chain: ChainId
 
     def sign(self, message: Message) -> Signature:
-        """The signature over the message's statement."""
+        """Return the signature over the message's statement."""
         return self.key.sign(statement(self.chain, message))
 
 
 @dataclass
 class Driver:
-    """The one owner of an engine."""
+    """The only task that calls the engine."""
 
     engine: Engine
     ledger: LedgerStore
@@ -121,18 +123,18 @@ class Driver:
     on_executed: Callable[[BlockExecuted], None]
     surroundings: Surroundings = field(default_factory=Surroundings)
     on_handed_over: Callable[[HandOver], None] = lambda _: None
-    """Gets what other nodes say about themselves."""
+    """Receives peer messages that are for the node rather than the engine, such as status reports."""
     on_archive: Callable[[Archive], None] = lambda _: None
-    """Puts old blocks into archives, and posts Archived."""
+    """Archives old blocks, and then posts Archived."""
     shelf: Shelf | None = None
-    """None: this node takes no state."""
+    """The staging store for state sync. None disables state sync."""
     state_writes: trio.Lock = field(default_factory=trio.Lock)
-    """Held by who writes to the state store: that takes one at a time."""
+    """Held while writing to the state store, which allows one writer at a time."""
     observers: ObserverLinks | None = None
-    """To nodes without a vote, and from them; None: there are none."""
+    """Links to observers and sources, if the node has any."""
     verifier: Verifier = field(init=False)
     cpu_s: dict[str, float] = field(default_factory=lambda: dict.fromkeys(("engine", "store", "flush"), 0.0))
-    """Processor time by phase, for the metrics; taken once a turn and once a write."""
+    """CPU time by phase, for the metrics. It is measured once per group of events and once per write."""
     _inbox: deque[EngineEvent] = field(default_factory=deque)
     _wake: trio.Event = field(default_factory=trio.Event)
     _alarm: Alarm = field(default_factory=Alarm)
@@ -140,7 +142,7 @@ class Driver:
     """When the engine wants to be called again."""
     _room: trio.Event = field(default_factory=trio.Event)
     _handed_in: list[_HandedIn] = field(default_factory=list)
-    """Since the last turn."""
+    """Checked transactions that have arrived since the last turn."""
     _answers: dict[int, list[_HandedIn]] = field(default_factory=dict)
     _ticket: int = 0
     _floor_at: int = 0
@@ -154,25 +156,26 @@ class Driver:
 
     @property
     def news_waiting(self) -> int:
-        """Events not yet handled."""
+        """The number of events not yet handled."""
         return len(self._inbox)
 
     @property
     def now(self) -> Now:
-        """The moment, on both clocks of the machine."""
+        """The current time on the monotonic and wall clocks."""
         return self.surroundings.now()
 
-    # Called by others on this thread
+    # Called by other tasks on this thread
 
     def post(self, event: EngineEvent) -> None:
-        """News for the engine; taken up in the next turn."""
+        """Queue an event for the engine's next turn."""
         self._inbox.append(event)
         self._wake.set()
 
     def submit(self, job: Submission) -> None:
-        """Check a client's signatures, then call its `done`.
+        """Verify the signatures of a client's transactions, then call `job.done`.
 
-        While a block is under way it gets no turn of its own: votes bring one soon, and it would wait for them anyway.
+        While a block is in progress, this does not trigger a turn of its own. Incoming votes will trigger one soon, and
+        the transactions would have to wait for that block anyway.
         """
         self.verifier.ask_submission(job)
         latest_ms = self.now.monotonic_ms + RIDE_ALONG_MS
@@ -183,14 +186,14 @@ class Driver:
             self._alarm.set(trio.current_time() + RIDE_ALONG_MS / 1000)
 
     def hand_in(self, transactions: Sequence[Transaction], answered: Answered) -> None:
-        """Give checked transactions to the engine; `answered` is called with what it says of each."""
+        """Pass checked transactions to the engine. `answered` is called with the outcome of each."""
         self._handed_in.append((transactions, answered))
         self._wake.set()
 
     # Tasks
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Recover, then serve until cancelled. Raises what stops a node: StoreError, Divergence."""
+        """Recover from the stores, then run until cancelled. Raises StoreError or Divergence, which stop the node."""
         await self._perform(self.engine.start())
         self.engine.executor.learn_tree()
         async with trio.open_nursery() as nursery:
@@ -215,7 +218,7 @@ class Driver:
             await self._perform(effects)
 
     async def _news(self) -> None:
-        """Return once there is something to do, and other tasks have had their turn."""
+        """Wait until there is something to do. Always lets other tasks run first."""
         wake, now_ms = self.engine.next_wake(), self.now.monotonic_ms
         if self._inbox or self._handed_in or self.verifier.has_few or (wake is not None and wake <= now_ms):
             await trio.lowlevel.checkpoint()
@@ -245,7 +248,10 @@ class Driver:
         return effects
 
     def _ask_verifier(self, effects: list[EngineEffect]) -> list[EngineEffect]:
-        """The other effects. Checks wait for no write, and the answers to a few belong to the same turn."""
+        """Pass verification effects to the verifier and return the other effects.
+
+        Verification need not wait for a write, and a few signatures can be checked within the same turn.
+        """
         others: list[EngineEffect] = []
         for effect in effects:
             if isinstance(effect, VerifyMessage | VerifyBatch):
@@ -255,7 +261,7 @@ class Driver:
         return others
 
     def _all_handed_in(self) -> Submitted:
-        """All of a turn is one event: what any event may make possible is looked at once for them."""
+        """Combine this turn's submissions into one event, so that the engine's per-event work is done only once."""
         self._ticket += 1
         self._answers[self._ticket], self._handed_in = self._handed_in, []
         together = [one for transactions, _ in self._answers[self._ticket] for one in transactions]
@@ -269,7 +275,7 @@ class Driver:
             start = end
 
     async def _perform(self, effects: list[EngineEffect]) -> None:
-        """One turn: what the engine's own statements lead to belongs to it, until nothing more follows."""
+        """Perform one turn's effects, including those that follow from our own signed messages."""
         await self._note_silence()
         while effects:
             for effect in filter(goes_ahead, effects):
@@ -289,7 +295,7 @@ class Driver:
             await self._note_silence()
 
     async def _note_silence(self) -> None:
-        """P20: what makes this life silent, or may yet, makes the next one silent as well."""
+        """Persist why this run must not sign, or may yet have to stop signing, so that the next run obeys too (P20)."""
         replica, floor = self.engine.replica, self.floor
         first, found = replica.recovery.first_start, replica.recovery.found
         if found is not None and not floor.covers(*found, replica.epoch):
@@ -305,7 +311,8 @@ class Driver:
         if any(isinstance(write, AppendBlock) for write in writes):
             tip, replica = self.ledger.tip(), self.engine.replica
             is_due = tip >= self._floor_at + FLOOR_EVERY_HEIGHTS or self.floor.lost is not None
-            # P20: as long as the key is silent here, the floor has to say why at the next start, and no longer.
+            # While the key is barred from signing, leave the floor alone: it must give the reason at the next start
+            # (P20).
             if is_due and replica.recovery.allows(replica.view):
                 self._floor_at = int(tip)
                 await self.surroundings.disk(partial(self.floor.raise_to, tip, replica.view, replica.epoch))
@@ -314,7 +321,7 @@ class Driver:
         def timed() -> None:
             began_s = time.thread_time()
             write()
-            self.cpu_s[phase] += time.thread_time() - began_s  # one writer a phase, so nobody else adds to it
+            self.cpu_s[phase] += time.thread_time() - began_s  # each phase has one writer, so there is no race
 
         await self.surroundings.disk(timed)
 
@@ -331,7 +338,7 @@ class Driver:
                 self.verifier.ask_batch(effect)
             case Transmit():
                 self.links.send_many(effect.transmission.nodes, effect.transmission.body)
-                if self.observers is not None:  # a node has a link of one kind
+                if self.observers is not None:  # a node has only one kind of link, so nothing is sent twice
                     self.observers.send_many(effect.transmission.nodes, effect.transmission.body)
             case Disconnect():
                 self.metrics.p2p_faults.inc()
@@ -352,7 +359,7 @@ class Driver:
             case HandOver():
                 self.on_handed_over(effect)
             case Reopen():
-                raise StateTaken("the state that was taken from other members goes into the stores now")
+                raise StateTaken("state sync is complete; the node restarts to install the downloaded state")
             case Note():
                 self._note(effect)
             case Stop():
@@ -362,7 +369,7 @@ class Driver:
         return ()
 
     def _say(self, signed: Signed) -> list[EngineEffect]:
-        """Others get a vote before it is counted here: it may decide a block, which takes long to execute and write."""
+        """Send our vote before counting it, because counting may commit a block, which is slow to execute and write."""
         sent = self.engine.speech.directly(signed)
         if sent is not None:
             self._perform_one(sent)
@@ -380,7 +387,7 @@ class Driver:
             await self._flush_wake.wait()
 
     def hear(self, event: link_event.LinkEvent) -> None:
-        """What has happened on a link to another member."""
+        """Turn an event on a peer link into an event for the engine."""
         match event:
             case link_event.Frames():
                 for body in event.bodies:
@@ -395,13 +402,13 @@ class Driver:
                 log.info("link_failed", **self._who(event.node), reason=event.reason)
 
     async def room(self) -> None:
-        """Return once it has caught up with its news, so that whoever brings more is not read any faster."""
+        """Wait until the inbox has room. Readers call this for backpressure."""
         while len(self._inbox) >= INBOX_HIGH:
             if self._room.is_set():
                 self._room = trio.Event()
             await self._room.wait()
 
-    # Counting
+    # Metrics and logging
 
     def _note_block(self, effect: BlockExecuted) -> None:
         at = time.perf_counter()
@@ -440,7 +447,7 @@ class Driver:
         return {"node": node, "member": self._member(node.hex())}
 
     def _member(self, text: str) -> str | None:
-        """Whose node or validator has this id, as notes have it."""
+        """Return the name of the member whose node or validator has this hexadecimal id, if any."""
         charters = self.engine.charters
         nodes = {member.id.hex(): member.node for member in self.engine.replica.validators.members}
         node = nodes.get(text)
@@ -449,7 +456,7 @@ class Driver:
 
 @dataclass(frozen=True, slots=True)
 class _FromLinks:
-    """What links report to: while the driver is behind with its news, they wait in a line and read nothing."""
+    """The sink for link events. While the driver's inbox is full, links queue up here and stop reading."""
 
     driver: Driver
     line: trio.StrictFIFOLock = field(default_factory=trio.StrictFIFOLock)

@@ -1,7 +1,7 @@
-"""What a node takes from its machine: time, threads and the network. The second seam, beside the stores.
+"""Everything that a node takes from its machine apart from the stores: clocks, threads and the network.
 
-The real ones are the default everywhere. The whole-node simulation brings a virtual clock, a disk that takes virtual
-time and a memory network, and runs the very same tasks.
+The real ones are the default. The whole-node simulation substitutes a virtual clock, a disk that takes virtual time and
+an in-memory network, and runs the same tasks as a real node.
 """
 
 import time
@@ -15,18 +15,19 @@ from p2pledger.engine.events import Now
 from p2pledger.network.transport import TLS_OVER_TCP, TLS_TO_OBSERVERS, Transport
 
 DiskWork: TypeAlias = Callable[[Callable[[], None]], Awaitable[None]]
-"""Runs a durable write off the driver's task and returns once it is done; what it raises comes out."""
+"""Runs a durable write outside the driver's task and returns when it is done. Exceptions propagate."""
 
 
 def machine_time() -> Now:
-    """The moment, on both clocks of this machine."""
+    """Return the current time on this machine's monotonic and wall clocks."""
     return Now(time.monotonic_ns() // 1_000_000, time.time_ns() // 1_000_000)
 
 
 async def in_a_thread(write: Callable[[], None]) -> None:
-    """In a worker thread. Not abandoned on cancellation: a commit under way is finished before the process ends.
+    """Run a write in a worker thread. Cancellation waits for it, so a commit finishes before the process exits.
 
-    Each vote waits for this, and `trio.to_thread` adds a turn of the event loop and two renamings of its thread.
+    Every vote waits for such a write. This avoids `trio.to_thread`, which costs an extra turn of the event loop and
+    renames the thread twice.
     """
     await trio.lowlevel.checkpoint_if_cancelled()
     task, token = trio.lowlevel.current_task(), trio.lowlevel.current_trio_token()
@@ -44,10 +45,10 @@ async def in_a_thread(write: Callable[[], None]) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Surroundings:
-    """The machine around a node. Its monotonic clock must go as trio's own does."""
+    """A node's clocks, disk thread and network. The monotonic clock must advance at the same rate as trio's."""
 
     now: Callable[[], Now] = machine_time
     disk: DiskWork = in_a_thread
     transport: Transport = TLS_OVER_TCP
     observers: Transport = TLS_TO_OBSERVERS
-    """To nodes without a vote, and from them."""
+    """The transport for links to observers and sources."""

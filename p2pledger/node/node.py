@@ -1,6 +1,6 @@
-"""The node on one page: open the stores, put the parts together in order, run a handful of tasks in one nursery.
+"""Assemble and run a node: open the stores, connect the components, and run their tasks in one nursery.
 
-If one part fails the process ends with a clear status; restart is replay.
+If any component fails, the process exits with a status that says why. A restart recovers by replaying the ledger.
 """
 
 import json
@@ -59,19 +59,22 @@ from p2pledger.rules import KNOWN
 
 POST_EVERY_S = 0.5
 ANSWERED_S = 0.2
-"""For the last answer to reach whoever has asked."""
-STANDS_BY = "this copy of the node stands by: another speaks, or the signer is away. To do: nothing while one speaks"
+"""Time for the reply to a compaction request to reach the client before the node restarts."""
+STANDS_BY = (
+    "this copy of the node is on standby: another copy is active, or the signer is unreachable. To do: nothing, as "
+    "long as one copy is active"
+)
 
 log = structlog.get_logger()
 
 
 class MemberNode:
-    """One member's node over an opened home."""
+    """One member's node, built on its opened stores."""
 
     def __init__(
         self, home: Home, stores: Stores, surroundings: Surroundings | None = None, *, seats: float = 1.0
     ) -> None:
-        """`seats`: the share of the connections in our settings that may be open."""
+        """Connect the components. `seats` is the fraction of the configured connections that may be open."""
         self.home = home
         surroundings = surroundings or Surroundings()
         self.metrics: Metrics = make_metrics()
@@ -95,11 +98,11 @@ class MemberNode:
         own_report = OwnReport(self.engine, stores.ledger, self.watch, home, observing.facts)
         self.reports = Reports(own_report, self.links)
         self.voice = _voice(home, stores, self.engine, self.links, surroundings)
-        """None: this node signs its votes itself."""
+        """The link to the remote signer, or None if this node signs its own votes."""
         if self.voice is not None:
             self.watch.unsigned = self.voice.failure
         self._spared = home.spared if self.voice is None else None
-        """The home of the member for which this node stands by, and follows the chain."""
+        """The member's own home, while this node is a standby that follows the chain as an observer."""
         self._turn = None if self._spared is None else StandingBy(self._spared)
         self.driver = self._driver(stores, surroundings)
         self.archiving = Archiving(home.founding, stores.ledger, stores.state, lambda: self.home.archives, self.driver)
@@ -131,7 +134,7 @@ class MemberNode:
         )
         self.ports: dict[str, int] = {}
         self.compaction_due = trio.Event()
-        """Set: this life ends, and the next one begins with compacted stores."""
+        """Set to end this run, so that the next one starts with compacted stores."""
 
     def _driver(self, stores: Stores, surroundings: Surroundings) -> Driver:
         own_signer = ConsensusSigner(self.home.keys.consensus, self.home.founding.chain)
@@ -209,20 +212,26 @@ class MemberNode:
         )
 
     def compact(self, anyway: bool = False) -> None:
-        """Leave for it soon. Raises ConfigError where the chain would stand meanwhile, unless `anyway`."""
+        """Schedule a restart that compacts the stores.
+
+        Raises ConfigError if the chain would stall without this node, unless `anyway` is set.
+        """
         seen, quorum = self.watch.condition.seen, self.watch.condition.quorum
         others = sum(one.votes for one in seen if one.node != self.engine.me)
         if others < quorum and not anyway and any(one.node == self.engine.me for one in seen):
-            raise ConfigError(f"{others} others vote, and {quorum} are needed: without this node the chain would stand")
+            raise ConfigError(
+                f"cannot compact now: only {others} other validators are voting and the quorum is {quorum}, so the "
+                "chain would stall. Wait for the others, or pass --anyway"
+            )
         self.compaction_due.set()
 
     async def _leave_to_compact(self) -> None:
         await self.compaction_due.wait()
         await trio.sleep(ANSWERED_S)
-        raise CompactionDue("this node compacts its stores and comes back")
+        raise CompactionDue("this node restarts to compact its stores")
 
     def _take_over(self, event: HandOver) -> None:
-        """What other nodes say to this one and not to its engine."""
+        """Dispatch a peer message that is meant for the node rather than the engine."""
         match event.message:
             case ForwardRequest():
                 self.forwarding.serve(event.node, event.message, self.server.intake.take_one)
@@ -232,9 +241,9 @@ class MemberNode:
                 self.reports.take(event)
 
     def reload(self, log_level: Level | None = None) -> Reloaded:
-        """Take over what the home's settings say now, as far as that needs no restart.
+        """Read the settings again, and apply those that need no restart.
 
-        Raises ConfigError where something is wrong with them; then nothing has changed.
+        Raises ConfigError, with nothing changed, if the settings are invalid.
         """
         try:
             found = read_again(self.home, os.environ, {"node.log_level": log_level})
@@ -253,19 +262,19 @@ class MemberNode:
         set_log_level(config.node.log_level)
         self.engine.admission.mempool.limit(config.mempool.transactions_max, config.mempool.bytes_max)
         self.engine.flushing.letting_go.retention = retention_of(config)
-        self.archiving.failure = ""  # the next step finds out again
+        self.archiving.failure = ""  # the next attempt sets it again if the problem remains
         self.links.settings, self.clients.settings = link_settings(config, seats), client_settings(config, seats)
         self.roster.settle(home)
         self.observing.settle(home)
 
     async def run(self, *, task_status: trio.TaskStatus[dict[str, int]] = trio.TASK_STATUS_IGNORED) -> None:
-        """The daemon: take part, answer on the ops port and to signals, until cancelled. Reports the bound ports."""
+        """Run the node with its ops port and signal handlers until cancelled. Reports the bound ports once started."""
         with OpsServer(self.home.config.ops_listen, self.board, self.metrics.registry) as ops:
             async with trio.open_nursery() as nursery:
-                if self.voice is not None:  # standing by is a service, too
+                if self.voice is not None:  # tell systemd that we are up even while on standby
                     nursery.start_soon(keep_telling)
                 await nursery.start(self.take_part)
-                self.board.post(self._facts())  # whoever finds the port is told why the node is not ready
+                self.board.post(self._facts())  # post before publishing the port, so that /readyz has an answer
                 self.ports["ops"] = ops.port
                 self._write_ports()
                 nursery.start_soon(_dump_on_signal, self)
@@ -276,9 +285,10 @@ class MemberNode:
                 task_status.started(self.ports)
 
     async def take_part(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """The node itself, whatever surrounds it: driver, links and client port until cancelled.
+        """Run the driver, links and client port until cancelled, without the ops port or signal handlers.
 
-        Started once everything listens. Raises what stops a node: StoreError, Divergence, ConfigError.
+        Reports itself started once everything listens. Raises StoreError, Divergence or ConfigError, which stop the
+        node.
         """
         config = self.home.config
         async with trio.open_nursery() as nursery:
@@ -302,7 +312,7 @@ class MemberNode:
             task_status.started()
 
     async def _join_members(self, nursery: trio.Nursery) -> None:
-        """What observers have no part in: the links between members, changes of these, and shares of keys."""
+        """Start the tasks that observers do not have: peer links, membership changes and key shares."""
         self.ports["p2p"] = await _listen(nursery, self.links.serve, "p2p.listen", self.home.config.p2p_listen)
         nursery.start_soon(self.sharing.run)
         nursery.start_soon(self.depositing.run)
@@ -319,7 +329,7 @@ class MemberNode:
             raise ConfigError(f"{path} cannot be written: {error.strerror}") from error
 
     def _check_rules(self) -> None:
-        """Raises UnknownRules once the members have gone on without this program for sure."""
+        """Raise UnknownRules once it is certain that the members have adopted a protocol version that we lack."""
         number = adopted(self.links.versions, self.engine.replica.validators)
         if number is not None and number > PROTOCOL_VERSION:
             raise UnknownRules(number, PROTOCOL_VERSION)
@@ -336,7 +346,7 @@ class MemberNode:
         return Facts({"speaks": False}, {"version": __version__}, says)
 
     async def _keep_posting(self) -> None:
-        """Signs of life and gauges for the ops port, our time for the peers; who waits for receipts grows older."""
+        """Do the periodic work: update the ops port, send our clock to peers, and time out waiting requests."""
         promised = encode(HeaderRequest(Height(self.watch.promised), PROMISED))
         while self._stands_by:
             if self._spared is not None:
@@ -402,7 +412,7 @@ def _links(home: Home, peers: dict[NodeId, Peer], settings: LinkSettings, surrou
 
 
 async def _listen(nursery: trio.Nursery, serve: Callable[..., Awaitable[object]], what: str, address: Address) -> int:
-    """The port that `serve` has bound; raises ConfigError where it cannot."""
+    """Start `serve` and return the port that it bound. Raises ConfigError if it cannot listen."""
     try:
         port: int = await nursery.start(serve, address.host, address.port)
     except OSError as error:
@@ -411,14 +421,14 @@ async def _listen(nursery: trio.Nursery, serve: Callable[..., Awaitable[object]]
 
 
 async def _dump_on_signal(node: MemberNode) -> None:
-    """SIGUSR1: the task tree and the sizes of all queues, on stderr."""
+    """On SIGUSR1, write the task tree and the sizes of all queues to stderr."""
     with trio.open_signal_receiver(signal.SIGUSR1) as signals:
         async for _ in signals:
             sys.stderr.write(_report(node))
 
 
 async def _reload_on_signal(node: MemberNode) -> None:
-    """SIGHUP, also from a terminal that ends: the log says what came of it."""
+    """On SIGHUP, which a closing terminal also sends, reload the settings. The result goes to the log."""
     with trio.open_signal_receiver(signal.SIGHUP) as signals:
         async for _ in signals:
             with suppress(ConfigError):
@@ -449,28 +459,29 @@ def _report(node: MemberNode) -> str:
 
 @contextmanager
 def opened(home: Home, accept_resign_risk: bool = False) -> Iterator[MemberNode]:
-    """The node over its stores, under the home's exclusive lock. Raises ConfigError, StoreError, Divergence."""
+    """Open the stores under the home's lock and yield the node. Raises ConfigError, StoreError or Divergence."""
     with opened_stores(home, accept_resign_risk) as stores:
         node = MemberNode(role_of(home), stores, seats=seats_that_fit(home))
         try:
             yield node
         finally:
             node.engine.executor.close()
-        if home.config.signer.at:  # a program of 0.1.0 has no signer, and a spare no time
+        if home.config.signer.at:  # release 0.1.0 cannot use a signer, and failover must be quick
             return
         stores.settle()
 
 
 async def serve(node: MemberNode) -> bool:
-    """Run until SIGTERM or SIGINT; the commit under way is finished first.
+    """Run the node until SIGTERM or SIGINT, finishing any commit in progress first.
 
-    True: until the node must be opened anew: it has taken others' state, wants its stores compacted, or stands by.
+    Return True if the caller must open and run the node again: after state sync, for compaction, or on a failover.
     """
     goes_on = False
     try:
         with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
             async with trio.open_nursery() as nursery:
-                nursery.start_soon(node.run)  # a copy that waits for its signer has not started, and must stop too
+                # not `start`: a copy that is still waiting for its signer must be stoppable too
+                nursery.start_soon(node.run)
                 async for number in signals:
                     log.info("node_stopping", signal=int(number))
                     tell("STOPPING=1")

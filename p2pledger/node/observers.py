@@ -1,6 +1,6 @@
-"""This node's links without votes: the observers that it serves, and if it is one itself, the sources that it follows.
+"""Run the node's observer links: to the observers it serves and, if it is an observer itself, to its sources.
 
-Who is let in and whom to follow is decided by `p2pledger/observers.py`; this task asks it, and does as it says.
+`p2pledger/observers.py` decides whom to admit and whom to follow. This module carries out those decisions.
 """
 
 from collections.abc import Mapping
@@ -29,10 +29,10 @@ log = structlog.get_logger()
 
 
 class Observing:
-    """`links` carries what the driver sends; `run` does all the rest."""
+    """The observer task. The driver sends through `links`; `run` does everything else."""
 
     def __init__(self, home: Home, engine: Engine, surroundings: Surroundings, counters: LinkCounters) -> None:
-        """`counters`: of all links of this node."""
+        """Create the task. `counters` are shared with the node's other links."""
         self._engine = engine
         self._now = surroundings.now
         self.guests = Guests(engine.chain, home.keys.node)
@@ -49,14 +49,14 @@ class Observing:
         self.settle(home)
 
     def settle(self, home: Home) -> None:
-        """These settings hold from now on."""
+        """Apply new settings."""
         self._home = home
         self.guests.places = home.config.observers.places
         self.guests.listed = frozenset(home.admitted())
         self.sources.settle({node: str(address) for node, address in home.sources().items()})
 
     def facts(self) -> ObservingFacts:
-        """Whom it follows and whom it serves, for people."""
+        """Return the sources that this node follows and the observers that it serves, for status reports."""
         engine, own = self._engine, self._home.config.observers
         named = {**engine.charters.names, **self._home.admitted()}
 
@@ -67,27 +67,27 @@ class Observing:
         return ObservingFacts(linked(sources), linked(engine.router.served), own.places if own.listen else 0)
 
     def unserved(self) -> str:
-        """Why those in the settings do not serve this node."""
+        """Return why the configured sources do not serve this node."""
         named, failures = self._engine.charters.names, self.sources.failures
         return "; ".join(f"{named.get(node, node.hex())}: {failure}" for node, failure in sorted(failures.items()))
 
     # Serving
 
     def _receive(self, node: NodeId, knock: Knock) -> Reception:
-        """What to tell an observer that has come."""
+        """Decide whether to serve an observer that has connected."""
         voters = {member.node for member in self._engine.replica.validators.members}
         if self.sources.needs(node):
             return Reception("this node follows you", None, ())
         now = self._now()
         reception, leaving = self.guests.receive(node, knock.observer_pass, knock.address, voters, now.wall_ms)
         if leaving is not None:
-            self.links.drop(leaving, "others come first")
+            self.links.drop(leaving, "an observer with higher priority needs the place")
         return reception
 
     # Following
 
     async def _follow(self, host: ServingNode) -> None:
-        """Try to, and do so for as long as the link lasts."""
+        """Connect to a source, and follow it for as long as the link lasts."""
         own, sources = self._home.config.observers, self.sources
 
         def received(reception: Reception) -> None:
@@ -99,13 +99,13 @@ class Observing:
             reason = await self.links.follow(host.node, address, sources.own_pass, own_address, received)
             sources.lost(host.node, reason, self._now().monotonic_ms)
         except (*ENDS_A_CONNECTION, ConfigError, trio.TooSlowError) as error:
-            reason = "it says nothing" if isinstance(error, trio.TooSlowError) else tls_reason(error)
+            reason = "it does not answer" if isinstance(error, trio.TooSlowError) else tls_reason(error)
             sources.failed(host.node, reason, self._now().monotonic_ms)
 
     # Tasks
 
     async def run(self, driver: Driver) -> None:
-        """Until cancelled."""
+        """Maintain the links and pass their messages to the driver, until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._read_sources, driver)
             nursery.start_soon(self._read_observers, driver)
@@ -114,17 +114,17 @@ class Observing:
                 await trio.sleep(LOOK_S)
 
     def _look(self, nursery: trio.Nursery) -> None:
-        """Part with whoever is not to be here, and look for those who are missing."""
+        """Drop the links that are no longer wanted, and dial the sources that are missing."""
         now, served, syncer = self._now(), self.guests.served, self._engine.syncer
         for node in self.guests.unwelcome(now.wall_ms):
-            self.links.drop(node, "no member lets it follow the chain any more")
+            self.links.drop(node, "no member admits this observer any more")
         if not syncer.follows:
             return
         moment = now.monotonic_ms, now.wall_ms
         last, heartbeat_ms = self._engine.executor.last, self._engine.replica.parameters.heartbeat_ms
         is_old = is_stale(now.wall_ms - last.time_ms, heartbeat_ms)
         for node in self.sources.look(*moment, last.height, syncer.shown, is_old, served):
-            self.links.drop(node, "another source may be further")
+            self.links.drop(node, "another source may be further ahead")
         for host in self.sources.due(*moment, served):
             nursery.start_soon(self._follow, host)
 

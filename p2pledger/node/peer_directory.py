@@ -1,4 +1,4 @@
-"""Whose nodes this one talks to: the founders', and of those who came later as the chain knows them (F-70)."""
+"""Keep the list of peers up to date: the founders from the genesis, and later members from the chain's state."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -16,7 +16,7 @@ from p2pledger.rules import two
 
 
 def founding_peers(home: Home) -> dict[NodeId, Peer]:
-    """The founders to which this node wants links: all, unless its settings name some."""
+    """Return the founders to link to: all of them, unless `p2p.peers` names some."""
     addresses = home.peers()
     return {
         card.node: Peer(card.certificate, _pair(addresses, card.node))
@@ -26,28 +26,31 @@ def founding_peers(home: Home) -> dict[NodeId, Peer]:
 
 
 def dialed(home: Home, peers: Mapping[NodeId, Peer]) -> dict[NodeId, tuple[str, int]] | None:
-    """Whoever has moved, or came later, is not found by others: it calls everybody itself. None: as usual."""
+    """Return the peers to dial, or None for the default rule.
+
+    A node that has moved or joined later dials everybody, because the others may not know its address.
+    """
     is_found = home.is_founder and not home.config.p2p.advertise
     return None if is_found else whom_to_dial(home.node, peers, is_reachable=False)
 
 
 @dataclass
 class Roster:
-    """Looks now and then whether the chain has let somebody in, or somebody's seat has ended."""
+    """Updates the peer links when the chain admits a member or a validator leaves the set."""
 
     home: Home
     engine: Engine
     links: PeerLinks
     _speaking: frozenset[NodeId] | None = field(default_factory=frozenset)
-    """Who spoke for a seat at the last look; nobody while all members are founders. None: the settings have changed."""
+    """The validators' nodes at the last check; empty while there are only founders, None after a settings change."""
 
     def settle(self, home: Home) -> None:
-        """Look for the others where new settings have them."""
+        """Apply the peer addresses in new settings."""
         self.home, self._speaking = home, None
         self.look()
 
     def look(self) -> None:
-        """Who speaks for a seat, or will, gets a link; who came later and speaks for none loses it."""
+        """Link to every current or incoming validator, and drop later members that are neither. Call periodically."""
         state, last = self.engine.executor.state, self.engine.executor.last
         known = validator_set.passes(state)
         speaking = frozenset[NodeId]()
@@ -61,7 +64,7 @@ class Roster:
         at_home = {one.organisation: node for node, one in later.items()}
         for card in self.home.founding.genesis.cards:
             if card.node in addresses and card.node not in speaking and card.organisation in at_home:
-                # Its machine was replaced: the address of this member is the new one's, unless that has its own.
+                # The member has a new machine: use the member's address for it, unless the new node has its own entry.
                 addresses.setdefault(at_home[card.organisation], addresses[card.node])
                 peers[card.node] = Peer(card.certificate)
         for node, one in later.items():
@@ -72,7 +75,7 @@ class Roster:
 
 
 def seated_peers(home: Home, charter: Charter) -> frozenset[NodeId]:
-    """The nodes of all who vote now and to which this one wants links."""
+    """Return the nodes of the current validators to which this node wants a direct link."""
     founders = {card.node for card in home.founding.genesis.cards}
     wanted = founding_peers(home).keys()
     seated = {seat.node for seat in charter.validators.members} - {home.node}

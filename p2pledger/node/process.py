@@ -1,4 +1,4 @@
-"""What a daemon asks of the system for itself: to outlive its terminal and its log, and room for open files."""
+"""Prepare a daemon's process: survive the loss of its terminal or log, and raise its limit on open files."""
 
 import io
 import json
@@ -14,35 +14,36 @@ import structlog
 from p2pledger.primitives.errors import ConfigError
 
 CONNECTIONS_MIN = 16
-"""With room for fewer a daemon does not start."""
+"""A daemon does not start if it can open fewer connections than this."""
 OWN_FILES = 64
-"""Stores, keys, ports, threads and what is written now and then, with some to spare."""
+"""File descriptors reserved for stores, keys, ports, threads and occasional writes, with some to spare."""
 LOG_S_MAX = 0.1
-"""For the reader of a log to make room for a line; the next ones do not wait for it until it has."""
+"""How long a log line waits for a slow reader. After a timeout, later lines do not wait until the reader recovers."""
 
 log = structlog.get_logger()
 
 
 def become_daemon() -> None:
-    """From now on neither the end of the terminal nor a log that cannot be written ends this process."""
+    """Make this process survive a closed terminal and a log that cannot be written."""
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
-    while (descriptor := os.open(os.devnull, os.O_RDWR)) <= 2:  # a store must not become what others write their log to
+    # Occupy descriptors 0 to 2, so that a store is never opened as stdout or stderr and overwritten.
+    while (descriptor := os.open(os.devnull, os.O_RDWR)) <= 2:
         pass
     os.close(descriptor)
     sys.stderr = io.TextIOWrapper(LossyLog(2), "utf-8", "backslashreplace", line_buffering=True)
 
 
 class LossyLog(io.RawIOBase):
-    """A file that takes every write at once: what cannot be written is lost, and the next line says how many were.
+    """A log file whose writes never fail or block for long. Lost lines are counted, and the next line reports them.
 
-    A full disk, a reader that has gone and one that stands still are all the same to whoever writes.
+    It treats a full disk, a closed pipe and a stalled reader alike.
     """
 
     def __init__(self, descriptor: int) -> None:
         self.lost = 0
-        """Writes since the last one that succeeded."""
+        """Writes lost since the last successful one."""
         self._rest = b""
-        """Of a line that was written in part."""
+        """The unwritten end of a partly written line."""
         self._descriptor = descriptor
         self._ready = select.poll()
         self._ready.register(descriptor, select.POLLOUT)
@@ -62,7 +63,7 @@ class LossyLog(io.RawIOBase):
         return len(data)
 
     def _after_writing(self, text: bytes) -> bytes:
-        """What could not be written of it. A pipe that is ready takes so large a piece without waiting."""
+        """Write as much as possible and return the rest. A ready pipe accepts PIPE_BUF bytes without blocking."""
         try:
             while text and self._ready.poll(0 if self.lost else 1000 * LOG_S_MAX):
                 text = text[os.write(self._descriptor, text[: select.PIPE_BUF]) :]
@@ -77,9 +78,9 @@ class LossyLog(io.RawIOBase):
 
 
 def connections_that_fit(wanted: int, others: int) -> int:
-    """Of `wanted` connections, as many as this process may have open beside `others` and its own files.
+    """Return how many of `wanted` connections this process can open, besides `others` and its own files.
 
-    Raises the soft limit of open files as far as needed, and ConfigError where hardly any fit.
+    Raises the soft limit on open files as far as necessary. Raises ConfigError if too few connections fit.
     """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     needed = wanted + others + OWN_FILES

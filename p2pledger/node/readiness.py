@@ -1,4 +1,7 @@
-"""Tells the members that this node is ready for a change that they have agreed on; it decides nothing (G2)."""
+"""Announce on the chain that this node is ready for a change that the members have voted for (G2).
+
+`execution/readiness.py` decides which announcements are due. This has nothing to do with /readyz.
+"""
 
 from dataclasses import dataclass, field
 
@@ -17,24 +20,24 @@ from p2pledger.primitives.ids import AccountKey, Height, Millis, TransactionId
 from p2pledger.rules import KNOWN
 
 LOOK_S = 5.0
-"""Notices end by time, too."""
+"""How often to check without a new block, because a notice period can also end by time."""
 SAY_AGAIN_MS = 30_000
 
 
 @dataclass
 class ReadyForChange:
-    """One node's word on open proposals, also before it has its seat."""
+    """The task that submits `Ready` for open proposals, even before this node has joined the validator set."""
 
     engine: Engine
     consensus: Ed25519Signer
-    """Signs, too, where it is to get a seat."""
+    """Co-signs the announcement if this key is about to join the validator set."""
     driver: Driver
     receipts: Receipts
     _due_ms: dict[int, int] = field(default_factory=dict)
-    """By proposal, when to say it again if the chain has not taken it."""
+    """By proposal number, when to submit again if the chain has not recorded the announcement."""
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Submit announcements as they become due, until cancelled."""
         while True:
             if self.engine.is_at_tip and self.engine.admission.has_seat:
                 self._speak()
@@ -45,7 +48,7 @@ class ReadyForChange:
         now_ms = self.driver.now.monotonic_ms
         cosigners = () if self.engine.validator in self.engine.replica.validators else (self.consensus,)
         if any(isinstance(key, KeyElsewhere) for key in cosigners):
-            return  # a signer signs votes only: until its seat has begun, the key stays at home
+            return  # a remote signer only signs votes, so a new validator's key must stay local until it has joined
         words = {word.number: word for word in self._owed(tuple(AccountKey(key.public) for key in cosigners))}
         self._due_ms = {number: due for number, due in self._due_ms.items() if number in words}
         for number, word in words.items():

@@ -1,6 +1,6 @@
-"""Settings that change while the node runs: what `config.toml` says now, compared with what holds.
+"""Reload `config.toml` while the node runs, and work out which changes can be applied without a restart.
 
-SIGHUP (received in `node.py`) and `p2pledger node reload` both lead here.
+Both SIGHUP (handled in `node.py`) and `p2pledger node reload` use this module.
 """
 
 from collections.abc import Mapping
@@ -36,22 +36,27 @@ LIVE = frozenset(
         "observers.places",
     }
 )
-"""All others need a restart, those of the vault one of its service. Limits of connections are for new ones."""
+"""The settings that a reload applies. All others need a restart of the node, or of the vault service for `vault.*`. New
+connection limits apply only to new connections.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Reloaded:
-    """What has changed in the settings, by their dotted names."""
+    """The result of a reload, with settings given by their dotted names."""
 
     home: Home
-    """With the settings that hold from now on."""
+    """The home with the settings that now apply."""
     changed: tuple[str, ...]
     pending: tuple[str, ...]
-    """These need a restart."""
+    """Changed settings that need a restart."""
 
 
 def read_again(home: Home, environ: Mapping[str, str], flags: Mapping[str, Any]) -> Reloaded:
-    """Make every check that a start makes. Raises ConfigError, whatever is wrong: the node goes on as it is."""
+    """Load the home again with all start-up checks, and compare its settings with those in use.
+
+    Raises ConfigError for any failure, so that the node keeps running unchanged.
+    """
     try:
         wanted = Home.load(home.layout.root, environ, flags).config
     except (P2PLedgerError, OSError) as error:

@@ -1,8 +1,8 @@
-"""Checks signatures: votes first, then peers' batches, then clients' transactions.
+"""Verify signatures: votes first, then peers' batches, then clients' transactions.
 
-A few are checked within the driver's turn, more by workers. Checks release the interpreter lock, so worker threads
-really run beside the driver. Queues are bounded by what the engine asks for (votes, wanted batches) and by the client
-port's intake control (submissions).
+A few signatures are verified inline, within the driver's turn; more go to worker threads. Verification releases the
+GIL, so the workers really run in parallel with the driver. The queues are bounded by what the engine requests (votes
+and batches) and by the client port's admission limits (submissions).
 """
 
 import time
@@ -25,34 +25,36 @@ from p2pledger.primitives.ids import NodeId
 
 R = TypeVar("R")
 SignedKind = Literal["vote", "batch", "transaction", "submission"]
-"""What a signature stands under: an agreement message, a batch, a transaction in a batch, one a client hands in."""
+"""What a signature is on: a consensus message, a batch, a transaction in a batch, or a client's submission."""
 _Job: TypeAlias = tuple[str, Callable[[], Any], int, Callable[[Any], None]]
-"""Its kind, the check, which any thread may run, how many signatures that is, and what takes the result."""
+"""(kind, the check, which any thread may run, the number of signatures, the callback for the result)."""
 
 VOTES_PER_NODE = 4_096
-"""Two votes for each of W heights in 8 views of 50 validators, carried on for others, are 3,200 at the very most."""
+"""Queued votes per peer. Two votes for each height of the window, in 8 views, relayed for 50 validators, are at most
+3,200.
+"""
 TRANSACTION_BYTES_LEAST = 200
-"""About: a body, a signature and an operation. What is shorter is not worth counting."""
+"""The approximate size of a small transaction, used to estimate a batch's signatures from its size."""
 BATCHES_PER_NODE = 64
-"""64 MiB of one node's batches at most."""
+"""Queued batches per peer, which is at most 64 MiB."""
 INLINE = 4
-"""Signatures that are checked on the spot, of batches by their bytes: a thread's coming and going costs as much."""
+"""Up to this many signatures are verified inline, because handing them to a thread would cost as much."""
 CHUNK = 64
-"""Votes, signatures of submissions or batches in a job: enough to pay for the thread, too few to delay a vote."""
+"""Votes, submitted signatures or batches per job: enough to be worth a thread, too few to delay a vote."""
 CHUNK_BYTES = 16 * 1024
-"""Of the batches in one job, if it has more than one: some forty transactions."""
+"""The size limit for a job of several batches: about forty transactions."""
 
 
 class Submission(Value, frozen=True):
-    """Transactions of a client whose signatures nobody has checked yet; `groups` makes them of a good size."""
+    """A client's transactions whose signatures are not verified yet. `groups` splits them to a suitable size."""
 
     transactions: Sequence[Transaction]
     done: Callable[[Sequence[Rejected | None]], None]
-    """Called on the driver's thread with what was found of each: None, or whose signature does not hold."""
+    """Called on the driver's thread with the result for each transaction: None, or the refusal."""
 
 
 def groups(transactions: Iterable[Transaction]) -> Iterator[list[Transaction]]:
-    """All of them in order, in groups of at most CHUNK signatures: each is one job."""
+    """Split transactions, in order, into groups of at most CHUNK signatures. Each group becomes one job."""
     group: list[Transaction] = []
     signatures = 0
     for transaction in transactions:
@@ -67,16 +69,16 @@ def groups(transactions: Iterable[Transaction]) -> Iterator[list[Transaction]]:
 
 @dataclass
 class Verifier:
-    """`threads` workers; with 0, everything is checked on the spot."""
+    """The verification queues and their `threads` workers. With 0, everything is verified on the driver's thread."""
 
     checker: Checker
     post: Callable[[EngineEvent], None]
     threads: int
     checked: Counter[SignedKind] = field(default_factory=Counter)
-    """Signatures of finished jobs, for the metrics; counted on the driver's thread, so none is lost."""
+    """Signatures verified so far, for the metrics. They are counted on the driver's thread, so there is no race."""
     bad: int = 0
     cpu_s: dict[str, float] = field(default_factory=lambda: dict.fromkeys(("vote", "batch", "submission"), 0.0))
-    """Processor time of jobs by what they checked (`vote`, `batch`, `submission`), parsing included."""
+    """CPU time by kind of job (`vote`, `batch`, `submission`), including parsing."""
     _votes: deque[VerifyMessage] = field(default_factory=deque)
     _batches: deque[VerifyBatch] = field(default_factory=deque)
     _queued: Counter[NodeId] = field(default_factory=Counter)
@@ -85,9 +87,9 @@ class Verifier:
     _submissions: deque[Submission] = field(default_factory=deque)
     _signatures_submitted: int = 0
     submissions_waiting: int = 0
-    """Transactions in them."""
+    """The number of transactions in queued submissions."""
     _idle: trio.lowlevel.ParkingLot = field(default_factory=trio.lowlevel.ParkingLot)
-    """Workers without work: each new job wakes one of them."""
+    """Idle workers. A new job wakes one of them."""
 
     @property
     def votes_waiting(self) -> int:
@@ -98,18 +100,18 @@ class Verifier:
         return len(self._batches)
 
     def ask_message(self, job: VerifyMessage) -> None:
-        """Queue an agreement message; one too many of a node is not looked at, it will be sent again."""
+        """Queue a consensus message. If the peer's queue is full, drop it; it will be retransmitted."""
         if self._queued[job.node] >= VOTES_PER_NODE:
-            self.post(MessageBad(job.node, "too many messages wait to be checked", is_forged=False))
+            self.post(MessageBad(job.node, "too many messages are waiting to be verified", is_forged=False))
             return
         self._queued[job.node] += 1
         self._votes.append(job)
         self._share_out()
 
     def ask_batch(self, job: VerifyBatch) -> None:
-        """Queue a batch; one too many of a node is not looked at, it is pulled again when a block names it."""
+        """Queue a batch. If the peer's queue is full, drop it; it is fetched again when a block refers to it."""
         if self._batches_queued[job.node] >= BATCHES_PER_NODE:
-            reason = "too many batches wait to be checked"
+            reason = "too many batches are waiting to be verified"
             self.post(MessageBad(job.node, reason, batch_id(job.data), is_forged=False))
             return
         self._batches_queued[job.node] += 1
@@ -126,26 +128,26 @@ class Verifier:
 
     @property
     def has_few(self) -> bool:
-        """Whether something waits for which no worker was woken: it is left to `check_few`."""
+        """Whether there is queued work for which no worker was woken. `check_few` must handle it."""
         return bool(self._votes or self._batches or self._submissions) and self._all_rest()
 
     def _all_rest(self) -> bool:
         return len(self._idle) == max(1, self.threads)
 
     def _share_out(self) -> None:
-        """While a worker is busy nothing is checked on the spot, or it would overtake what that one has."""
+        """Wake a worker if there is much to do, or if one is already busy: inline checks would overtake its work."""
         most = max(len(self._votes), self._batch_bytes // TRANSACTION_BYTES_LEAST, self._signatures_submitted)
         if self._idle and (most > (INLINE if self.threads else CHUNK) or not self._all_rest()):
             self._idle.unpark()
 
     def check_few(self) -> None:
-        """Check on the spot all that waits, if that is little."""
+        """Verify the queued work inline, if there was too little to wake a worker."""
         while self.has_few:
             for kind, check, _, done in self._jobs():
                 self._finish(kind, done, *_timed(check))
 
     async def run(self) -> None:
-        """The workers, until cancelled."""
+        """Run the workers until cancelled."""
         limiter = trio.CapacityLimiter(max(1, self.threads))
         async with trio.open_nursery() as nursery:
             for _ in range(max(1, self.threads)):
@@ -163,7 +165,7 @@ class Verifier:
                     self._finish(kind, done, *await trio.to_thread.run_sync(_timed, check, limiter=limiter))
 
     def _jobs(self) -> Iterator[_Job]:
-        """Votes first, but one job of each kind in turn: a flood of one kind delays the others, and starves none."""
+        """Yield one job of each kind, votes first, so that a flood of one kind cannot starve the others."""
         if self._votes:
             votes = [self._votes.popleft() for _ in range(min(CHUNK, len(self._votes)))]
             self._queued.subtract(job.node for job in votes)
@@ -193,7 +195,7 @@ class Verifier:
             job.done(refusals)
 
     def _next_submissions(self) -> list[Submission]:
-        """What came in bulk is a job by itself; what came one by one is gathered, each with a signature or two."""
+        """Take the next job's submissions: one bulk group, or several single transactions."""
         chosen: list[Submission] = []
         room = CHUNK
         while self._submissions and (not chosen or len(self._submissions[0].transactions) <= room):
@@ -203,7 +205,9 @@ class Verifier:
         return chosen
 
     def _next_batches(self) -> list[VerifyBatch]:
-        """One large batch, or several small ones: at low load every transaction is a batch, and a job costs more."""
+        """Take one large batch or several small ones. At low load each batch is one transaction, too little
+        for a job.
+        """
         chosen = [self._batches.popleft()]
         size = len(chosen[0].data)
         while self._batches and len(chosen) < CHUNK and size + len(self._batches[0].data) <= CHUNK_BYTES:
@@ -229,7 +233,7 @@ class Verifier:
         return [self.checker.batch(job) for job in jobs]
 
     def _check_all(self, jobs: list[Submission]) -> list[list[Rejected | None]]:
-        """What was found of each transaction of each job."""
+        """Return the result for each transaction of each submission."""
         found = iter(self.checker.submitted([one for job in jobs for one in job.transactions]))
         return [list(islice(found, len(job.transactions))) for job in jobs]
 
@@ -239,7 +243,7 @@ def _signatures(jobs: Iterable[Submission]) -> int:
 
 
 def _timed(check: Callable[[], R]) -> tuple[float, R]:
-    """(processor seconds of this thread, the result)."""
+    """Run a check, and return (CPU seconds of this thread, result)."""
     started = time.thread_time()
     result = check()
     return time.thread_time() - started, result

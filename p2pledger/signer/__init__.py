@@ -1,1 +1,1 @@
-"""A process that signs for several copies of one node, and never twice for one place."""
+"""The remote signer: it signs for several copies of one node, and never signs twice for the same slot."""

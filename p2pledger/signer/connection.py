@@ -1,4 +1,4 @@
-"""A copy's connection to the signer of its votes."""
+"""A node's connection to its remote signer."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -16,14 +16,14 @@ from p2pledger.signer.wire import FRAME_BYTES_MAX, REPLY, NotSigned, SignerQuest
 R = TypeVar("R", bound=SignerReply)
 
 ANSWER_S_MAX = 3.0
-"""Below the silence after which another copy may speak."""
+"""Shorter than the silence after which the signer lets another copy take over."""
 
 
 @asynccontextmanager
 async def open_signer(host: str, port: int, node_key: SigningKey, chain: ChainId) -> "AsyncIterator[SignerConnection]":
-    """A connection to the signer that proves the same node's key.
+    """Connect to the signer. Both sides authenticate with the same node key.
 
-    Raises Unavailable where it cannot be reached, PeerFault where somebody else answers, Rejected.
+    Raises Unavailable if the signer is unreachable, PeerFault if another key answers, or Rejected.
     """
     where, node = f"the signer at {host}" + (f":{port}" if port else ""), NodeId(node_key.public)
     async with authenticated(where, host, port, node, node_key, chain, TLS_TO_SIGNERS) as (stream, _, _):
@@ -31,13 +31,16 @@ async def open_signer(host: str, port: int, node_key: SigningKey, chain: ChainId
 
 
 class SignerConnection:
-    """Questions to a signer. Made by `open_signer`; of one task at a time."""
+    """An open connection to a signer, for use by one task at a time. Create it with `open_signer`."""
 
     def __init__(self, conversation: Conversation) -> None:
         self._conversation = conversation
 
     async def ask(self, question: SignerQuestion, kind: type[R]) -> R:
-        """The answer; raises Rejected for what was refused, Unavailable, PeerFault for what is no answer."""
+        """Send a request and return its reply of type `kind`.
+
+        Raises Rejected for a refusal, Unavailable, or PeerFault for an invalid reply.
+        """
         talk = self._conversation
         try:
             answer = decode(REPLY, await talk.ask(encode(question)), FRAME_BYTES_MAX)

@@ -1,8 +1,9 @@
-"""Decides what a key may say, whichever copy of its node asks (P25). It keeps the key's journal, and signs nothing.
+"""Decide what a key may sign, whichever copy of its node asks (P25). This keeps the key's journal but does not sign.
 
-One copy speaks at a time. Whoever follows it gets all that the key has said, and goes on as after a crash. The journal
-is held to the rules for that of a node (`storage/rules.py`): one statement for each place, and none at or below what is
-settled. So a copy that lies, or was put back to an old backup, gets no second signature for a place either.
+One copy is active at a time. A copy that takes over receives the key's whole journal and continues as if after a crash.
+The journal follows the same rules as a node's (`storage/rules.py`): one statement per slot, and none at or below the
+settled height. So even a copy that is Byzantine, or was restored from an old backup, cannot get two signatures for one
+slot.
 """
 
 from collections.abc import Mapping, Sequence
@@ -24,11 +25,11 @@ from p2pledger.primitives.ids import BatchId, BlockHash, ChainId, Height, Valida
 from p2pledger.storage.rules import VIEW_KEY, StoreFacts, Turn, journal_key
 
 _UNKNOWN = BlockHash(bytes(32))
-"""No block has it, so no vote at a settled height is found to be for the right one."""
+"""The hash of no block, so that every vote at a settled height is refused."""
 
 
 class _NoBlocks:
-    """A notary has none."""
+    """An empty ledger, because the guard stores no blocks."""
 
     def committed_hash(self, height: Height) -> BlockHash:
         return _UNKNOWN
@@ -42,33 +43,33 @@ class _NoBlocks:
 
 @dataclass
 class Notary:
-    """The judge of one key."""
+    """The double-sign guard of one key."""
 
     chain: ChainId
     validator: ValidatorId
     speaker: bytes = b""
-    """The life of a node that speaks, or spoke last; empty: nobody ever did."""
+    """The run id of the copy that is or was last active. Empty if there has never been one."""
     certificate: Certificate | None = None
-    """Of the settled height."""
+    """The commit certificate of the settled height."""
     facts: StoreFacts = field(default=StoreFacts(Height(0), _UNKNOWN, {}, frozenset()))
 
     def __post_init__(self) -> None:
-        assert self.facts.tip_hash == _UNKNOWN, "a notary knows no blocks"
+        assert self.facts.tip_hash == _UNKNOWN, "the double-sign guard stores no blocks"
 
     @classmethod
     def of(cls, chain: ChainId, validator: ValidatorId, speaker: bytes, journal: KeyJournal) -> "Notary":
-        """Where it stopped."""
+        """Restore a guard from its stored journal."""
         records = {journal_key(record): record for record in journal.records}
         facts = StoreFacts(journal.settled, _UNKNOWN, records, frozenset())
         return cls(chain, validator, speaker, journal.certificate, facts)
 
     @property
     def journal(self) -> KeyJournal:
-        """All that the key has said and that is not settled."""
+        """Everything that the key has signed and that is not settled yet."""
         return KeyJournal(self.facts.tip, self.certificate, tuple(self.facts.journal))
 
     def entrust(self, life: bytes) -> KeyJournal | None:
-        """From now on this life speaks and no other; what others have said, None if nobody else has."""
+        """Make the run `life` the only active one. Return the journal if it takes over from another run, else None."""
         is_heir = self.speaker not in (b"", life)
         self.speaker = life
         return self.journal if is_heir else None
@@ -76,12 +77,12 @@ class Notary:
     def take(
         self, life: bytes, settled: Height, certificate: Certificate | None, records: Sequence[JournalRecord]
     ) -> Mapping[bytes, JournalRecord | None]:
-        """Hear what the speaker has journalled; the rows that change, to be durable before anything is signed.
+        """Add the active copy's new journal records, and return the rows to make durable before anything is signed.
 
-        Raises Rejected for anybody else, and for what contradicts the journal; then nothing has changed.
+        Raises Rejected, with nothing changed, if `life` is not the active run or a record contradicts the journal.
         """
         if life != self.speaker:
-            raise Rejected(Code.E_STATE, "another copy of this node speaks for the key")
+            raise Rejected(Code.E_STATE, "another copy of this node is the active one")
         facts, writes = self.facts, list[LedgerWrite]()
         if settled > facts.tip:
             writes.append(TakeJournal(facts.journal))
@@ -99,7 +100,7 @@ class Notary:
         return turn.changed
 
     def holds(self, message: Message) -> bool:
-        """Whether the journal has this very statement: then it may be signed, now and again."""
+        """Return whether the journal has exactly this statement. If so, it may be signed any number of times."""
         known = self.facts.records.get(journal_key(VoteRecord(message)))
         return isinstance(known, VoteRecord) and same_statement(known.message, message)
 
@@ -107,15 +108,17 @@ class Notary:
         match record:
             case VoteRecord(message=message):
                 if message.author != self.validator:
-                    raise Rejected(Code.E_ROLE, f"validator {message.author.hex()} has another key")
+                    raise Rejected(
+                        Code.E_ROLE, f"this signer does not hold the key of validator {message.author.hex()}"
+                    )
                 self._check_view(message)
             case ViewRecord() | LockRecord() | BlockRecord():
                 pass
             case _:
-                raise Rejected(Code.E_FORMAT, f"a {type(record).__name__} is no matter of the key")
+                raise Rejected(Code.E_FORMAT, f"a {type(record).__name__} does not belong in the signer's journal")
 
     def _check_view(self, message: Message) -> None:
-        """P9: about a block in a view that the key has left it says nothing new."""
+        """Refuse a new vote on a block in a view that the key has already left (P9)."""
         left = self.facts.records.get(VIEW_KEY)
         if not isinstance(message, PrePrepare | Prepare | Commit) or not isinstance(left, ViewRecord):
             return

@@ -1,4 +1,4 @@
-"""What a notary has heard, durable before its signer signs; a sign floor tells an old copy of it (P19)."""
+"""Store the double-sign guard's journal durably before the signer signs. A sign floor detects old copies (P19)."""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -18,11 +18,11 @@ from p2pledger.storage.sign_floor import SignFloor
 _JOURNAL = "journal"
 _HEAD = "head"
 _MAP_SIZE = 1024**3
-"""Far above what the journal of a few heights takes."""
+"""Far more than the journal of a few heights needs."""
 
 
 class RegisterHead(Record, frozen=True):
-    """What a register says beside the journal's rows."""
+    """The guard's state apart from the journal rows: the active run, and the settled height with its certificate."""
 
     speaker: bytes
     settled: Height
@@ -30,12 +30,13 @@ class RegisterHead(Record, frozen=True):
 
 
 class KeyRegister:
-    """The register of one key, in a folder of its own."""
+    """The signer's store for one key, in a folder of its own."""
 
     def __init__(self, path: Path, floor: Path, chain: ChainId, validator: ValidatorId, accepts_risk: bool) -> None:
-        """Open it, or begin one for a key that has never signed, or whose operator accepts that this is not known.
+        """Open the store. It is created only if the key has never signed, or the operator accepts the risk.
 
-        Raises ConfigError for a register that is missing, old, or of another key or chain; UnusableStore for damage.
+        Raises ConfigError if the store is missing, outdated, or belongs to another key or chain, and UnusableStore if
+        it is damaged.
         """
         self.floor = SignFloor(floor)
         labels = {"kind": b"register", "format": str(FORMAT).encode(), "chain": chain, "validator": validator}
@@ -54,7 +55,7 @@ class KeyRegister:
         self._floor_at = self.notary.facts.tip
 
     def keep(self, changed: Mapping[bytes, JournalRecord | None]) -> None:
-        """Write these rows, and where the notary stands; durable when this returns. Raises StoreError."""
+        """Write the changed rows and the guard's state durably. Raises StoreError."""
         notary, table = self.notary, self._environment.tables
         settled = notary.facts.tip
         head = RegisterHead(notary.speaker, settled, notary.certificate)
@@ -71,7 +72,7 @@ class KeyRegister:
             self.floor.raise_to(settled, view.view, view.epoch)
 
     def close(self) -> None:
-        """Close it."""
+        """Close the store."""
         self._environment.close()
 
     def _view(self) -> ViewRecord | None:

@@ -1,4 +1,4 @@
-"""What a copy of a node tells the signer of its votes: what is new in its journal, and what is to be signed."""
+"""Build a node's requests to its signer: the new records in its journal, and the messages to sign."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -11,20 +11,20 @@ from p2pledger.signer.wire import SignStatements
 from p2pledger.storage.rules import journal_key
 
 OWN = ViewRecord | LockRecord | BlockRecord | VoteRecord
-"""What the journal has of the key; the rest is about others, or about the node."""
+"""The journal records that concern our own key. The others are about other validators or about the node."""
 
 
 @dataclass
 class JournalNews:
-    """Of one life, towards one signer."""
+    """Tracks which journal records one run of the node has already sent to the signer."""
 
     life: Bytes16
     ledger: LedgerStore
     _told: Mapping[bytes, JournalRecord] = field(default_factory=dict)
-    """What the signer has of our journal, by key."""
+    """The records that the signer has, by journal key."""
 
     def about(self, number: int, messages: Sequence[Message]) -> SignStatements:
-        """The question that has these signed. They were durable, and may be settled since."""
+        """Return the request to sign these messages. They were journalled, but may have been settled since."""
         ballots = [message for message in messages if not isinstance(message, ViewChange | NewView)]
         records = (record for record in self.ledger.journal() if isinstance(record, OWN))
         journal = {journal_key(record): record for record in (*map(VoteRecord, ballots), *records)}

@@ -1,6 +1,7 @@
-"""The port of a signer: that of a node for its clients, for the copies of one node alone.
+"""The signer's port: a client port that only the copies of one node may use.
 
-Whoever proves the node's key may ask; one of them speaks, until it has been silent for `silence_s` or hangs up.
+Any client that proves the node's key may send requests. One of them is active until it disconnects or has been silent
+for `silence_s`.
 """
 
 from dataclasses import dataclass, field, replace
@@ -32,9 +33,13 @@ from p2pledger.signer.wire import (
 )
 
 SILENCE_S = 5.0
-"""After so long without a word the speaker is gone, and another copy may speak. It is heard every second."""
+"""After this long without a request the active copy counts as gone, and another may take over. It calls
+every second.
+"""
 WAIT_S_MAX = 1.0
-"""For the speaker to go, before who waits is told to ask again: so either side notices that the other is gone."""
+"""How long a waiting copy's request is held before it must ask again, so that each side notices if the
+other is gone.
+"""
 LOOK_S = 0.05
 COPY, STRANGER = "copy", "stranger"
 SETTINGS = ClientSettings(
@@ -63,12 +68,12 @@ log = structlog.get_logger()
 
 @dataclass
 class SignerPort:
-    """Answers the copies of a node."""
+    """The request handler of a signer."""
 
     node_key: SigningKey
     certificate: bytes
     key: Ed25519Signer
-    """That signs the votes."""
+    """The consensus key."""
     register: KeyRegister
     silence_s: float = SILENCE_S
     server: ClientServer = field(init=False)
@@ -92,7 +97,7 @@ class SignerPort:
 
     async def _answer(self, session: Session, question: SignerQuestion) -> SignerReply:
         if session.role != COPY:
-            raise Rejected(Code.E_ROLE, f"key {session.account.hex()} is not that of the node")
+            raise Rejected(Code.E_ROLE, f"key {session.account.hex()} is not the node key of this signer's validator")
         if isinstance(question, SpeakFor):
             return await self._entrust(session, question)
         if isinstance(question, AwaitTurn):
@@ -106,7 +111,7 @@ class SignerPort:
             while notary.speaker != life and self._speaker in sessions:
                 await trio.sleep(LOOK_S)
         if notary.speaker != life and self._speaker in sessions:
-            raise Rejected(Code.E_STATE, "another copy of this node speaks for the key")
+            raise Rejected(Code.E_STATE, "another copy of this node is the active one")
 
     async def _entrust(self, session: Session, question: SpeakFor) -> SignerReply:
         notary = self.register.notary
@@ -124,7 +129,7 @@ class SignerPort:
         notary = self.register.notary
         async with self._turn:
             changed = notary.take(question.life, question.settled, question.certificate, question.records)
-            await trio.to_thread.run_sync(partial(self.register.keep, changed))  # P19: before anything is signed
+            await trio.to_thread.run_sync(partial(self.register.keep, changed))  # P19: durable before signing
             signatures = (
                 self.key.sign(statement(notary.chain, message)) if notary.holds(message) else None
                 for message in question.messages

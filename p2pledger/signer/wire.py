@@ -1,4 +1,4 @@
-"""What copies of a node ask the signer of their common key, and what it answers."""
+"""The signer protocol: requests from the copies of a node to the signer of their shared key, and its replies."""
 
 from typing import Annotated, TypeAlias
 
@@ -13,66 +13,66 @@ from p2pledger.primitives.ids import U64, Bytes16, Height, Signature
 
 FRAME_BYTES_MAX = limits.FRAME_BYTES_MAX
 MESSAGES_MAX = 1_024
-"""In one question; a node that lags behind repeats the others."""
+"""Messages per request. Any further ones go in the next request."""
 
 
 class SpeakFor(Record, frozen=True, tag=1):
-    """Let me speak for the key; from who speaks already, a sign of life. Reply: VoiceGiven.
+    """Ask to become the active copy. From the active copy, this is a heartbeat. Reply: VoiceGiven.
 
-    NotSigned(E_STATE) where another copy speaks all the time that an answer may take.
+    The reply is NotSigned(E_STATE) if another copy stays active for as long as the signer holds the request.
     """
 
     id: U64
     life: Bytes16
-    """Drawn at random by each start of a node."""
+    """The run id, chosen at random each time the node starts."""
 
 
 class SignStatements(Record, frozen=True, tag=2):
-    """Keep this of my journal, then sign. Reply: SignedReply. Only for who speaks."""
+    """Store these journal records, then sign these messages. Only the active copy may ask. Reply: SignedReply."""
 
     id: U64
     life: Bytes16
     settled: Height
-    """So far I have committed, and say nothing more."""
+    """The node has committed up to this height, and will sign nothing more at or below it."""
     certificate: Certificate | None
-    """Of that height."""
+    """The commit certificate of that height."""
     records: tuple[JournalRecord, ...]
-    """What is new in the journal since the last question; all of it at first."""
+    """The journal records that are new since the last request. The first request has all of them."""
     messages: Annotated[tuple[Message, ...], Meta(max_length=MESSAGES_MAX)]
 
 
 class AwaitTurn(Record, frozen=True, tag=3):
-    """Does no copy speak? Reply: TurnFree, else as for SpeakFor. It changes nothing."""
+    """Wait until no copy is active, without changing anything. Reply: TurnFree, or NotSigned as for SpeakFor."""
 
     id: U64
 
 
 class VoiceGiven(Record, frozen=True, tag=11):
-    """From now on you speak for the key."""
+    """The requesting copy is now the active one."""
 
     id: U64
     journal: KeyJournal | None
-    """What another copy has said; None: nobody has said anything since you did."""
+    """The key's journal, if another copy has been active since this one last was."""
     lost: Mark | None
-    """Up to here the key may have said what no journal tells any more (P20)."""
+    """The key may have signed up to this mark without any journal still recording it (P20)."""
 
 
 class SignedReply(Record, frozen=True, tag=12):
-    """In the order of the messages."""
+    """The signatures, in the order of the messages."""
 
     id: U64
     signatures: tuple[Signature | None, ...]
-    """None: the journal does not hold this statement (any more)."""
+    """None for a statement that is not, or is no longer, in the journal."""
 
 
 class TurnFree(Record, frozen=True, tag=13):
-    """Whoever asks first may speak."""
+    """No copy is active. The first to send SpeakFor will be."""
 
     id: U64
 
 
 class NotSigned(Record, frozen=True, tag=20):
-    """Refused: the code, and words that name the value and the rule."""
+    """A refusal: its code, and text that names the offending value and the rule."""
 
     id: U64
     code: int

@@ -1,4 +1,4 @@
-"""Archives in their folder: written whole or not at all, and found again by the blocks that they have."""
+"""Write archive files atomically, and find them in their folder by the blocks that they contain."""
 
 import gzip
 import os
@@ -15,11 +15,11 @@ from p2pledger.storage.files import make_folder, sync_folder
 
 _NAME = re.compile(r"blocks-(\d{10,})-(\d{10,})\.archive")
 _LEVEL = 1
-"""Signatures and hashes cannot be made smaller, and the rest gains little from more work."""
+"""The gzip level. Signatures and hashes do not compress, and the rest gains little from a higher level."""
 
 
 class ArchiveFile(NamedTuple):
-    """Which blocks a file has."""
+    """An archive file and its range of blocks."""
 
     first: Height
     last: Height
@@ -27,7 +27,7 @@ class ArchiveFile(NamedTuple):
 
 
 def archives_in(folder: Path) -> list[ArchiveFile]:
-    """By their first blocks; none where there is no folder."""
+    """Return the archives in a folder, ordered by first block. A missing folder has none."""
     found = []
     for path in folder.iterdir() if folder.is_dir() else ():
         match = _NAME.fullmatch(path.name)
@@ -37,10 +37,10 @@ def archives_in(folder: Path) -> list[ArchiveFile]:
 
 
 class NewArchive:
-    """A file that has its name only once it is durable."""
+    """An archive being written. It gets its final name only once it is durable."""
 
     def __init__(self, folder: Path, first: Height) -> None:
-        """Raises OSError."""
+        """Create a temporary file in `folder`. Raises OSError."""
         make_folder(folder)
         self._first = first
         self._path = folder / f".blocks-{first}.{os.urandom(4).hex()}"
@@ -48,7 +48,7 @@ class NewArchive:
         self.stream = cast(BinaryIO, gzip.GzipFile("", "wb", _LEVEL, self._file, mtime=0))
 
     def keep(self, last: Height) -> Path:
-        """It is whole, with blocks up to this one; its path. Raises OSError, StoreError."""
+        """Finish the archive, which ends with block `last`, and return its path. Raises OSError or StoreError."""
         self.stream.close()
         self._file.flush()
         os.fsync(self._file.fileno())
@@ -59,7 +59,7 @@ class NewArchive:
         return path
 
     def drop(self) -> None:
-        """Nothing came of it; after `keep` this does nothing."""
+        """Delete the unfinished file. After `keep`, this does nothing."""
         with suppress(OSError):
             self.stream.close()
             self._file.close()
@@ -68,11 +68,11 @@ class NewArchive:
 
 @contextmanager
 def reading_archive(path: Path) -> Iterator[BinaryIO]:
-    """The content of an archive; raises InvalidInput where it cannot be read, ProofError for a damaged one."""
+    """Open an archive for reading. Raises InvalidInput if it cannot be read, or ProofError if it is damaged."""
     try:
         with gzip.open(path, "rb") as stream:
             yield cast(BinaryIO, stream)
     except (gzip.BadGzipFile, EOFError, zlib.error) as error:
-        raise ProofError(f"{path} is damaged, or no archive: {error}") from error
+        raise ProofError(f"{path} is damaged or is not an archive: {error}") from error
     except OSError as error:
         raise InvalidInput(f"{path} cannot be read: {error.strerror}") from error

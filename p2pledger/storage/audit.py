@@ -1,8 +1,8 @@
-"""Whether a state store still holds what the chain says: every value against the tree, and the tree against its root.
+"""Check a state store for damage: every value against the Merkle tree, and the tree against its root.
 
-LMDB has no page checksums and state values carry no hash of their own (T31). A state flushed with its tree makes it
-possible: each value's hash is a leaf, so a changed, lost or added row anywhere is found. It reads everything, some
-ten seconds for a million keys, so it is for an operator's check and after a doubtful restart, not for every start.
+LMDB has no page checksums, and state values are stored without a hash. But each value's hash is a leaf of the tree, so
+any changed, lost or added row can be found. The check reads everything, which takes about ten seconds per million keys.
+It is therefore run on an operator's request, not at every start.
 """
 
 from p2pledger.engine.ports import StateSnapshot
@@ -11,9 +11,9 @@ from p2pledger.state.tree import BUCKETS, bucket_of, bucket_pairs, key_hash, reb
 
 
 def audit_state(snapshot: StateSnapshot, root: bytes) -> int:
-    """The number of keys, all of which are under `root`; raises StoreError at the first that is not.
+    """Check that all keys are covered by `root`, and return their number. Raises UnusableStore at the first mismatch.
 
-    `root` comes from the header that carries the state root of the snapshot's height, or from the stored tree.
+    `root` comes from the header that lists the state root of the snapshot's height, or from the stored tree.
     """
     found = rebuilt_root(snapshot.tree)
     if found != root:
@@ -23,7 +23,9 @@ def audit_state(snapshot: StateSnapshot, root: bytes) -> int:
         keys += 1
         hashed = key_hash(key)
         if bucket_pairs(snapshot.tree, bucket_of(hashed)).get(hashed) != value_hash(value):
-            raise UnusableStore(f"the value at state key {key.hex()} is damaged: the tree has another hash for it")
+            raise UnusableStore(
+                f"the value at state key {key.hex()} is damaged: it does not match its hash in the tree"
+            )
     leaves = sum(len(bucket_pairs(snapshot.tree, bucket)) for bucket in range(BUCKETS))
     if leaves != keys:
         raise UnusableStore(f"the state of height {snapshot.height} has {keys} keys, but its tree has {leaves}")

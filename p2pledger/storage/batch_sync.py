@@ -1,7 +1,7 @@
-"""Many new files that become durable with one sync: each by itself would wait for the disk.
+"""Make many new files durable with a single sync, instead of waiting for the disk once per file.
 
-`syncfs` writes everything that a file system has not written yet. Where it does not promise as much as a sync of each
-file, or does not say that it failed, each is synced by itself.
+`syncfs` writes out everything that is pending on a file system. Where it guarantees less than an fsync of each file, or
+does not report failures, the files are synced one by one.
 """
 
 import ctypes
@@ -15,19 +15,20 @@ from p2pledger.primitives.errors import StoreError
 from p2pledger.storage.files import put_private, sync_folder
 
 _SYNCED_WHOLE = frozenset({"btrfs", "ext2", "ext3", "ext4", "f2fs", "tmpfs", "xfs"})
-"""Not those of user space and of networks, which may keep for themselves what they were given. Nor overlay, the root of
-a container: it hears nothing of failures in the file system below it."""
+"""File systems on which `syncfs` can be trusted. FUSE and network file systems may hold data back, and overlay (a
+container's root) does not learn of failures in the file system below it.
+"""
 _SAYS_FAILURES = (5, 8)
-"""From this version of Linux on."""
+"""The first Linux version in which `syncfs` reports failures."""
 
 Write = Callable[[Path, bytes], None]
 
 
 @contextmanager
 def together(folder: Path) -> Iterator[Write]:
-    """Write files of mode 0600 below a folder, all of them durable when the block ends; raises StoreError.
+    """Yield a function that writes files of mode 0600 under `folder`. All are durable when the context exits.
 
-    After a loss of power before that, a name may stand for anything: nobody may rely on one yet.
+    After a power failure before that, the files may hold anything, so nothing may rely on them yet. Raises StoreError.
     """
     if not _is_synced_whole(folder):
         written: list[Path] = []
@@ -40,7 +41,8 @@ def together(folder: Path) -> Iterator[Write]:
         for one in sorted({path.parent for path in written}):
             sync_folder(one)
         return
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)  # from now on it hears of failures
+    # Open it first: `syncfs` reports only the failures that occur after the descriptor was opened.
+    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         yield lambda path, data: put_private(path, data, is_synced=False)
         _sync_whole(descriptor, folder)
@@ -56,13 +58,13 @@ def _is_synced_whole(folder: Path) -> bool:
 
 
 def _kind_of(folder: Path) -> str:
-    """The kind of the file system, as `mount` calls it; empty where nobody says."""
+    """Return the type of the folder's file system as `mount` names it, or an empty string if it is unknown."""
     mounted: dict[Path, str] = {}
     try:
         for line in Path("/proc/self/mountinfo").read_text().splitlines():
             at, _, rest = line.partition(" - ")
             point = re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), at.split()[4])
-            mounted[Path(point)] = rest.split()[0]  # a later one hides an earlier one
+            mounted[Path(point)] = rest.split()[0]  # a later mount hides an earlier one
     except (OSError, IndexError):
         return ""
     return next((mounted[one] for one in (folder, *folder.parents) if one in mounted), "")
@@ -70,4 +72,4 @@ def _kind_of(folder: Path) -> str:
 
 def _sync_whole(descriptor: int, folder: Path) -> None:
     if ctypes.CDLL(None, use_errno=True).syncfs(descriptor) != 0:
-        raise StoreError(f"{folder} cannot be made durable: {os.strerror(ctypes.get_errno())}")
+        raise StoreError(f"{folder} cannot be synced to disk: {os.strerror(ctypes.get_errno())}")

@@ -1,4 +1,4 @@
-"""Committed blocks, read beside the node that writes them."""
+"""Read committed blocks from the ledger store of a node that may be running."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,7 +15,7 @@ from p2pledger.storage.sizes import opened
 
 
 class BlockReader:
-    """A ledger store that another process may be writing to; open it with `reading_blocks`."""
+    """A read-only view of a ledger store that another process may be writing to. Open it with `reading_blocks`."""
 
     def __init__(self, environment: lmdb.Environment) -> None:
         self._environment = environment
@@ -23,19 +23,22 @@ class BlockReader:
         self._bodies = environment.open_db(BODIES.encode(), create=False)
 
     def headers(self, from_ms: int, until_ms: int) -> Iterator[Header]:
-        """Those of this span of block time, in their order. Raises UnusableStore."""
+        """Yield the headers with a block time from `from_ms` up to `until_ms`, in order. Raises UnusableStore."""
         height = _first(self._environment, self._blocks, from_ms)
         while (header := _header(self._environment, self._blocks, height)) is not None and header.time_ms < until_ms:
             yield header
             height += 1
 
     def reaches_back(self, from_ms: int, genesis: int) -> bool:
-        """Whether no block since then was archived, or passed over with a snapshot. `genesis`: its height."""
+        """Return whether the store has all headers since `from_ms`. `genesis` is the height of the genesis.
+
+        It may lack some because they were archived, or skipped when a snapshot was installed.
+        """
         first = _first(self._environment, self._blocks, from_ms)
         return first <= genesis + 1 or _header(self._environment, self._blocks, first - 1) is not None
 
     def batches(self, header: Header) -> Iterator[Batch | None]:
-        """The batches of a block; None for one that was pruned."""
+        """Yield the batches of a block, with None for each one that was pruned or archived."""
         with self._environment.begin() as txn:
             found = [(name, txn.get(name, db=self._bodies)) for name in header.batches]
         for name, data in found:
@@ -44,13 +47,13 @@ class BlockReader:
 
 @contextmanager
 def reading_blocks(path: Path) -> Iterator[BlockReader]:
-    """Raises ConfigError, StoreError."""
+    """Open a ledger store read-only. Raises ConfigError or StoreError."""
     with opened(path) as environment:
         yield BlockReader(environment)
 
 
 def _first(environment: lmdb.Environment, blocks: Any, from_ms: int) -> int:
-    """The first height of this block time or later, which grows from block to block."""
+    """Return the first height with a block time of at least `from_ms`, by binary search."""
     with environment.begin() as txn, txn.cursor(db=blocks) as cursor:
         if not cursor.first():
             return 1

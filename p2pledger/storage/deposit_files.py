@@ -1,7 +1,7 @@
-"""A validator's deposit keys, each in a small file of its own: `deposit-1`, 0600 in a 0700 folder.
+"""Store a validator's deposit keys, one per file (`deposit-1`), with mode 0600 in a 0700 folder.
 
-Unlike shares they are never replaced and never erased: what was sealed to a key waits for it for ever. So they belong
-into the backup of a member's keys.
+Unlike key shares, deposit keys are never replaced or erased, because data encrypted to one needs it for ever. They
+therefore belong in the backup of a member's keys.
 """
 
 import re
@@ -25,19 +25,19 @@ class _Kept(Record, frozen=True):
 
 
 class DepositFiles:
-    """The folder of one node of one chain."""
+    """The deposit key folder of one node on one chain."""
 
     def __init__(self, folder: Path, chain: ChainId, node: NodeId) -> None:
-        """Make the folder if there is none; raises ConfigError where others can look into it."""
+        """Create the folder if necessary. Raises ConfigError if other users can access it."""
         make_private_folder(folder)
         self.folder = folder
         self._chain = chain
         self._node = node
 
     def load(self) -> dict[int, bytes]:
-        """All keys by number. What a crash left half written is erased.
+        """Return all keys by number, and erase any temporary files that a crash left behind.
 
-        Raises StoreError for a damaged or foreign one, ConfigError for one that others can read.
+        Raises StoreError for a key that is damaged or another node's, and ConfigError for one that others can read.
         """
         found = {}
         for path in sorted(self.folder.iterdir()):
@@ -49,7 +49,7 @@ class DepositFiles:
         return found
 
     def write(self, number: int, secret: bytes) -> None:
-        """Durable when this returns; raises StoreError, InvalidInput where there is one of this number."""
+        """Write a key durably. Raises StoreError, or InvalidInput if a key with this number exists."""
         kept = _Kept(self._chain, self._node, number, Bytes32(secret))
         create_private(self.folder / f"deposit-{number}", seal(encode(kept)))
 
@@ -60,6 +60,7 @@ class DepositFiles:
             raise UnusableStore(f"{path} is damaged: {error}") from error
         if (kept.chain, kept.node, kept.number) != (self._chain, self._node, number):
             raise UnusableStore(
-                f"{path} is deposit key {kept.number} of node {kept.node.hex()}, chain {kept.chain.hex()}"
+                f"{path} does not belong here: it is deposit key {kept.number} of node {kept.node.hex()}, chain "
+                f"{kept.chain.hex()}"
             )
         return kept.secret

@@ -1,12 +1,13 @@
-"""One LMDB environment the way this program uses it: default flags, identity checked, closed for good on failure.
+"""Open and use an LMDB environment safely: check its flags and identity, and refuse all writes after one fails.
 
-LMDB has no page checksums, opens a zero-length file as an empty database and kills the process by SIGBUS when a
-file was shortened; `sync=False` and `metasync=False` lose commits, `writemap` dies on a full disk. So flags are
-asserted, the file is measured before it is read, and values that matter carry their own hash (`seal`).
+LMDB has no page checksums, opens a zero-length file as an empty database, and kills the process with SIGBUS if its file
+was truncated. `sync=False` and `metasync=False` lose commits, and `writemap` crashes on a full disk. This module
+therefore asserts the flags, checks the file's length before reading it, and offers `seal` to store important values
+with a checksum. In this package, "sealed" means checksummed, not encrypted.
 
-Other processes may read a store while its owner writes. LMDB knows of them by POSIX locks on `lock.mdb`, and a process
-loses all of those as soon as it closes *any* descriptor of that file. So nobody here opens and closes it: what this
-module opens stays open for as long as the environment does.
+Other processes may read a store while its owner writes. LMDB tracks them with POSIX locks on `lock.mdb`, and a process
+loses all such locks as soon as it closes *any* descriptor of that file. So never open and close `lock.mdb`: this module
+keeps its own descriptor open for as long as the environment.
 """
 
 import mmap
@@ -32,39 +33,42 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 MAP_SIZE = 64 * 1024**3
-"""Address space, not disk. A map cannot grow while snapshots are open, and some always are: so it is large from the
-start (`address_space`), and at every opening at least twice as large as the file."""
+"""The default size of a store's memory map, which is address space rather than disk space. A map cannot grow while
+snapshots are open, and some always are. So it is large from the start (`address_space`), and always opened at no less
+than twice the size of the file.
+"""
 _STORES = 4
-"""Maps that a node has at the same time."""
+"""How many stores a node has mapped at once."""
 READERS_MAX = 1024
-"""Snapshots open at once; more are turned away."""
+"""How many snapshots may be open at once."""
 SAFE_FLAGS = {"sync": True, "metasync": True, "writemap": False, "map_async": False, "lock": True, "readonly": False}
 META = "meta"
 COPIED_BYTES = 1024 * 1024
-"""At once, of a copy."""
+"""The chunk size for copying a store."""
 LOST_JOURNAL = (
-    "Restore the newest journal of this node. If it is lost, wait until the other validators have gone on without "
-    "it, then start once with --accept-resign-risk: the node then stays silent until it holds a commit certificate "
-    "above everything that it may have signed, and counts among the faulty ones if that was more than its peers know"
+    "Restore this node's newest vote journal (its ledger store). If it is lost, wait until the other validators have "
+    "moved on without this node, then start once with --accept-resign-risk. The node will not sign until it holds a "
+    "commit certificate above everything that it may have signed; if it had signed more than its peers know of, it "
+    "counts as one of the faulty validators"
 )
 _DAMAGE = (lmdb.CorruptedError, lmdb.InvalidError, lmdb.PageNotFoundError, lmdb.VersionMismatchError)
 
 
 def seal(data: bytes) -> bytes:
-    """`data` behind its own SHA-256, because LMDB does not notice a flipped byte."""
+    """Return `data` prefixed with its SHA-256, because LMDB does not detect corrupted bytes."""
     return sha256(data) + data
 
 
 def unseal(sealed: bytes, what: str) -> bytes:
-    """The data that was sealed; raises UnusableStore naming `what` when a byte of it has changed."""
+    """Check and strip the checksum that `seal` added. Raises UnusableStore that names `what` if it does not match."""
     data = sealed[32:]
     if sha256(data) != sealed[:32]:
-        raise UnusableStore(f"{what} is damaged: its bytes do not have the hash stored with them")
+        raise UnusableStore(f"{what} is damaged: its bytes do not match the checksum stored with them")
     return data
 
 
 def decoded(kind: type[T], data: bytes, what: str) -> T:
-    """The stored value; raises UnusableStore naming `what` when the bytes are none."""
+    """Decode a stored value. Raises UnusableStore that names `what` if the bytes are invalid."""
     try:
         return decode(kind, data, FRAME_BYTES_MAX)
     except InvalidInput as error:
@@ -72,26 +76,26 @@ def decoded(kind: type[T], data: bytes, what: str) -> T:
 
 
 def sealed_record(value: object) -> bytes:
-    """The canonical bytes of a Record, sealed."""
+    """Return a Record's canonical encoding, prefixed with its checksum."""
     return seal(encode(value))
 
 
 def failed(what: str, error: lmdb.Error) -> StoreError:
-    """What LMDB could not do: damage needs a person, anything else may be gone when the process starts again."""
+    """Convert an LMDB error: to UnusableStore for damage, which needs an operator, else to StoreError."""
     kind = UnusableStore if isinstance(error, _DAMAGE) else StoreError
     return kind(f"{what} failed: {error}")
 
 
 def _unopened(what: str, error: lmdb.Error | OSError) -> UnusableStore | ConfigError:
-    """Only damage may make a person give a store up; one without permission or memory is whole."""
+    """Convert an error from opening a store. Only real damage is UnusableStore, so nobody discards an intact store."""
     kind = UnusableStore if isinstance(error, _DAMAGE) else ConfigError
     return kind(f"{what}: {error}")
 
 
 def address_space(folder: Path, least: int) -> int:
-    """For a map of each store: twice what the disk below a folder has, so that the disk is full before any map is.
+    """Return the map size for each store: twice the size of the folder's disk, so that the disk fills up first.
 
-    Where the kernel gives a process less, as much as it gets, but not less than `least`.
+    If the kernel does not grant that much address space, return what it does grant, but at least `least`.
     """
     while not folder.exists():
         folder = folder.parent
@@ -107,7 +111,7 @@ def address_space(folder: Path, least: int) -> int:
 
 
 class Environment:
-    """An open environment with its named databases."""
+    """An open LMDB environment with its tables (named databases)."""
 
     def __init__(
         self,
@@ -119,13 +123,14 @@ class Environment:
         may_create: bool = True,
         later: Sequence[str] = (),
     ) -> None:
-        """Open or create. `labels` must be found again; `birthmarks` are written at creation only.
+        """Open or create an environment.
 
-        A label with several values begins as the first one, and may have become another. Tables of `later` are made
-        where an earlier version has not done it.
+        `labels` identify the store: they are written at creation and checked at every opening. A label with several
+        values is created with the first, and any of them is accepted. `birthmarks` are written at creation and not
+        checked. The tables in `later` are added if the store was created by a version that lacked them.
 
-        Raises ConfigError for a store of something else, none where one must be, or one that this process may not or
-        cannot open, and UnusableStore for damage.
+        Raises ConfigError if the store has other labels, is missing although `may_create` is false, or cannot be opened
+        by this process. Raises UnusableStore if it is damaged.
         """
         self.path = path
         self._failure: str | None = None
@@ -164,29 +169,30 @@ class Environment:
             assert flags[name] == wanted, f"LMDB flag {name} of {self.path} is {flags[name]}, must be {wanted}"
 
     def _back_readers_by_disk(self) -> None:
-        """Give every page of the reader table disk space now: a new one on a full disk would be SIGBUS (T30).
+        """Allocate disk space for the whole reader table now: touching a new page on a full disk would cause SIGBUS.
 
-        The descriptor is closed after LMDB's own, in `close`: earlier it would take LMDB's locks along.
+        `close` closes this descriptor after LMDB's own, because closing it earlier would release LMDB's locks.
         """
         self._lock_file = os.open(self.path / "lock.mdb", os.O_RDWR | os.O_CLOEXEC)
         os.posix_fallocate(self._lock_file, 0, os.fstat(self._lock_file).st_size)
 
     def _check_length(self, data: Path) -> None:
-        """Reading a page that the file has lost would end the process by SIGBUS."""
+        """Raise UnusableStore if the file is truncated, because reading a missing page would cause SIGBUS."""
         self._length = wanted = self._used_bytes()
         found = data.stat().st_size
         if found < wanted:
-            raise UnusableStore(f"{data} was shortened: {found} bytes of {wanted}")
+            raise UnusableStore(f"{data} was shortened: it has {found} bytes and should have {wanted}")
 
     def _fill_length(self) -> None:
-        """LMDB counts a last page that a transaction has made and freed, but does not write it. That is no damage.
+        """Extend the file if LMDB has counted a last page without writing it, so that it does not look truncated.
 
-        After a crash between the commit and this, the file still looks shortened.
+        That happens when one transaction allocates and frees the page. After a crash between the commit and this call,
+        the file still looks truncated.
         """
         wanted = self._used_bytes()
         if wanted > self._length:
             data = self.path / "data.mdb"
-            with suppress(OSError):  # the transaction is durable all the same, and the next one tries again
+            with suppress(OSError):  # the transaction is durable anyway, and the next one tries again
                 found = data.stat().st_size
                 if found < wanted:
                     with data.open("r+b") as file:
@@ -200,7 +206,7 @@ class Environment:
     def _open_tables(
         self, labels: Mapping[str, bytes | tuple[bytes, ...]], tables: Sequence[str], birthmarks: Mapping[str, bytes]
     ) -> dict[str, "_Database"]:
-        """All or none exist: they are created in one transaction. Nothing is written into a foreign store."""
+        """Open the tables, or create them all in one transaction. Never writes to a store with other labels."""
         if self._env.stat()["entries"] == 0:
             with self._env.begin(write=True) as txn:
                 handles = {name: self._env.open_db(name.encode(), txn=txn) for name in (META, *tables)}
@@ -213,7 +219,9 @@ class Environment:
             self._check_labels(meta, labels)
             return {META: meta} | {name: self._env.open_db(name.encode(), create=False) for name in tables}
         except lmdb.NotFoundError as error:
-            raise ConfigError(f"{self.path} holds an LMDB database, but not one of this program's stores") from error
+            raise ConfigError(
+                f"{self.path} holds an LMDB database that is not a p2pledger store; check node.data"
+            ) from error
 
     def _check_labels(self, meta: "_Database", labels: Mapping[str, bytes | tuple[bytes, ...]]) -> None:
         with self._env.begin() as txn:
@@ -227,7 +235,7 @@ class Environment:
 
     @contextmanager
     def reading(self) -> Iterator["lmdb.Transaction[bytes]"]:
-        """A read transaction for one look; StoreError when LMDB fails."""
+        """Open a short read transaction. Raises StoreError if LMDB fails."""
         txn = self.snapshot()
         try:
             yield txn
@@ -237,22 +245,26 @@ class Environment:
             txn.abort()
 
     def snapshot(self) -> "lmdb.Transaction[bytes]":
-        """A read transaction for the caller to abort; Unavailable when too many are open."""
+        """Return a read transaction that the caller must abort. Raises Unavailable if too many are open."""
         try:
             return self._env.begin()
         except lmdb.ReadersFullError as error:
-            raise Unavailable(f"{READERS_MAX} snapshots of {self.path} are open") from error
+            raise Unavailable(
+                f"the limit of {READERS_MAX} open snapshots of {self.path} is reached; try again later"
+            ) from error
         except lmdb.Error as error:
             raise failed(f"reading {self.path}", error) from error
 
     @contextmanager
     def writing(self) -> Iterator["lmdb.Transaction[bytes]"]:
-        """A write transaction: committed and durable when the block ends, undone when it raises.
+        """Open a write transaction, which is committed durably on exit and rolled back on an exception.
 
-        After the first failure of LMDB every later one is refused: a failed fsync must never be retried as success.
+        After one LMDB failure all later writes are refused, because a retried fsync can falsely report success.
         """
         if self._failure is not None:
-            raise StoreError(f"{self.path} takes no more writes, since one failed: {self._failure}")
+            raise StoreError(
+                f"{self.path} accepts no more writes until the node restarts, because one failed: {self._failure}"
+            )
         try:
             with self._env.begin(write=True) as txn:
                 yield txn
@@ -262,23 +274,23 @@ class Environment:
         self._fill_length()
 
     def meta(self, name: str) -> bytes | None:
-        """A value of the meta table."""
+        """Return a value from the meta table."""
         with self.reading() as txn:
             return txn.get(name.encode(), db=self.tables[META])
 
     def bytes_of(self, *tables: str) -> int:
-        """What tables take of the disk, without the pages that they can fill again."""
+        """Return the disk space that these tables use, not counting free pages."""
         with self.reading() as txn:
             sizes = [txn.stat(self.tables[name]) for name in tables]
         return sum(one["psize"] * (one["branch_pages"] + one["leaf_pages"] + one["overflow_pages"]) for one in sizes)
 
     def room(self) -> int:
-        """Bytes that can still be written: the smaller of what the map and the disk have left."""
+        """Return how many bytes can still be written: the smaller of the free space in the map and on the disk."""
         disk = os.statvfs(self.path)
         return min(self._env.info()["map_size"] - self._used_bytes(), disk.f_bavail * disk.f_frsize)
 
     def close(self) -> None:
-        """Close it; snapshots end with it. Twice does no harm."""
+        """Close the environment and all its snapshots. Closing twice is harmless."""
         self._env.close()
         if self._lock_file is not None:
             os.close(self._lock_file)
@@ -286,10 +298,10 @@ class Environment:
 
 
 def compacted(path: Path) -> tuple[int, int]:
-    """Replace the environment in a folder by a copy without free pages: (bytes before, bytes after).
+    """Replace an environment with a copy that has no free pages. Return (bytes before, bytes after).
 
-    Its owner holds the home's lock and has it closed. A crash leaves the old file or the new one, whole. Raises
-    ConfigError where there is none, StoreError.
+    The caller must hold the home's lock and have the store closed. A crash leaves either the old file or the new one,
+    intact. Raises ConfigError if the store is missing, or StoreError.
     """
     data, copy = path / "data.mdb", path.with_name(path.name + ".compact")
     if not data.is_file():
@@ -304,7 +316,7 @@ def compacted(path: Path) -> tuple[int, int]:
         fresh.chmod(0o600)
         sync(fresh)
         fresh.replace(data)
-        # A reader of the old file keeps the old table of readers, which counts other transactions than the copy.
+        # Readers of the old file keep the old reader table, whose transaction ids do not apply to the copy.
         (path / "lock.mdb").unlink(missing_ok=True)
         sync(path)
     except (lmdb.Error, OSError) as error:
@@ -315,10 +327,10 @@ def compacted(path: Path) -> tuple[int, int]:
 
 
 def copied(path: Path, target: Path, pace: Callable[[int], None], identity: str = "") -> None:
-    """A copy of the environment in a folder, as it was at one moment, while its owner goes on writing.
+    """Make a consistent copy of an environment while its owner keeps writing. Raises StoreError.
 
-    `pace` hears of every piece, and waits for as long as it likes. `identity`: a birthmark that the copy gets anew.
-    Never call it in the owner's process, which would lose its locks. Raises StoreError.
+    `pace` is called with the size of each chunk and may sleep. `identity` names a meta value that gets a new random
+    value in the copy. Never call this in the owner's process, which would lose its locks.
     """
     target.mkdir(mode=0o700, parents=True)
     fresh = target / "data.mdb"
@@ -355,7 +367,7 @@ def _copy_out(environment: lmdb.Environment, writing: int) -> None:
 
 
 def sync(path: Path) -> None:
-    """Make a file, or the names in a folder, durable."""
+    """Fsync a file or a folder."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)

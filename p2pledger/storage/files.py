@@ -1,7 +1,7 @@
-"""Files that only their owner may read, written whole or not at all.
+"""Read, write and erase files that only their owner may access. Writes are atomic.
 
-A link in place of a secret, another owner, or permissions for others are refused before a byte is read: the error
-says which command repairs it.
+A secret file is refused before any of it is read if it is a symbolic link, has another owner, or is accessible to other
+users.
 """
 
 import errno
@@ -13,11 +13,11 @@ from pathlib import Path
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
 
 _NEW = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
-_READ = os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK  # a pipe in its place must not hang us
+_READ = os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK  # O_NONBLOCK: a FIFO in its place must not hang us
 
 
 def make_folder(path: Path, mode: int = 0o700) -> None:
-    """A folder, and those above it, whose names are durable; one that is there stays. Raises OSError."""
+    """Create a folder and its parents durably, unless it exists. Raises OSError."""
     if path.is_dir():
         return
     make_folder(path.parent, 0o777)
@@ -26,30 +26,33 @@ def make_folder(path: Path, mode: int = 0o700) -> None:
 
 
 def make_private_folder(path: Path) -> None:
-    """A folder of mode 0700 at `path`; raises ConfigError where there is another kind of thing, or others may enter."""
+    """Ensure that `path` is a folder that only this user can access. Raises ConfigError if it is not."""
     with suppress(FileExistsError):
         make_folder(path)
     status = path.lstat()
     if not stat.S_ISDIR(status.st_mode):
         raise ConfigError(f"{path} must be a folder, not a link or a file")
     if status.st_uid != os.geteuid():
-        raise ConfigError(f"folder {path} belongs to user {status.st_uid}, this process runs as {os.geteuid()}")
+        raise ConfigError(
+            f"folder {path} belongs to user {status.st_uid}, but this process runs as {os.geteuid()}; run as that "
+            "user, or chown the folder"
+        )
     if status.st_mode & 0o077:
         raise ConfigError(f"folder {path} has mode {stat.S_IMODE(status.st_mode):04o}; run: chmod 700 {path}")
 
 
 def check_data_folder(path: Path) -> None:
-    """Whether a node can keep its stores there; changes nothing. Raises ConfigError."""
+    """Raise ConfigError unless a node could keep its stores in `path`. Changes nothing."""
     folder = path if os.path.lexists(path) else path.parent
     if not folder.is_dir():
-        state = "is no folder" if os.path.lexists(folder) else "is missing"
+        state = "is not a folder" if os.path.lexists(folder) else "is missing"
         raise ConfigError(f"node.data = {str(path)!r}: {folder} {state}; is its volume mounted?")
     if not os.access(folder, os.W_OK | os.X_OK):
         raise ConfigError(f"node.data = {str(path)!r}: user {os.geteuid()} cannot write to {folder}")
 
 
 def read_private(path: Path, bytes_max: int) -> bytes:
-    """A file of mode 0600 that belongs to us; raises FileNotFoundError, ConfigError."""
+    """Read a file that only this user can access. Raises FileNotFoundError or ConfigError."""
     try:
         descriptor = os.open(path, _READ)
     except FileNotFoundError:
@@ -67,9 +70,12 @@ def read_private(path: Path, bytes_max: int) -> bytes:
 
 def _check(path: Path, status: os.stat_result) -> None:
     if not stat.S_ISREG(status.st_mode):
-        raise ConfigError(f"{path} is not a plain file")
+        raise ConfigError(f"{path} is not a regular file")
     if status.st_uid != os.geteuid():
-        raise ConfigError(f"{path} belongs to user {status.st_uid}, this process runs as {os.geteuid()}")
+        raise ConfigError(
+            f"{path} belongs to user {status.st_uid}, but this process runs as {os.geteuid()}; run as that user, or "
+            "chown the file"
+        )
     if status.st_mode & 0o077:
         raise ConfigError(
             f"{path} has mode {stat.S_IMODE(status.st_mode):04o}: others can read or change it; run: chmod 600 {path}"
@@ -77,12 +83,12 @@ def _check(path: Path, status: os.stat_result) -> None:
 
 
 def create_private(path: Path, data: bytes) -> None:
-    """A new file of mode 0600, whole and durable; raises as `create_new` does."""
+    """Create a file of mode 0600 atomically and durably. Raises as `create_new` does."""
     create_new(path, data, 0o600)
 
 
 def create_new(path: Path, data: bytes, mode: int) -> None:
-    """A new file, whole and durable; raises InvalidInput where something already lies there, StoreError."""
+    """Create a file atomically and durably. Raises InvalidInput if the path exists, or StoreError."""
     taken = InvalidInput(f"{path} already exists and is not overwritten")
     if os.path.lexists(path):
         raise taken
@@ -99,7 +105,10 @@ def create_new(path: Path, data: bytes, mode: int) -> None:
 
 
 def _link(temporary: Path, path: Path) -> None:
-    """Name it: unlike a rename this never replaces. Memory sticks and some shares know no second names."""
+    """Give the file its name with a hard link, which unlike a rename never replaces another file.
+
+    Falls back to a rename on file systems without hard links, such as USB sticks and some network shares.
+    """
     try:
         os.link(temporary, path, follow_symlinks=False)
     except OSError as error:
@@ -111,9 +120,9 @@ def _link(temporary: Path, path: Path) -> None:
 
 
 def put_private(path: Path, data: bytes, *, is_synced: bool = True) -> None:
-    """The file of mode 0600 with this content, in place of one that may be there; `sync_folder` makes it durable.
+    """Create or replace a file of mode 0600 atomically. Call `sync_folder` afterwards to make that durable.
 
-    `is_synced`: its content is durable already.
+    If `is_synced` is false, the contents are not synced either, and the caller must see to that.
     """
     temporary = _write_temporary(path, data, is_synced=is_synced)
     try:
@@ -124,13 +133,13 @@ def put_private(path: Path, data: bytes, *, is_synced: bool = True) -> None:
 
 
 def sync_folder(path: Path) -> None:
-    """Make the names in a folder durable: a synced file can still be lost with its name at a power failure."""
+    """Fsync a folder. Without this, a power failure can lose a synced file together with its directory entry."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
     except OSError as error:
-        if error.errno != errno.EINVAL:  # some network shares and media have no such thing
-            raise StoreError(f"{path} cannot be made durable: {error.strerror}") from error
+        if error.errno != errno.EINVAL:  # some network shares and media cannot sync folders
+            raise StoreError(f"{path} cannot be synced to disk: {error.strerror}") from error
     finally:
         os.close(descriptor)
 
@@ -151,10 +160,10 @@ def _write_temporary(path: Path, data: bytes, mode: int = 0o600, *, is_synced: b
 
 
 def erase_private(path: Path) -> None:
-    """Overwrite a file with zeros, then remove it, durably; whether it was there makes no difference.
+    """Overwrite a file with zeros and remove it durably. A missing file is not an error.
 
-    What stood in it is beyond recovery only where the file system writes in place: copy-on-write file systems, journals
-    of data, snapshots, flash memory that remaps and backups keep what they had.
+    The contents are unrecoverable only if the file system writes in place. Copy-on-write file systems, data journals,
+    snapshots, flash memory with wear levelling and backups may all keep a copy.
     """
     try:
         descriptor = os.open(path, os.O_WRONLY | os.O_NOFOLLOW | os.O_CLOEXEC)

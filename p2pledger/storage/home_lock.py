@@ -1,4 +1,4 @@
-"""One daemon per home: two processes with one key and one journal would sign against each other (T32)."""
+"""Allow only one daemon per home, because two processes with the same key and journal could double-sign."""
 
 import fcntl
 import os
@@ -10,11 +10,13 @@ from p2pledger.primitives.errors import ConfigError
 
 
 @contextmanager
-def exclusive_lock(path: Path, why: str = "a second daemon on one home would sign against the first") -> Iterator[None]:
-    """Hold the lock file `path` while the block runs; the kernel lets go of it when the process dies, however it dies.
+def exclusive_lock(
+    path: Path, why: str = "a second daemon on one home could double-sign; stop that process first"
+) -> Iterator[None]:
+    """Hold the lock file while the context is open. The kernel releases it if the process dies.
 
-    Raises ConfigError, naming the process that runs, when another one holds it. The file stays: removing it would
-    let two processes lock two files of one name.
+    Raises ConfigError, with the holder's process id, if the lock is taken. The file is never removed, because two
+    processes could then lock different files of the same name.
     """
     try:
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW, 0o600)
@@ -36,7 +38,10 @@ def exclusive_lock(path: Path, why: str = "a second daemon on one home would sig
 
 
 def holder_of(path: Path) -> int | None:
-    """The process that holds the lock file, found without a try for it: that could keep a daemon from starting."""
+    """Return the id of the process that holds the lock, if any.
+
+    This reads /proc/locks instead of trying the lock, which could keep a daemon from starting.
+    """
     try:
         inode = path.stat().st_ino
         held = [line.split() for line in Path("/proc/locks").read_text().splitlines()]

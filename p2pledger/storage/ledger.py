@@ -1,20 +1,20 @@
-"""The ledger store in LMDB: blocks, certificates, batch bodies and the vote journal in one environment (P19).
+"""The ledger store in LMDB: blocks, certificates, batch bodies and the vote journal (P19).
 
-One environment, because one transaction with one sync then makes a whole turn durable. `apply` belongs to one writer
-thread; everything else may be called from any thread and sees what was durable when it was called.
+They share one environment so that a single transaction, with a single sync, makes a whole turn of the driver durable.
+Only one thread may call `apply`. Any thread may call the other methods, and sees what was durable at that moment.
 
 Integers in keys are big-endian. *Sealed* means SHA-256 ‖ canonical bytes.
 
 | table     | key                     | value                                                                        |
 |-----------|-------------------------|------------------------------------------------------------------------------|
 | `meta`    | `kind`, `chain`, `node` | `ledger`, chain id, node id                                                  |
-|           | `format`                | 5; 6 after a promise (A2) or without old batches, which 0.1.0 refuses        |
-|           | `identity`              | 16 random bytes, which the sign floor knows                                  |
-|           | `relay serial`          | highest serial reserved for relays (8); none before the first                |
-|           | `gone`                  | height up to which batches may be missing (8); none before the first         |
-|           | `charter` and its epoch | sealed charter (P18); none of epoch 0                                        |
+|           | `format`                | 5; or 6, which 0.1.0 refuses, after a promise (A2), archiving or a new epoch |
+|           | `identity`              | 16 random bytes, also recorded in the sign floor                             |
+|           | `relay serial`          | highest serial reserved for relays (8); absent at first                      |
+|           | `gone`                  | height up to which batches may be missing (8); absent at first               |
+|           | `charter` and its epoch | sealed epoch configuration (P18); none for epoch 0                           |
 | `blocks`  | height (8)              | sealed CommittedRecord                                                       |
-| `bodies`  | batch id                | the batch as it travelled; after a pruning a sealed PrunedBatch              |
+| `bodies`  | batch id                | the batch as sent on the wire; after pruning, a sealed PrunedBatch           |
 | `loose`   | batch id                | empty; marks bodies that belong to no committed block yet                    |
 | `journal` | `rules.journal_key`     | sealed JournalRecord (`consensus/journal.py`)                                |
 """
@@ -37,12 +37,12 @@ from p2pledger.storage.rules import FORMAT, PROMISED_FORMAT, StoreFacts, Turn, c
 
 BLOCKS, BODIES, LOOSE, JOURNAL = "blocks", "bodies", "loose", "journal"
 RESERVED = "relay serial"
-"""In the meta table, where a program that does not know it looks past it."""
+"""A key in the meta table, which older versions ignore."""
 GONE = "gone"
-"""There, too; with it the format is one that programs of 0.1.0 refuse: they miss the batches."""
+"""A key in the meta table. Setting it also raises the format, because release 0.1.0 cannot handle missing batches."""
 _FORMATS = (str(FORMAT).encode(), str(PROMISED_FORMAT).encode())
 TAIL = 100
-"""Blocks whose hash chain is checked at every start: a tenth of a second even when they are full."""
+"""How many of the last blocks have their hash chain checked at each start. It takes 0.1 s even if they are full."""
 
 
 class LmdbLedgerStore:
@@ -58,10 +58,11 @@ class LmdbLedgerStore:
         may_create: bool = True,
         base: Height = Height(0),  # noqa: B008 - a NewType of int
     ) -> None:
-        """Open or create the store of one node on one chain; `genesis` is the hash of the header at height `base`.
+        """Open or create one node's ledger store. `genesis` is the hash of the header at height `base`.
 
-        Pass `may_create=False` when the node has signed before (T31). Raises ConfigError for a store of another
-        chain, node or format, or a missing one, and UnusableStore when what it holds is damaged.
+        Pass `may_create=False` if the node has signed before, so that a lost journal is not silently replaced with an
+        empty one. Raises ConfigError if the store is missing or has another chain, node or format, and UnusableStore if
+        it is damaged.
         """
         labels: dict[str, bytes | tuple[bytes, ...]] = {
             "kind": b"ledger",
@@ -80,14 +81,14 @@ class LmdbLedgerStore:
             if identity is None or len(identity) != 16:
                 raise UnusableStore(f"{path} has no journal identity")
             self.identity = identity
-            """Made at random with the journal; the sign floor knows it."""
+            """A random value created with the journal. The sign floor records it to detect a replaced journal."""
             self._facts = self._load()
         except BaseException:
             self._environment.close()
             raise
 
     def apply(self, writes: Sequence[LedgerWrite]) -> None:
-        """All of `writes` in order, durable when this returns, or none of them; raises StoreError."""
+        """Apply `writes` in order, atomically and durably. Raises StoreError."""
         table = self._environment.tables
         with self._environment.writing() as txn:
             turn = Turn(self._facts, self, self._chain, writes)
@@ -98,8 +99,11 @@ class LmdbLedgerStore:
                 if record is None:
                     txn.delete(key, db=table[JOURNAL])
                 elif not txn.put(key, sealed_record(record), overwrite=not _is_vote(record), db=table[JOURNAL]):
-                    # The rules saw no vote here, so somebody else has written: two daemons, one journal.
-                    raise StoreError(f"the journal holds a vote at {key.hex()} that this process has not written")
+                    # `Turn` saw no vote under this key, so another process must be writing to the same journal.
+                    raise StoreError(
+                        f"the journal holds a vote at {key.hex()} that this process has not written; is a second node "
+                        "using the same stores?"
+                    )
             for batch, data in turn.bodies.items():
                 txn.put(batch, data, db=table[BODIES])
             for batch, left in turn.pruned.items():
@@ -129,11 +133,13 @@ class LmdbLedgerStore:
         self._facts = after
 
     def tip(self) -> Height:
-        """The last committed height; that of the genesis for a new chain."""
+        """Return the last committed height, which for a new chain is that of the genesis."""
         return self._facts.tip
 
     def block(self, height: Height) -> CommittedRecord | None:
-        """The committed block above the genesis, None beyond the tip; raises UnusableStore for one that is damaged."""
+        """Return a committed block, or None for the genesis or beyond the tip. Raises UnusableStore if it
+        is damaged.
+        """
         tip = self._facts.tip
         return self._committed(height, tip) if self._base < height <= tip else None
 
@@ -145,7 +151,7 @@ class LmdbLedgerStore:
         return committed_record(height, value)
 
     def certified_from(self, height: Height) -> CommittedRecord | None:
-        """The first block at or above `height` that has its own commit certificate."""
+        """Return the first block at or above `height` that has its own commit certificate."""
         tip = self._facts.tip
         for candidate in range(max(height, self._base + 1), tip + 1):
             record = self._committed(Height(candidate), tip)
@@ -154,15 +160,15 @@ class LmdbLedgerStore:
         return None
 
     def body(self, batch: BatchId) -> bytes | None:
-        """The bytes of a batch that is kept whole; raises UnusableStore when they are damaged."""
+        """Return a batch's bytes, or None if it is absent or pruned. Raises UnusableStore if it is damaged."""
         data = self._kept(batch)
         if data is not None and batch_id(data) != batch:
-            self._left(batch, data)  # raises for what is no remainder either
+            self._left(batch, data)  # raises unless it is a valid pruned batch
             return None
         return data
 
     def pruned(self, batch: BatchId) -> PrunedBatch | None:
-        """What is left of a batch that was pruned; raises UnusableStore when it is damaged."""
+        """Return what remains of a pruned batch, or None. Raises UnusableStore if it is damaged."""
         data = self._kept(batch)
         return None if data is None or batch_id(data) == batch else self._left(batch, data)
 
@@ -172,54 +178,54 @@ class LmdbLedgerStore:
 
     @staticmethod
     def _left(batch: BatchId, data: bytes) -> PrunedBatch:
-        """What does not have the hash of its key is a sealed remainder, or damaged."""
+        """Decode a body that does not hash to its batch id. It is either a sealed PrunedBatch or damaged."""
         if sha256(data[32:]) != data[:32]:
-            raise UnusableStore(f"the body of batch {batch.hex()} is damaged: its bytes have another hash")
+            raise UnusableStore(f"the body of batch {batch.hex()} is damaged: its bytes do not match its hash")
         return decoded(PrunedBatch, data[32:], f"the pruned batch {batch.hex()}")
 
     def journal(self) -> list[JournalRecord]:
-        """All journal records above the committed floor, in the order of their keys."""
+        """Return the journal's records in key order. Votes and headers at or below the tip have been dropped."""
         return self._facts.journal
 
     def charters(self) -> Sequence[NextCharter]:
-        """Those of all epochs after the first, in their order."""
+        """Return the configurations of all epochs after the first, in order."""
         return self._facts.charters
 
     def promise(self) -> None:
-        """Make sure that no program of 0.1.0 ever votes with this journal again (A2); durable when it returns."""
+        """Mark the store durably so that release 0.1.0 can never vote with this journal again (A2)."""
         with self._environment.writing() as txn:
             txn.put(b"format", _FORMATS[1], db=self._environment.tables[META])
 
     @property
     def has_promised(self) -> bool:
-        """Whether programs of 0.1.0 refuse this journal."""
+        """Whether release 0.1.0 refuses this store."""
         return self._environment.meta("format") == _FORMATS[1]
 
     def reserved_serial(self) -> int:
-        """The highest serial that a relay of this node may have had; 0 where none was reserved."""
+        """Return the highest relay serial that this node may have used, or 0 if none was reserved."""
         return self._facts.reserved
 
     def gone(self) -> Height:
-        """Up to this height there may be nothing of a block but its header and certificate."""
+        """Return the height up to which blocks may have only their headers and certificates."""
         return self._facts.gone
 
     def batch_bytes(self) -> int:
-        """What batches take of the disk."""
+        """Return the disk space that batches use."""
         return self._environment.bytes_of(BODIES)
 
     def has_body(self, batch: BatchId) -> bool:
-        """Whether a body is kept."""
+        """Return whether the store has a batch, whole or pruned."""
         with self._environment.reading() as txn:
             return txn.get(batch, db=self._environment.tables[BODIES]) is not None
 
     def committed_hash(self, height: Height) -> BlockHash:
-        """The hash of the committed block at a height; the genesis header's at its height."""
+        """Return the hash of the committed block, or of the genesis header, at a height."""
         if height == self._base:
             return self._genesis
         return self._committed(height, self._facts.tip).header.hash
 
     def room(self) -> int:
-        """Bytes that can still be written."""
+        """Return how many bytes can still be written."""
         return self._environment.room()
 
     def close(self) -> None:
@@ -250,7 +256,7 @@ class LmdbLedgerStore:
             yield decoded(NextCharter, unseal(value, name), name)
 
     def _check_tail(self, tip: Height) -> BlockHash:
-        """The tip's hash, after the last blocks were found to be linked to each other and to this chain (T31)."""
+        """Check that the last blocks link to each other and belong to this chain, and return the tip's hash."""
         first = max(self._base + 1, tip - TAIL + 1)
         parent = self._genesis if first == self._base + 1 else None
         for number in range(first, tip + 1):
@@ -266,15 +272,17 @@ def _is_vote(record: JournalRecord) -> bool:
 
 
 def _charter_name(epoch: int) -> str:
-    """In the meta table, as what is reserved: only a chain that has changed has any."""
+    """Return the meta table's key for an epoch's configuration."""
     return f"charter {epoch}"
 
 
 def height_key(height: int) -> bytes:
+    """Return the key of a height in the `blocks` table."""
     return height.to_bytes(8, "big")
 
 
 def committed_record(height: Height, value: bytes) -> CommittedRecord:
+    """Decode a row of the `blocks` table. Raises UnusableStore if it is damaged."""
     what = f"block {height}"
     record = decoded(CommittedRecord, unseal(value, what), what)
     if record.header.height != height:
@@ -283,7 +291,7 @@ def committed_record(height: Height, value: bytes) -> CommittedRecord:
 
 
 def journal_record(key: bytes, value: bytes) -> JournalRecord:
-    """A row of a journal; raises UnusableStore."""
+    """Decode a row of the `journal` table. Raises UnusableStore if it is damaged."""
     what = f"journal record {key.hex()}"
     record: JournalRecord = decoded(JournalRecord, unseal(value, what), what)  # type: ignore[arg-type]
     return record

@@ -1,7 +1,7 @@
-"""The two stores in memory: the twins that the simulator and tests run on, held to the same suite as LMDB's.
+"""In-memory ledger and state stores, for the simulator and tests. They pass the same test suite as the LMDB stores.
 
-What `apply` or `flush` returned from is durable. A crash loses the object, not its content: `reopened` hands that to a
-new object and leaves the old one dead, as a killed process leaves its files.
+Data counts as durable once `apply` or `flush` has returned. To simulate a crash, call `reopened`: it returns a new
+object with the same contents and closes the old one.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -20,7 +20,7 @@ from p2pledger.storage.rules import StoreFacts, Turn, certified, check_flush, ch
 
 
 class MemoryLedgerStore:
-    """A `LedgerStore` without a disk."""
+    """A `LedgerStore` in memory."""
 
     def __init__(
         self,
@@ -29,12 +29,12 @@ class MemoryLedgerStore:
         identity: bytes = bytes(16),
         base: Height = Height(0),  # noqa: B008 - a NewType of int
     ) -> None:
-        """`base`: the height of the genesis."""
+        """Create an empty store. `base` is the height of the genesis."""
         self.identity = identity
         self.fail_next_apply = False
-        """The next write fails as a full disk would: it raises, and none is taken after it."""
+        """If set, the next write fails as on a full disk, and all later writes are refused."""
         self.keeps_failed_apply = False
-        """Whether what failed is on the disk all the same, whole: a sync may fail after the bytes have arrived."""
+        """Whether the failed write is stored anyway, as when a sync fails after the bytes have reached the disk."""
         self._chain = chain
         self._genesis = genesis
         self._base = base
@@ -45,9 +45,9 @@ class MemoryLedgerStore:
         self._failure: str | None = None
 
     def apply(self, writes: Sequence[LedgerWrite]) -> None:
-        """All of `writes` in order, or none of them; raises StoreError."""
+        """Apply `writes` in order, atomically. Raises StoreError."""
         if self._failure is not None:
-            raise StoreError(f"this store takes no more writes: {self._failure}")
+            raise StoreError(f"this store accepts no more writes: {self._failure}")
         turn = Turn(self._facts, self, self._chain, writes)
         if self.fail_next_apply:
             self._failure = "a write failed"
@@ -68,73 +68,73 @@ class MemoryLedgerStore:
             raise StoreError("writing failed, as it was told to")
 
     def tip(self) -> Height:
-        """The last committed height; that of the genesis for a new chain."""
+        """Return the last committed height, which for a new chain is that of the genesis."""
         return self._facts.tip
 
     def block(self, height: Height) -> CommittedRecord | None:
-        """The committed block at a height above the genesis."""
+        """Return a committed block, or None for the genesis or beyond the tip."""
         return self._blocks[height - self._base - 1] if self._base < height <= self._facts.tip else None
 
     def certified_from(self, height: Height) -> CommittedRecord | None:
-        """The first block at or above `height` that has its own commit certificate."""
+        """Return the first block at or above `height` that has its own commit certificate."""
         start = max(height - self._base, 1) - 1
         return next((self._blocks[i] for i in range(start, len(self._blocks)) if self._blocks[i].certificate), None)
 
     def body(self, batch: BatchId) -> bytes | None:
-        """The bytes of a batch that is kept whole."""
+        """Return a batch's bytes, or None if it is absent or pruned."""
         return self._bodies.get(batch)
 
     def pruned(self, batch: BatchId) -> PrunedBatch | None:
-        """What is left of a batch that was pruned."""
+        """Return what remains of a pruned batch, or None."""
         return self._pruned.get(batch)
 
     def journal(self) -> list[JournalRecord]:
-        """All journal records above the committed floor, in the order of their keys."""
+        """Return the journal's records in key order. Votes and headers at or below the tip have been dropped."""
         return self._facts.journal
 
     def charters(self) -> Sequence[NextCharter]:
-        """Those of all epochs after the first, in their order."""
+        """Return the configurations of all epochs after the first, in order."""
         return self._facts.charters
 
     def reserved_serial(self) -> int:
-        """The highest serial that a relay of this node may have had."""
+        """Return the highest relay serial that this node may have used."""
         return self._facts.reserved
 
     def gone(self) -> Height:
-        """Up to this height there may be nothing of a block but its header and certificate."""
+        """Return the height up to which blocks may have only their headers and certificates."""
         return self._facts.gone
 
     def batch_bytes(self) -> int:
-        """What the batches would take of a disk, at the least."""
+        """Return a lower bound for the disk space that the batches would use."""
         return sum(map(len, self._bodies.values()))
 
     def has_body(self, batch: BatchId) -> bool:
-        """Whether a body is kept."""
+        """Return whether the store has a batch, whole or pruned."""
         return batch in self._bodies or batch in self._pruned
 
     def committed_hash(self, height: Height) -> BlockHash:
-        """The hash of the committed block at a height; the genesis header's at its height."""
+        """Return the hash of the committed block, or of the genesis header, at a height."""
         return self._genesis if height == self._base else self._blocks[height - self._base - 1].header.hash
 
     def close(self) -> None:
-        """Take no more writes."""
+        """Refuse all further writes."""
         self._failure = "it is closed"
 
     def reopened(self) -> "MemoryLedgerStore":
-        """What a process finds that starts after this one died; this object takes no more writes."""
+        """Close this store, and return what a process would find on restarting after a crash."""
         twin = self.copied()
         self.close()
         return twin
 
     def copied(self) -> "MemoryLedgerStore":
-        """A backup as of now, to be restored one day where it must not be."""
+        """Return a backup of the store, for example to simulate restoring an outdated one."""
         twin = MemoryLedgerStore(self._chain, self._genesis, self.identity, self._base)
         twin._facts, twin._blocks, twin._bodies = self._facts, self._blocks.copy(), self._bodies.copy()
         twin._pruned = self._pruned.copy()
         return twin
 
     def without_certificates(self, heights: Collection[Height]) -> "MemoryLedgerStore":
-        """A copy in which these blocks have none of their own, as in ledgers that release 0.1.0 wrote."""
+        """Return a copy in which these blocks lack their own certificates, as in ledgers written by release 0.1.0."""
         twin = self.copied()
         for place in (height - self._base - 1 for height in heights):
             twin._blocks[place] = CommittedRecord(twin._blocks[place].header, None)
@@ -143,7 +143,7 @@ class MemoryLedgerStore:
 
 @dataclass
 class _Version:
-    """The content at one height; not changed any more once a snapshot was taken of it."""
+    """The store's contents at one height. It is copied before a write if any snapshot refers to it."""
 
     done: Height | None = None
     state: OrderedMap[bytes] = field(default_factory=OrderedMap)
@@ -168,7 +168,7 @@ class _Version:
 
 
 class MemoryStateStore:
-    """A `StateStore` without a disk."""
+    """A `StateStore` in memory."""
 
     def __init__(self) -> None:
         self.fail_next_flush = False
@@ -177,17 +177,17 @@ class MemoryStateStore:
 
     @property
     def is_new(self) -> bool:
-        """Whether nothing was flushed yet, not even the genesis at height 0."""
+        """Whether nothing has been flushed yet, not even the genesis state."""
         return self._version.done is None
 
     def height(self) -> Height:
-        """The height up to which this store has executed; 0 for a new one."""
+        """Return the height of the stored state, or 0 for a new store."""
         return self._version.done or Height(0)
 
     def flush(self, flush: StateFlush) -> None:
-        """Write it all or nothing; raises StoreError."""
+        """Write a flush atomically. Raises StoreError."""
         if self._failure is not None:
-            raise StoreError(f"this store takes no more writes: {self._failure}")
+            raise StoreError(f"this store accepts no more writes: {self._failure}")
         check_flush(flush, self._version.done)
         if self.fail_next_flush:
             self._failure = "a write failed"
@@ -216,19 +216,19 @@ class MemoryStateStore:
         self._version = version
 
     def install(self, pieces: Iterable[StateFlush], gone: Height) -> None:
-        """Have the state of a later height, which all of these name."""
+        """Install the state of a later height, given as pieces that all have that height."""
         self.flush(together(pieces))
         if gone:
             self._version.gone = gone
 
     def snapshot(self) -> "MemoryStateSnapshot":
-        """A consistent read view; close it after use."""
+        """Return a consistent read view. Close it after use."""
         return MemoryStateSnapshot(self._version)
 
     def let_go(self, upto: Height, keys: Sequence[tuple[int, int]]) -> None:
-        """Keep no receipts of the blocks up to a height, nor what proves them; raises StoreError."""
+        """Drop the receipts and effects of all blocks up to `upto`. Raises StoreError."""
         if self._failure is not None:
-            raise StoreError(f"this store takes no more writes: {self._failure}")
+            raise StoreError(f"this store accepts no more writes: {self._failure}")
         version = self._version.copied() if self._version.snapshots else self._version
         check_let_go(upto, version.gone, version.done)
         version.receipts = {height: kept for height, kept in version.receipts.items() if height > upto}
@@ -239,28 +239,28 @@ class MemoryStateStore:
         self._version = version
 
     def receipt_bytes(self) -> int:
-        """What the hashes of receipts would take of a disk, which is less than the receipts do."""
+        """Return the size of the receipts' hashes, as a lower bound for the disk space that receipts would use."""
         return sum(map(len, self._version.effects.values()))
 
     def close(self) -> None:
-        """Take no more writes."""
+        """Refuse all further writes."""
         self._failure = "it is closed"
 
     def reopened(self) -> "MemoryStateStore":
-        """What a process finds that starts after this one died; this object takes no more writes."""
+        """Close this store, and return what a process would find on restarting after a crash."""
         twin = self.copied()
         self.close()
         return twin
 
     def copied(self) -> "MemoryStateStore":
-        """A backup as of now."""
+        """Return a backup of the store."""
         twin = MemoryStateStore()
         twin._version = self._version.copied()
         return twin
 
 
 class MemoryStateSnapshot:
-    """A version of the content that no later flush changes."""
+    """A view of the store that later flushes do not change."""
 
     def __init__(self, version: _Version) -> None:
         version.snapshots += 1
@@ -273,40 +273,40 @@ class MemoryStateSnapshot:
         return self._version.done or Height(0)
 
     def get(self, key: bytes) -> bytes | None:
-        """The value, or None."""
+        """Return the value of a key, or None."""
         return self._open().state.get(key)
 
     def scan(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """(key, value) of all keys that begin with `prefix`, from `prefix + start` on, ascending."""
+        """Yield (key, value) in ascending order for the keys that begin with `prefix`, from `prefix + start` on."""
         return self._open().state.scan(prefix, start)
 
     def tree(self, key: bytes) -> bytes | None:
-        """A record of the authenticated tree."""
+        """Return a record of the authenticated tree, or None."""
         return self._open().tree.get(key)
 
     def receipt(self, account: int, nonce: int) -> Executed | None:
-        """The receipt of a sender's transaction."""
+        """Return the receipt for an account number and nonce, or None."""
         return self._open().index.get((account, nonce))
 
     def receipts_at(self, height: Height, first: int = 0) -> Iterator[Executed]:
-        """All receipts of a height from an index on, in order."""
+        """Yield a height's receipts in order, from index `first` on."""
         return iter(self._open().receipts.get(height, ())[first:])
 
     def effects_leaves(self, height: Height) -> list[bytes]:
-        """The leaf hashes of a height's effects tree; empty where nothing was executed."""
+        """Return the leaf hashes of a height's effects tree, which are none if it executed nothing."""
         leaves = self._open().effects.get(height, b"")
         return [leaves[i : i + 32] for i in range(0, len(leaves), 32)]
 
     def forgotten(self) -> tuple[int, Height]:
-        """The last pruning that was begun, and the height up to which it is done."""
+        """Return the number of the latest pruning, and the height up to which it has been carried out."""
         return self._open().forgotten
 
     def gone(self) -> Height:
-        """Up to this height there are no receipts any more."""
+        """Return the height up to which receipts have been dropped."""
         return self._open().gone
 
     def close(self) -> None:
-        """End the snapshot; twice does no harm."""
+        """Close the snapshot. Closing twice is harmless."""
         if self._is_open:
             self._is_open = False
             self._version.snapshots -= 1
@@ -326,7 +326,7 @@ class MemoryStateSnapshot:
 
 
 def together(pieces: Iterable[StateFlush]) -> StateFlush:
-    """Pieces of a state as one."""
+    """Merge the pieces of a state into one flush."""
     all_ = list(pieces)
     return StateFlush(
         height=all_[-1].height,

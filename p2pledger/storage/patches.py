@@ -1,8 +1,8 @@
-"""What has changed in a long row of hashes, so that the rest of it is neither logged nor held in memory.
+"""Compute and apply small patches to long rows of hashes, so that the rest need not be logged or held in memory.
 
-A new key adds 64 bytes to its bucket, which has a thousand at two million transactions. A patch is a series of splices:
-where, how much goes and how much comes, each in cells of 32 bytes, and then what comes. Patches that follow each other
-are joined as bytes.
+A new key adds 64 bytes to its bucket in the state tree, and a bucket has about a thousand bytes at two million
+transactions. A patch is a series of splices. Each gives a position, the number of cells removed and the number
+inserted, followed by the inserted cells; a cell is 32 bytes. Consecutive patches are combined by concatenation.
 """
 
 import struct
@@ -13,21 +13,21 @@ from operator import ne
 
 CELL = 32
 PATCHED_MIN = 8 * CELL
-"""Bytes of a row; for a shorter one it does not pay to look what it was before."""
+"""Rows shorter than this are not worth reading and patching."""
 _PATCHED_MAX = 2_048 * CELL
-"""Ten times a bucket at ten million transactions."""
+"""The longest row that is patched: ten times the size of a bucket at ten million transactions."""
 _SPLICE = struct.Struct(">HHH")
 _ONE = struct.Struct(f">HHH{CELL}s")
-"""A splice that writes over one cell."""
+"""A splice that overwrites one cell."""
 
 
 class Patch(bytes):
-    """It fits one row only, and only once."""
+    """A patch for one version of one row. Applying it twice gives a wrong result."""
 
     __slots__ = ()
 
     def applied(self, row: bytes) -> bytes:
-        """The row afterwards."""
+        """Return the row with this patch applied."""
         changed, at = bytearray(row), 0
         while at < len(self):
             place, going, coming = _SPLICE.unpack_from(self, at)
@@ -38,9 +38,9 @@ class Patch(bytes):
 
 
 def patch_between(old: bytes, new: bytes) -> bytes | None:
-    """What makes `new` of `old`; None for rows that are not made of cells, or too long.
+    """Return a patch that turns `old` into `new`, or None if either is too long or not a whole number of cells.
 
-    The length changes where the rows differ first; what differs then is written over.
+    Cells are inserted or removed at the first difference, and any that still differ are then overwritten.
     """
     if len(old) % CELL or len(new) % CELL or max(len(old), len(new)) > _PATCHED_MAX:
         return None

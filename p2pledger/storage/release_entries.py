@@ -1,7 +1,7 @@
-"""What this validator has released, or was about to: written down before a share leaves, for its own later audit (I-9).
+"""Log every key share release before the share leaves this validator, for reporting and later audit (I-9).
 
-One environment of its own beside ledger and state. An entry is kept under (access, batch, index), so a reader that asks
-again adds nothing. What the chain has no report of yet is kept apart, so that a start need not read everything.
+The log is an LMDB environment of its own. Entries are keyed by (access, batch, index), so a repeated request adds
+nothing. A separate table lists the accesses not yet reported on the chain, so that a start need not read every entry.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -21,16 +21,16 @@ UNREPORTED = "unreported"
 
 
 class ReleaseEntries:
-    """The entries of one validator."""
+    """One validator's log of released shares."""
 
     def __init__(self, path: Path, chain: ChainId, node: NodeId, map_size: int = MAP_SIZE) -> None:
-        """Open or create; raises ConfigError for another store, StoreError."""
+        """Open or create the log. Raises ConfigError if the path holds another store, or StoreError."""
         labels = {"kind": b"releases", "format": FORMAT, "chain": chain, "node": node}
         self._env = Environment(path, labels, (ENTRIES, COUNTS, UNREPORTED), {}, map_size)
         self._tables = self._env.tables
 
     def add(self, entries: Sequence[ReleaseEntry]) -> dict[bytes, int]:
-        """Durable when this returns. By access: of how many different records there are entries now."""
+        """Add entries durably. Return, for each of their accesses, how many distinct records it now has entries for."""
         totals: dict[bytes, int] = {}
         with self._env.writing() as txn:
             for access_id, together in groupby(entries, key=lambda entry: entry.access.access_id):
@@ -48,35 +48,35 @@ class ReleaseEntries:
         return totals
 
     def reported(self, counts: Mapping[bytes, int]) -> None:
-        """The chain knows of so many records of these accesses; what was added since then stays unreported."""
+        """Mark accesses as reported with these record counts. An access that has grown since stays unreported."""
         with self._env.writing() as txn:
             for access_id, count in counts.items():
                 if _number(txn.get(access_id, db=self._tables[UNREPORTED])) <= count:
                     txn.delete(access_id, db=self._tables[UNREPORTED])
 
     def unreported(self) -> dict[bytes, int]:
-        """By access: of how many records there are entries, where the chain was not seen to know."""
+        """Return the record count of each access that is not known to be fully reported on the chain."""
         with self._env.reading() as txn:
             rows = txn.cursor(db=self._tables[UNREPORTED])
             return {bytes(key): _number(bytes(data)) for key, data in rows}
 
     def __iter__(self) -> Iterator[ReleaseEntry]:
-        """All entries, by access, batch and index; raises StoreError at a damaged one."""
+        """Yield all entries in order of access, batch and index. Raises StoreError at a damaged one."""
         with self._env.reading() as txn:
             for key, data in txn.cursor(db=self._tables[ENTRIES]):
                 what = f"release entry {bytes(key).hex()}"
                 entry = decoded(ReleaseEntry, unseal(bytes(data), what), what)
                 if _key(entry) != bytes(key):
-                    raise UnusableStore(f"{what} is that of another record")
+                    raise UnusableStore(f"{what} is damaged: it belongs to another record")
                 yield entry
 
     def close(self) -> None:
-        """Close it."""
+        """Close the store."""
         self._env.close()
 
 
 def _key(entry: ReleaseEntry) -> bytes:
-    """Without the key epoch, which the reader names: no record of an access counts twice."""
+    """Return an entry's key. It omits the key epoch, which the reader chooses, so that no record counts twice."""
     return entry.access.access_id + entry.label.batch_id + entry.label.index.to_bytes(8, "big")
 
 

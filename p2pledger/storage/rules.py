@@ -1,16 +1,19 @@
-"""What a ledger store accepts and what it prunes, worked out before anything is touched; the same for every store.
+"""Decide which writes a store accepts and what it drops. The LMDB and in-memory stores share these rules.
 
-A `Turn` takes the writes of one `apply` in order. It either raises StoreError, and nothing has happened, or says which
-rows change. What it needs to know is small (votes and headers above the tip) and kept in memory as `StoreFacts`.
+A `Turn` processes the writes of one `apply` in order, before the store is touched. It either raises StoreError or lists
+the rows to change. The little that it needs to know (votes and headers above the tip) is kept in memory as
+`StoreFacts`.
 
-- Guard: a vote for a place that holds another statement is refused. Certificates beside a VIEW-CHANGE do not count; the
-  first ones are kept.
-- Floor: at and below the tip, votes for the committed block are accepted, not stored; all others are refused (P2).
-- Append: the height is tip + 1, the parent is the tip, every body is there, and a certificate is this block's commit
-  certificate.
-- Let go: blocks up to a height lose their batches, and those that are appended below it come without.
-- Prune: an append drops votes and headers up to the new tip, and their bodies unless a higher header or the chain has
-  them (P16b). A higher view drops VIEW-CHANGE and NEW-VIEW votes of lower ones, for which none is taken afterwards.
+- Double-sign guard: a vote is refused if its slot already holds a different statement. The certificates attached to a
+  VIEW-CHANGE are not compared; the first ones are kept.
+- Committed heights: at or below the tip, a vote for the committed block is accepted but not stored, and any other vote
+  is refused (P2).
+- Appending: the block must have height tip + 1 and the tip as its parent, all its bodies must be stored, and a
+  certificate must be its own commit certificate.
+- Archiving (`LetGo`): blocks up to a height lose their batches, and blocks appended up to that height need none.
+- Clean-up: an append drops the votes and headers up to the new tip, and their bodies unless the chain or a higher
+  header uses them (P16b). Entering a view drops the VIEW-CHANGE and NEW-VIEW votes of lower views, and such votes are
+  refused from then on.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -65,9 +68,9 @@ from p2pledger.primitives.errors import InvalidInput, StoreError
 from p2pledger.primitives.ids import BatchId, BlockHash, ChainId, Epoch, Height, View
 
 FORMAT = 5
-"""Of both stores on disk; docs/reference/formats.md. A store of another format is refused, never guessed at."""
+"""The on-disk format of both stores (docs/formats.md). A store with an unknown format is refused."""
 PROMISED_FORMAT = 6
-"""Of a ledger store with which no program of 0.1.0 may vote again (A2): it refuses this one."""
+"""The format of a ledger store that release 0.1.0 must not vote with again, and therefore refuses (A2)."""
 
 VIEW_KEY = b"view"
 HALT_KEY = b"halt"
@@ -77,7 +80,7 @@ _HEIGHT = Struct(">Q")
 
 
 def journal_key(record: JournalRecord) -> bytes:
-    """The key under which a record stands; a later record with the same key takes its place (votes: never)."""
+    """Return a record's key in the journal. A later record with the same key replaces it, unless it is a vote."""
     match record:
         case ViewRecord():
             return VIEW_KEY
@@ -101,20 +104,20 @@ def journal_key(record: JournalRecord) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class StoreFacts:
-    """What a store knows without reading: durable, and replaced as a whole."""
+    """An in-memory summary of a ledger store's durable contents. It is replaced as a whole after each write."""
 
     tip: Height
     tip_hash: BlockHash
     records: Mapping[bytes, JournalRecord]
     """The journal by key."""
     loose: AbstractSet[BatchId]
-    """Bodies that are kept and belong to no committed block."""
+    """Stored bodies that belong to no committed block."""
     reserved: int = 0
-    """The highest serial that a relay may have had."""
+    """The highest relay serial that this node may have used."""
     charters: tuple[NextCharter, ...] = ()
-    """Of the epochs after the first."""
+    """The configurations of the epochs after the first."""
     gone: Height = Height(0)  # noqa: RUF009 - a NewType of int
-    """Up to here blocks may be without their batches."""
+    """Blocks up to this height may lack their batches."""
 
     @property
     def journal(self) -> list[JournalRecord]:
@@ -123,35 +126,35 @@ class StoreFacts:
 
 
 class Held(Protocol):
-    """What only the store itself can answer."""
+    """The lookups for which a `Turn` needs the store itself."""
 
     def committed_hash(self, height: Height) -> BlockHash:
-        """Of a block that is committed."""
+        """Return the hash of a committed block."""
 
     def block(self, height: Height) -> CommittedRecord | None:
-        """The committed block at a height > 0."""
+        """Return the committed block at a height above the genesis."""
 
     def has_body(self, batch: BatchId) -> bool:
-        """Whether a body is kept."""
+        """Return whether the store has a batch, whole or pruned."""
 
 
 class Turn:
-    """The effect of one `apply`."""
+    """The changes that one `apply` makes to a ledger store."""
 
     def __init__(self, before: StoreFacts, held: Held, chain: ChainId, writes: Sequence[LedgerWrite]) -> None:
         self.blocks: list[CommittedRecord] = []
         self.bodies: dict[BatchId, bytes] = {}
-        """New ones."""
+        """Bodies to add."""
         self.dropped: dict[BatchId, None] = {}
-        """Bodies that were kept and are not any more."""
+        """Stored bodies to delete."""
         self.pruned: dict[BatchId, PrunedBatch] = {}
-        """What is left of batches, in the place of their bodies."""
+        """Pruned batches that replace their bodies."""
         self.changed: dict[bytes, JournalRecord | None] = {}
         """Journal rows; None deletes."""
         self.retaken: set[bytes] = set()
-        """Those of them that go first, votes too: what the key has said elsewhere takes their place (P25)."""
+        """Journal rows, including votes, to delete first because the remote signer's journal replaces them (P25)."""
         self.certificates: dict[Height, Certificate] = {}
-        """For blocks that have none of their own."""
+        """Certificates to add to blocks that lack their own."""
         self._reserved = before.reserved
         self._charters = before.charters
         self._gone = before.gone
@@ -167,7 +170,7 @@ class Turn:
 
     @property
     def after(self) -> StoreFacts:
-        """What the store knows once this turn is durable."""
+        """The store's facts once this turn is durable."""
         return StoreFacts(
             self._tip, self._tip_hash, self._records, self._loose, self._reserved, self._charters, self._gone
         )
@@ -203,27 +206,27 @@ class Turn:
     def _journal(self, record: JournalRecord) -> None:
         closed = self._records.get(CLOSED_KEY)
         if closed is not None and isinstance(record, ViewRecord | VoteRecord | LockRecord):
-            raise StoreError("this validator has closed its journal: it never votes on this chain again")
+            raise StoreError("this validator has closed its journal, so it can never vote on this chain again")
         match record:
             case ViewRecord():
                 self._stand(record)
             case VoteRecord():
                 self._vote(record)
             case BlockRecord():
-                if record.header.height > self._tip:  # at and below it the ledger is the record
+                if record.header.height > self._tip:  # at or below the tip, the ledger has the block
                     self._put(journal_key(record), record)
             case LockRecord() | HaltRecord() | EvidenceRecord() | ForkRecord():
                 self._put(journal_key(record), record)
             case ClosedRecord():
                 if closed not in (None, record):
-                    raise StoreError("this journal is closed already, with another claim")
+                    raise StoreError("this journal is already closed with a different claim")
                 self._put(CLOSED_KEY, record)
             case _:
                 assert_never(record)
 
     def _take_over(self, records: Sequence[JournalRecord]) -> None:
         if CLOSED_KEY in self._records:
-            raise StoreError("this validator has closed its journal, and takes no other")
+            raise StoreError("this validator has closed its journal, so it cannot take over another")
         taken = {journal_key(record): record for record in records if not is_settled(record, self._tip)}
         lost: list[BatchId] = []
         for key, known in list(self._records.items()):
@@ -249,12 +252,14 @@ class Turn:
                 if message.height <= self._tip:
                     if message.block_hash != self._hash_at(message.height):
                         raise StoreError(f"{_named(message)} is not for the block committed there (P2)")
-                    return  # the floor remembers it
+                    return  # the committed block stands for this vote
             case ViewChange() | NewView():
-                # Those of earlier views are pruned, so a second one could no longer be compared with the first.
+                # Votes of earlier views have been dropped, so we could not compare a second one with the first.
                 standing = self._standing()
                 if (message.epoch, message.view) < standing:
-                    raise StoreError(f"{_named(message)} lies before epoch {standing[0]} view {standing[1]} (P9)")
+                    raise StoreError(
+                        f"{_named(message)} is older than the journal's epoch {standing[0]} view {standing[1]} (P9)"
+                    )
             case _:
                 assert_never(message)
         self._put(key, record)
@@ -285,9 +290,9 @@ class Turn:
         self._loose.add(body.id)
 
     def _prune_body(self, write: PutPruned) -> None:
-        """A batch of a committed block, or of one appended in this very turn; an open block needs its bodies."""
+        """Prune a batch of a block that is committed or appended in this turn. Open blocks need their bodies whole."""
         if write.id in self._loose or write.id in self.bodies:
-            raise StoreError(f"batch {write.id.hex()} is of no committed block, so it cannot be pruned")
+            raise StoreError(f"batch {write.id.hex()} belongs to no committed block, so it cannot be pruned")
         if all(one.operations is not None for one in write.left.transactions):
             raise StoreError(f"nothing of batch {write.id.hex()} was pruned")
         self.pruned[write.id] = write.left
@@ -300,7 +305,7 @@ class Turn:
     def _certify(self, certificate: Certificate) -> None:
         height = certificate.height
         if certificate.kind != "commit" or not 0 < height <= self._tip:
-            raise StoreError(f"a {certificate.kind} certificate of height {height} is of no committed block")
+            raise StoreError(f"a {certificate.kind} certificate of height {height} belongs to no committed block")
         if certificate.block_hash != self._hash_at(height):
             raise StoreError(f"block {height} is not the one that its certificate names")
         self.certificates[height] = certificate
@@ -308,17 +313,19 @@ class Turn:
     def _keep_charter(self, charter: NextCharter) -> None:
         last = self.blocks[-1] if self.blocks else self._held.block(self._tip)
         if last is None:
-            raise StoreError(f"the charter of epoch {charter.epoch} comes without the block that names it")
+            raise StoreError(f"the configuration of epoch {charter.epoch} comes without the block that names it")
         try:
             charter.after(last.header)
         except InvalidInput as error:
-            raise StoreError(f"the charter of epoch {charter.epoch} cannot be kept: {error}") from error
+            raise StoreError(f"the configuration of epoch {charter.epoch} cannot be stored: {error}") from error
         if charter not in self._charters:
             self._charters += (charter,)
 
     def _let_go(self, write: LetGo) -> None:
         if write.upto <= self._gone:
-            raise StoreError(f"blocks up to {self._gone} were let go already, not only up to {write.upto}")
+            raise StoreError(
+                f"cannot drop the batches up to block {write.upto}: those up to {self._gone} are already dropped"
+            )
         for header in self._headers(Height(self._gone + 1), min(write.upto, self._tip)):
             for batch in header.batches if header.height not in write.quoted else ():
                 if self._has_body(batch):
@@ -330,7 +337,7 @@ class Turn:
         for header in self._headers(first, self._gone):
             missing = [batch.hex() for batch in header.batches if not self._has_body(batch)]
             if missing:
-                raise StoreError(f"block {header.height} was let go, and batch {missing[0]} has not come back")
+                raise StoreError(f"block {header.height} was archived, and batch {missing[0]} has not been restored")
             self._loose.difference_update(header.batches)
         self._gone = min(self._gone, Height(first - 1))
 
@@ -366,14 +373,14 @@ class Turn:
 
     def _check_follows(self, header: Header) -> None:
         if header.chain != self._chain:
-            raise StoreError(f"block {header.height} is of chain {header.chain.hex()}, not {self._chain.hex()}")
+            raise StoreError(f"block {header.height} belongs to chain {header.chain.hex()}, not {self._chain.hex()}")
         if header.height != self._tip + 1:
             raise StoreError(f"block {header.height} does not follow the tip {self._tip}")
         if header.parent != self._tip_hash:
             raise StoreError(f"block {header.height} has parent {header.parent.hex()}, not {self._tip_hash.hex()}")
 
     def _prune(self) -> None:
-        """What lies at or below the new tip is a floor now (P2, P19); bodies that lost there are let go (P16b)."""
+        """Drop the journal records at or below the new tip (P2, P19), and the bodies of blocks that lost (P16b)."""
         lost: list[BatchId] = []
         for key, record in list(self._records.items()):
             if is_settled(record, self._tip):
@@ -382,7 +389,7 @@ class Turn:
         self._release(lost)
 
     def _release(self, lost: Sequence[BatchId]) -> None:
-        """Of blocks that are no longer open."""
+        """Drop the bodies of abandoned blocks, unless a committed or still open block uses them."""
         open_blocks = (record.header for record in self._records.values() if isinstance(record, BlockRecord))
         wanted = {batch for header in open_blocks for batch in header.batches} if lost else set()
         for batch in lost:
@@ -409,12 +416,12 @@ class Turn:
 
 
 def certified(record: CommittedRecord, certificate: Certificate) -> CommittedRecord:
-    """The block with this certificate, if it has none."""
+    """Return the block with this certificate added, unless it already has one."""
     return record if record.certificate is not None else CommittedRecord(record.header, certificate)
 
 
 def is_settled(record: JournalRecord, tip: Height) -> bool:
-    """Whether the ledger tells all that this record could, once it has reached this height (P2)."""
+    """Return whether a ledger with this tip makes the journal record unnecessary (P2)."""
     match record:
         case BlockRecord():
             return record.header.height <= tip
@@ -435,7 +442,7 @@ def _named(message: Message) -> str:
 
 
 def check_flush(flush: StateFlush, done: Height | None) -> None:
-    """Raises StoreError unless the flush goes on from `done` (None: a new store) and fits together."""
+    """Raise StoreError unless the flush is consistent and follows height `done`, which is None for a new store."""
     if done is not None and flush.height <= done:
         raise StoreError(f"flush to height {flush.height}, but the state is already at {done}")
     _check_forgetting(flush, done)
@@ -455,16 +462,18 @@ def check_flush(flush: StateFlush, done: Height | None) -> None:
 
 
 def check_let_go(upto: Height, gone: Height, done: Height | None) -> None:
-    """Raises StoreError unless so much can be let go: what is above the state's height may be executed again."""
+    """Raise StoreError unless receipts up to `upto` can be dropped. Heights above `done` may be executed again."""
     if done is None or not gone < upto <= done:
-        raise StoreError(f"receipts up to {upto} cannot go: those up to {gone} are gone, and the state is at {done}")
+        raise StoreError(
+            f"cannot drop the receipts up to {upto}: those up to {gone} are already dropped, and the state is at {done}"
+        )
 
 
 def _check_forgetting(flush: StateFlush, done: Height | None) -> None:
-    """Only what is in the store already can lose its events: what is above it may be executed again."""
+    """Check that only stored receipts are pruned, because heights above `done` may be executed again."""
     step = flush.forgetting
     if step is None:
         return
     beyond = [place for place in step.places if place[0] > step.upto]
     if done is None or step.upto > done or beyond or step.number < 1:
-        raise StoreError(f"pruning {step.number} forgets up to {step.upto}, but the state is only at {done}")
+        raise StoreError(f"pruning {step.number} removes events up to {step.upto}, but the state is only at {done}")

@@ -1,10 +1,10 @@
-"""A validator's seeds and shares, each in a small file in `shares/` of its home, and what is to be begun.
+"""Store a validator's threshold key seeds and shares, and requests to start a ceremony, as files in `shares/`.
 
     seed-1-0-0  share-1-0-0   kind, key epoch, share epoch, attempt; 0600 in a 0700 folder
     wish-1-1                  key epoch, share epoch; written by 'p2pledger chain threshold-key', removed by the node
 
-Not in the state store and not in the ledger: a store keeps what was deleted in its freed pages and its copies, and an
-old share must be gone once there are new ones (I-10). How far a file can be erased is said in `files.erase_private`.
+The secrets are not kept in LMDB, where deleted data survives in free pages and copies: an old share must be gone once
+there is a new one (I-10). `files.erase_private` explains the limits of erasing a file.
 """
 
 import os
@@ -33,19 +33,19 @@ class _Kept(Record, frozen=True):
 
 
 class ShareFiles:
-    """The folder of one node of one chain."""
+    """The share folder of one node on one chain."""
 
     def __init__(self, folder: Path, chain: ChainId, node: NodeId) -> None:
-        """Make the folder if there is none; raises ConfigError where others can look into it."""
+        """Create the folder if necessary. Raises ConfigError if other users can access it."""
         make_private_folder(folder)
         self.folder = folder
         self._chain = chain
         self._node = node
 
     def load(self) -> dict[SecretName, bytes]:
-        """All secrets. What a crash left half written, or overwritten but not removed, is erased.
+        """Return all secrets, and erase any files that a crash left half written or half erased.
 
-        Raises StoreError for a damaged or foreign one, ConfigError for one that others can read.
+        Raises StoreError for a secret that is damaged or another node's, and ConfigError for one that others can read.
         """
         found = {}
         for path in sorted(self.folder.iterdir()):
@@ -60,18 +60,18 @@ class ShareFiles:
         return found
 
     def write(self, name: SecretName, secret: bytes) -> None:
-        """Durable when this returns; raises StoreError."""
+        """Write a secret durably. Raises StoreError."""
         path = self.folder / str(name)
-        erase_private(path)  # a rename would leave the old bytes on the medium
+        erase_private(path)  # a rename alone would leave the old bytes on the disk
         put_private(path, seal(encode(_Kept(self._chain, self._node, name, Bytes32(secret)))))
         sync_folder(self.folder)
 
     def erase(self, name: SecretName) -> None:
-        """Raises StoreError: a share that cannot be deleted is a reason to stop."""
+        """Erase a secret. Raises StoreError, because a node that cannot delete a share must stop."""
         erase_private(self.folder / str(name))
 
     def names(self) -> list[SecretName]:
-        """Of the secrets that lie here; nothing is read or changed, so a node may run meanwhile."""
+        """Return the names of the stored secrets. It opens no file, so it is safe while the node runs."""
         return [name for path in sorted(self.folder.iterdir()) if (name := _named(path.name)) is not None]
 
     def _secret(self, path: Path, name: SecretName, data: bytes) -> bytes:
@@ -80,23 +80,26 @@ class ShareFiles:
         except InvalidInput as error:
             raise UnusableStore(f"{path} is damaged: {error}") from error
         if (kept.chain, kept.node, kept.name) != (self._chain, self._node, name):
-            raise UnusableStore(f"{path} is the secret {kept.name} of node {kept.node.hex()}, chain {kept.chain.hex()}")
+            raise UnusableStore(
+                f"{path} does not belong here: it is the secret {kept.name} of node {kept.node.hex()}, chain "
+                f"{kept.chain.hex()}"
+            )
         return kept.secret
 
-    # Wishes
+    # Requests to start a ceremony
 
     def wishes(self) -> set[Wish]:
-        """What the operator wants begun."""
+        """Return the ceremonies that the operator has asked for."""
         matches = (_WISH.fullmatch(name) for name in os.listdir(self.folder))
         return {Wish(int(match[1]), int(match[2])) for match in matches if match is not None}
 
     def wish(self, wish: Wish) -> None:
-        """Durable when this returns; a node that runs or starts on this home takes it up. Raises StoreError."""
+        """Durably request a ceremony. The node picks it up while running or at its next start. Raises StoreError."""
         put_private(self.folder / str(wish), b"")
         sync_folder(self.folder)
 
     def drop(self, wish: Wish) -> None:
-        """It stands no longer."""
+        """Remove a request."""
         with suppress(FileNotFoundError):
             (self.folder / str(wish)).unlink()
 

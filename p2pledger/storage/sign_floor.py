@@ -1,10 +1,12 @@
-"""The sign floor: a second memory, beside the key, of the journal this key signs with and how far that came (P19).
+"""The sign floor: a high-water mark that protects against double signing after the journal is lost or restored.
 
-A key with an emptied, foreign or restored journal would vote again for what it has voted on. The floor notices, and
-the node refuses to sign until the operator accepts that risk in so many words. A journal newer than its floor is
-the usual case: the floor is raised after commits, now and then, and only ever grows.
+The file lies next to the keys, and records which vote journal the key signs with and how far that journal has got
+(P19). With an emptied, foreign or outdated journal, the key could vote a second time in the same slot. The sign floor
+detects this, and the node then refuses to start until the operator explicitly accepts the risk. The journal is normally
+ahead of the floor, which is raised only periodically and never lowered.
 
-While nobody has answered a start, a second file tells the next one what the journal knew at the first of them (P20).
+A starting node asks its peers what it has signed. Until enough have answered, a second file records what the journal
+knew at the first such start (P20).
 """
 
 import os
@@ -25,31 +27,31 @@ T = TypeVar("T")
 
 
 class Floor(Record, frozen=True):
-    """What the file says."""
+    """The contents of the sign floor file."""
 
     identity: Bytes16
-    """Of the journal that the key signs with."""
+    """The identity of the journal that the key signs with."""
     journal: Mark
-    """What that journal had reached."""
+    """How far that journal has got."""
     ever: Mark
-    """What this key had reached with any journal."""
+    """How far this key has got with any journal."""
 
     @property
     def lost(self) -> Mark | None:
-        """What the key had reached with an earlier journal and this one has not: below it the key must stay silent."""
+        """The mark that the key reached beyond its current journal, if any. It must not sign below that mark."""
         return None if self.journal == self.ever else self.ever
 
     def adopting(self, identity: bytes, mark: Mark) -> "Floor":
-        """With a journal that stands at `mark`. What the key ever reached is above what another journal has reached."""
+        """Return the floor for a journal that is at `mark`. If it is a different journal, `ever` is set above it."""
         is_other = identity != self.identity
         return Floor(Bytes16(identity), mark, self.ever.raised(_above(mark, mark.height + is_other)))
 
     def raised(self, mark: Mark) -> "Floor":
-        """The journal has reached this."""
+        """Return the floor after the journal has reached `mark`."""
         return Floor(self.identity, self.journal.raised(mark), self.ever.raised(mark))
 
     def forgetting(self, mark: Mark) -> "Floor":
-        """The key has said more than its journal knows, up to here."""
+        """Return the floor after learning that the key has signed up to `mark`, beyond what its journal records."""
         return Floor(self.identity, self.journal, self.ever.raised(_above(mark, self.journal.height + 1)))
 
 
@@ -58,16 +60,16 @@ def _above(mark: Mark, height: int) -> Mark:
 
 
 class ClosedFloor(Floor, frozen=True):
-    """What takes its place when the validator closes. Programs that do not know it take it for damage, and refuse."""
+    """The floor of a validator that has closed its chain. Older versions read it as damaged and refuse to start."""
 
     chain: ChainId
 
 
 class SignFloor:
-    """The file, read once and rewritten when the floor rises. Its owner holds the home's exclusive lock."""
+    """The sign floor file, read once and rewritten on each change. The caller must hold the home's lock to write."""
 
     def __init__(self, path: Path) -> None:
-        """Read it, if there is one; raises ConfigError when it cannot be read or is damaged."""
+        """Read the file if it exists. Raises ConfigError if it is unreadable or damaged."""
         self.path = path
         self._floor = _read(path, ClosedFloor, Floor)
         self._first_path = path.with_name(path.name + ".first_start")
@@ -80,29 +82,29 @@ class SignFloor:
 
     @property
     def ever(self) -> Mark | None:
-        """Everything that this key may have signed lies at or below this (P20)."""
+        """An upper bound on everything that this key may have signed (P20)."""
         return None if self._floor is None else self._floor.ever
 
     @property
     def lost(self) -> Mark | None:
-        """What the key had reached with an earlier journal and this one has not: below it the key must stay silent."""
+        """The mark that the key reached beyond its current journal, if any. It must not sign below that mark."""
         return None if self._floor is None else self._floor.lost
 
     @property
     def first_start(self) -> FirstStart | None:
-        """What the journal knew at the first start that nobody has answered yet."""
+        """What the journal knew at the earliest start that the peers have not answered yet."""
         return self._first
 
     def check(self, identity: bytes, tip: Height, standing: ViewRecord | None = None) -> None:
-        """Whether the key may sign with this journal; raises ConfigError telling the operator what to do.
+        """Raise ConfigError, with instructions for the operator, unless the key may sign with this journal.
 
-        `identity` and `tip` are the ledger store's, `standing` is its ViewRecord if it has one.
+        `identity` and `tip` come from the ledger store, and `standing` is its ViewRecord if it has one.
         """
         floor = self._floor
         if floor is None:
             if tip > 0:
                 raise ConfigError(
-                    f"sign floor {self.path} is missing, but the journal stands at height {tip}. {LOST_JOURNAL}"
+                    f"sign floor {self.path} is missing, but the journal is at height {tip}. {LOST_JOURNAL}"
                 )
             return
         if identity != floor.identity:
@@ -112,44 +114,44 @@ class SignFloor:
             )
         if tip < floor.journal.height:
             raise ConfigError(
-                f"the journal stands at height {tip}, but had reached {floor.journal.height}: an old copy. "
+                f"the journal is at height {tip}, but had reached {floor.journal.height}, so it is an old copy. "
                 f"{LOST_JOURNAL}"
             )
         reached, now = (floor.journal.epoch, floor.journal.view), _rank(standing)
         if now is not None and now < reached:
             raise ConfigError(
-                f"the journal stands in epoch {now[0]} view {now[1]}, but had reached epoch {reached[0]} view "
-                f"{reached[1]}: an old copy. {LOST_JOURNAL}"
+                f"the journal is at epoch {now[0]} view {now[1]}, but had reached epoch {reached[0]} view "
+                f"{reached[1]}, so it is an old copy. {LOST_JOURNAL}"
             )
 
     def adopt(self, identity: bytes, tip: Height, standing: ViewRecord | None = None) -> None:
-        """Take this journal as the one to sign with: at the first start, or when the operator accepted the risk.
+        """Make this the journal that the key signs with: at the first start, or when the operator accepts the risk.
 
-        What the key had reached before is not forgotten: `ever` stays, and is above what another journal has reached.
+        `ever` never decreases, so the floor still remembers how far the key got with an earlier journal.
         """
         mark = Mark(tip, *(_rank(standing) or (Epoch(0), View(0))))
         floor = self._floor or Floor(Bytes16(identity), mark, mark)
         self._write(floor.adopting(identity, mark))
 
     def raise_to(self, height: Height, view: View, epoch: Epoch = Epoch(0)) -> None:  # noqa: B008 - a NewType of int
-        """Note what is durable in the journal; never goes down. Returns after the file and its folder are synced."""
+        """Durably raise the floor to a position that is already durable in the journal. It never goes down."""
         assert self._floor is not None, "adopt a journal before raising its floor"
         raised = self._floor.raised(Mark(height, epoch, view))
         if raised != self._floor:
             self._write(raised)
 
     def covers(self, height: Height, view: View, epoch: Epoch) -> bool:
-        """Whether the next start will know that the key has said so much more than its journal knows."""
+        """Return whether the floor already records that the key has signed up to here, beyond its journal."""
         return self._floor is not None and self._floor.forgetting(Mark(height, epoch, view)) == self._floor
 
     def note_forgotten(self, height: Height, view: View, epoch: Epoch = Epoch(0)) -> None:  # noqa: B008 - as above
-        """The key has said more than its journal knows, up to here: the next start has to know (`lost`)."""
+        """Record that the key has signed up to here, beyond its journal, so that the next start knows (`lost`)."""
         assert self._floor is not None, "adopt a journal before it is found to be old"
         self._write(self._floor.forgetting(Mark(height, epoch, view)))
 
     def close(self, chain: ChainId) -> None:
-        """This key signs nothing on this chain any more, whatever becomes of its journal; twice does no harm."""
-        assert self._floor is not None, "who has never signed has nothing to close"
+        """Record that this key must never sign on this chain again, even with a new journal. This is idempotent."""
+        assert self._floor is not None, "a key that has never signed has nothing to close"
         if self.closed is None:
             self._write(ClosedFloor(self._floor.identity, self._floor.journal, self._floor.ever, chain))
 
@@ -159,7 +161,7 @@ class SignFloor:
         return self._floor.chain if isinstance(self._floor, ClosedFloor) else None
 
     def note_first_start(self, first: FirstStart | None) -> None:
-        """What the next start has to know of this one; None once enough have answered."""
+        """Record an unanswered start for the next start to find. Pass None once enough peers have answered."""
         _store(self._first_path, first)
         self._first = first
 
@@ -170,7 +172,7 @@ class SignFloor:
 
 
 def _read(path: Path, *kinds: type[T]) -> T | None:
-    """Of the first of these kinds that it is."""
+    """Read a sealed file as the first of `kinds` that it decodes to. Return None if it does not exist."""
     try:
         data = path.read_bytes()
     except FileNotFoundError:
@@ -188,7 +190,7 @@ def _read(path: Path, *kinds: type[T]) -> T | None:
 
 
 def _store(path: Path, record: Record | None) -> None:
-    """None: nothing is kept there any more."""
+    """Write a record to a file durably, or delete the file if the record is None."""
     try:
         if record is None:
             path.unlink(missing_ok=True)
@@ -204,7 +206,7 @@ def _rank(standing: ViewRecord | None) -> tuple[Epoch, View] | None:
 
 
 def _replace(path: Path, data: bytes) -> None:
-    """Write a file so that after a crash either the old or the new content is there, whole."""
+    """Replace a file atomically, so that a crash leaves either the old or the new contents."""
     temporary = path.with_name(path.name + ".new")
     with suppress(FileNotFoundError):
         temporary.unlink()

@@ -1,4 +1,4 @@
-"""What takes how much disk in a store, read from outside while its owner writes."""
+"""Measure the disk space of a store's tables, from another process, while its owner may be writing."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,7 +15,7 @@ _TABLES_MAX = 16
 
 
 class Size(NamedTuple):
-    """Of one part of a store."""
+    """The disk space and number of entries of one part of a store."""
 
     part: str
     bytes: int
@@ -24,7 +24,7 @@ class Size(NamedTuple):
 
 @contextmanager
 def opened(path: Path) -> Iterator[lmdb.Environment]:
-    """For reading only: its owner knows of this reader, and writes over nothing that it sees."""
+    """Open a store read-only. The reader is registered with LMDB, so the owner never overwrites what it sees."""
     data = path / "data.mdb"
     if not data.is_file():
         raise ConfigError(f"{data} is missing")
@@ -37,7 +37,7 @@ def opened(path: Path) -> Iterator[lmdb.Environment]:
 
 
 def table_sizes(path: Path) -> list[Size]:
-    """Each table of the store, and the pages that it can fill again. Raises ConfigError, StoreError."""
+    """Return the size of each table, and of the free pages. Raises ConfigError or StoreError."""
     with opened(path) as environment, environment.begin() as txn:
         names = [bytes(name) for name, _ in txn.cursor()]
         found = {name.decode(): txn.stat(environment.open_db(name, txn, create=False)) for name in names}
@@ -51,9 +51,9 @@ def table_sizes(path: Path) -> list[Size]:
 
 
 def sizes_by_kind(path: Path, table: Size) -> dict[int, Size]:
-    """The disk space of a table, shared out by the first byte of its keys. Reads all of it.
+    """Apportion a table's disk space by the first byte of its keys. This reads the whole table.
 
-    Each kind is read on its own, because the owner cannot use pages again that a reader may still see.
+    Each kind gets its own short transaction, because the owner cannot reuse pages that a reader may still see.
     """
     held: dict[int, Size] = {}
     with opened(path) as environment:
@@ -68,7 +68,7 @@ def sizes_by_kind(path: Path, table: Size) -> dict[int, Size]:
 
 
 def _counted(cursor: "lmdb.Cursor[memoryview]", kind: int) -> tuple[int, int]:
-    """Entries and bytes of keys that begin so."""
+    """Return the number of entries, and their bytes, whose keys begin with the byte `kind`."""
     entries = total = 0
     if cursor.set_range(bytes([kind])):
         for key, value in cursor:

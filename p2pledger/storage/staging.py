@@ -1,4 +1,4 @@
-"""What a node has taken of others' state so far, on disk and in memory; it goes once the stores have it (P21)."""
+"""The staging store for state sync, on disk and in memory. It is deleted once the state is installed (P21)."""
 
 import shutil
 from collections.abc import Iterator, Mapping
@@ -13,10 +13,10 @@ _TAKEN = "taken"
 
 
 class LmdbShelf:
-    """A `Shelf` on disk. There is no folder while nothing was taken."""
+    """A `Shelf` on disk. Its folder is created by the first write."""
 
     def __init__(self, path: Path, chain: ChainId, map_size: int = MAP_SIZE) -> None:
-        """Raises ConfigError and UnusableStore for one that cannot be read."""
+        """Open the store if it exists. Raises ConfigError or UnusableStore if it cannot be read."""
         self._path = path
         self._chain = chain
         self._map_size = map_size
@@ -31,7 +31,7 @@ class LmdbShelf:
         return self._open
 
     def put(self, rows: Mapping[bytes, bytes | None]) -> None:
-        """Write these, None deletes; durable when this returns. Raises StoreError."""
+        """Write rows durably; a value of None deletes. Raises StoreError."""
         environment = self._environment()
         table = environment.tables[_TAKEN]
         with environment.writing() as txn:
@@ -43,7 +43,7 @@ class LmdbShelf:
                     txn.put(key, seal(value), db=table)
 
     def get(self, key: bytes) -> bytes | None:
-        """The value, or None."""
+        """Return the value of a key, or None."""
         if self._open is None:
             return None
         with self._open.reading() as txn:
@@ -51,7 +51,7 @@ class LmdbShelf:
         return _whole(value)
 
     def scan(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """(key without the prefix, value) of all keys that begin with it, from `prefix + start` on, ascending."""
+        """Yield (key without `prefix`, value) in ascending order for the keys with that prefix, from `start` on."""
         if self._open is None:
             return
         with self._open.reading() as txn, txn.cursor(db=self._open.tables[_TAKEN]) as cursor:
@@ -63,19 +63,19 @@ class LmdbShelf:
                 found = cursor.next()
 
     def clear(self) -> None:
-        """Forget everything."""
+        """Delete the store and its folder."""
         self.close()
         shutil.rmtree(self._path, ignore_errors=True)
 
     def close(self) -> None:
-        """Close it; twice does no harm."""
+        """Close the store. Closing twice is harmless."""
         if self._open is not None:
             self._open.close()
             self._open = None
 
 
 def _whole(value: bytes | None) -> bytes | None:
-    """What others can give again need not be repaired: a damaged row is as good as none."""
+    """Unseal a row. A damaged row counts as missing, because it can be downloaded again."""
     try:
         return None if value is None else unseal(value, "a row")
     except UnusableStore:
@@ -83,13 +83,13 @@ def _whole(value: bytes | None) -> bytes | None:
 
 
 class MemoryShelf:
-    """A `Shelf` without a disk."""
+    """A `Shelf` in memory."""
 
     def __init__(self) -> None:
         self._rows: OrderedMap[bytes] = OrderedMap()
 
     def put(self, rows: Mapping[bytes, bytes | None]) -> None:
-        """Write these, None deletes."""
+        """Write rows; a value of None deletes."""
         for key, value in rows.items():
             if value is None:
                 self._rows.discard(key)
@@ -97,13 +97,13 @@ class MemoryShelf:
                 self._rows.put(key, value)
 
     def get(self, key: bytes) -> bytes | None:
-        """The value, or None."""
+        """Return the value of a key, or None."""
         return self._rows.get(key)
 
     def scan(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """(key without the prefix, value) of all keys that begin with it, from `prefix + start` on, ascending."""
+        """Yield (key without `prefix`, value) in ascending order for the keys with that prefix, from `start` on."""
         return ((key[len(prefix) :], value) for key, value in self._rows.range(prefix, start))
 
     def clear(self) -> None:
-        """Forget everything."""
+        """Delete all rows."""
         self._rows = OrderedMap()

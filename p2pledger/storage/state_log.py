@@ -1,7 +1,7 @@
-"""The log of a state store: it has again, after a crash or for another process, the rows that wait (`write_buffer.py`).
+"""The state store's write-ahead log, from which a restart or another process rebuilds the write buffer.
 
-An entry is cut into pieces, each under the entry's number (8) and its own (4). Together they are a sealed `Logged`, or,
-from a store of format 6, only its `rows`.
+See `write_buffer.py` for the buffer. Each entry is split into pieces, keyed by entry number (8 bytes) and piece number
+(4 bytes). Joined together, they are a sealed `Logged`, or only its `rows` in a store of format 6.
 """
 
 import struct
@@ -21,22 +21,22 @@ if TYPE_CHECKING:
     from lmdb import _Database
 
 _PIECE_BYTES = 2_016
-"""Two of them fill a page, and a longer value would have pages of its own."""
+"""Two pieces fill an LMDB page. A longer value would need overflow pages of its own."""
 _PIECE = struct.Struct(">QI")
 
 
 class Logged(NamedTuple):
-    """What one transaction of the store has done to the rows that wait."""
+    """The changes that one transaction made to the write buffer."""
 
     rows: dict[bytes, bytes | None]
     patches: dict[bytes, bytes]
-    """For rows as they were before, wherever that was."""
+    """Patches to the previous versions of rows, whether those are in the buffer or in the tables."""
     left: list[bytes]
-    """Shards that went into the tables afterwards."""
+    """The shards that were then moved from the buffer to the tables."""
 
 
 def append(txn: "lmdb.Transaction[bytes]", log: "_Database", number: int, entry: Logged) -> None:
-    """Write an entry after all others."""
+    """Append an entry to the log."""
     data = seal(encode(tuple(entry))) if any(entry) else b""
     starts = range(0, len(data), _PIECE_BYTES)
     pieces = [(_PIECE.pack(number, place), data[start : start + _PIECE_BYTES]) for place, start in enumerate(starts)]
@@ -45,7 +45,7 @@ def append(txn: "lmdb.Transaction[bytes]", log: "_Database", number: int, entry:
 
 
 def shorten(txn: "lmdb.Transaction[bytes]", log: "_Database", upto: int) -> None:
-    """Take entries out, up to and including this one."""
+    """Delete all entries up to and including number `upto`."""
     with txn.cursor(db=log) as cursor:
         cursor.first()
         while (key := cursor.key()) and _PIECE.unpack(key)[0] <= upto:
@@ -53,9 +53,10 @@ def shorten(txn: "lmdb.Transaction[bytes]", log: "_Database", upto: int) -> None
 
 
 def replayed(pieces: Iterable[tuple[bytes, bytes]]) -> WaitingRows:
-    """What waits after all entries; raises UnusableStore for one that is damaged.
+    """Rebuild the write buffer from the log. Raises UnusableStore if an entry is damaged.
 
-    A patch may be for a row whose entry was taken out. A later entry has let its shard go, so it is never applied.
+    A patch may refer to a row whose entry has been deleted. A later entry then moves that shard to the tables, so the
+    patch is never applied.
     """
     waiting = WaitingRows({})
     for number, own in groupby(pieces, lambda piece: _PIECE.unpack(piece[0])[0]):

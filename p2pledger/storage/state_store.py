@@ -1,16 +1,17 @@
-"""The state store in LMDB: state, receipts and the authenticated tree up to one height. Derived, so it can be rebuilt.
+"""The state store in LMDB: state, receipts and the authenticated tree up to one height. It can be rebuilt from blocks.
 
-Rows of state and tree go into a log first and into their tables later (`write_buffer.py`). A node that stops in order
-settles the store: then it is one of release 0.1.0. Else it has another format, which 0.1.0 refuses.
+State and tree rows go to a log and a write buffer first, and to their tables later (`write_buffer.py`). A clean
+shutdown empties the buffer, which leaves the store readable by release 0.1.0. Until then it has a format that 0.1.0
+refuses.
 
 | table      | key                       | value                                                              |
 |------------|---------------------------|--------------------------------------------------------------------|
-| `meta`     | `kind`, `format`, `chain` | `state`; 5, or 7 (earlier 6) while rows wait in the log; chain id  |
+| `meta`     | `kind`, `format`, `chain` | `state`; 5, or 7 (formerly 6) while rows are buffered; chain id    |
 |            | `height`                  | executed height; none in a new store                               |
-|            | `forgotten`               | last pruning begun, and the height up to which it is done          |
+|            | `forgotten`               | number of the latest pruning, and the height that it has reached   |
 |            | `log`                     | last entry of the log                                              |
-|            | `gone`                    | height up to which receipts were let go; none before the first     |
-|            | `torn`                    | there while a state that was taken from others comes in            |
+|            | `gone`                    | height up to which receipts were archived; absent at first         |
+|            | `torn`                    | present while a state from state sync is being installed           |
 | `state`    | state key                 | state value                                                        |
 | `tree`     | tree key                  | bucket or nodes (`state/tree.py`)                                  |
 | `receipts` | height (8), index (4)     | Executed: receipt and events, nil if pruned                        |
@@ -18,8 +19,8 @@ settles the store: then it is one of release 0.1.0. Else it has another format, 
 | `effects`  | height (8)                | sealed leaf hashes of the effects tree                             |
 | `log`      | entry (8), piece (4)      | `state_log.py`; its keys are `s:` state key and `t` tree key       |
 
-Receipts stand once, under (height, index), which only ever grows; what is looked up by account and nonce is an index of
-twelve bytes per row. `flush` belongs to one writer thread; snapshots may be taken and read in any thread.
+Each receipt is stored once, under (height, index), so receipts are only ever appended. Lookups by account and nonce use
+an index of twelve bytes per row. Only one thread may call `flush`; any thread may take and read snapshots.
 """
 
 import shutil
@@ -51,19 +52,19 @@ if TYPE_CHECKING:
 STATE, TREE, INDEX, RECEIPTS, EFFECTS, LOG = "state", "tree", "index", "receipts", "effects", "log"
 _TABLES = (STATE, TREE, INDEX, RECEIPTS, EFFECTS)
 WAITING_FORMAT = 7
-"""Of a store whose log has rows that its tables lack; in format 6 it had no patches."""
+"""The format of a store whose log has rows that its tables lack. Format 6 was the same without patches."""
 WAITING_BYTES_MAX = 80 * 1024**2
-"""Of memory: the more wait, the more go into one page."""
+"""The memory for the write buffer. The larger it is, the more rows share each page write."""
 SETTLED_BYTES = 8 * 1024**2
-"""So many more leave with a flush than come, where a log of format 6 has brought back more than have room."""
+"""If replaying a log of format 6 has overfilled the buffer, each flush shrinks it by this much."""
 _ROOT = b"r"
-"""Before the height of a checkpoint whose root stands in the tree's table."""
+"""The key prefix, in the tree table, of a checkpoint's root. The height follows it."""
 _STATE_ROW, _TREE_ROW = b"s:", b"t"
-"""Before the keys of rows that wait; their first bytes decide which of them leave together (`waiting.SHARD`)."""
+"""Key prefixes of buffered rows. A key's first bytes choose its shard (`write_buffer.SHARD`)."""
 _place: Callable[[int, int], bytes] = struct.Struct(">QI").pack
 """The key of a receipt, from height and index."""
 _index_key: Callable[[int, int], bytes] = struct.Struct(">IQ").pack
-"""From account and nonce."""
+"""The key in the index table, from account number and nonce."""
 _LAST = b"log"
 _Rows = dict[bytes, bytes | None]
 _HEIGHT = b"height"
@@ -72,7 +73,7 @@ _GONE, _TORN = b"gone", b"torn"
 
 
 def replace_store(path: Path, fresh: Path) -> None:
-    """Put a store that is whole in the place of the one at `path`, if there is one; both are closed."""
+    """Move the complete store `fresh` to `path`, replacing any store there. Both must be closed."""
     if path.exists():
         path.rename(_old(path))
     fresh.rename(path)
@@ -81,7 +82,7 @@ def replace_store(path: Path, fresh: Path) -> None:
 
 
 def finish_replacing(path: Path) -> None:
-    """After a crash within `replace_store`: the old store is back, or gone. For whoever holds the home's lock."""
+    """Clean up after a crash in `replace_store`, by restoring or deleting the old store. Needs the home's lock."""
     if not path.exists() and _old(path).exists():
         _old(path).rename(path)
     shutil.rmtree(_old(path), ignore_errors=True)
@@ -92,20 +93,20 @@ def _old(path: Path) -> Path:
 
 
 class Log(NamedTuple):
-    """Numbers of entries in the log of rows that wait."""
+    """The position in the write-ahead log, as entry numbers."""
 
     last: int
     turn: int
-    """The last one when the present turn began: at its end, the log begins after this one."""
+    """The last entry when the current pass over the buffer began. When the pass ends, the log is truncated up to it."""
 
 
 class LmdbStateStore:
     """A `StateStore` on disk."""
 
     def __init__(self, path: Path, chain: ChainId, map_size: int = MAP_SIZE, room: int = WAITING_BYTES_MAX) -> None:
-        """Open or create, with so much `room` for rows that wait.
+        """Open or create the store. `room` is the size of the write buffer in bytes.
 
-        Raises ConfigError for a store of another chain or format, UnusableStore for damage.
+        Raises ConfigError if the store has another chain or format, and UnusableStore if it is damaged.
         """
         formats = tuple(str(number).encode() for number in range(FORMAT, WAITING_FORMAT + 1))
         labels: dict[str, bytes | tuple[bytes, ...]] = {"kind": b"state", "format": formats, "chain": chain}
@@ -118,7 +119,7 @@ class LmdbStateStore:
                 self._waiting = now.logged()
                 self._log = Log(now.log_number, now.log_number)
             self._known = {self._log.last: self._waiting.newest}
-            """What waits, by the number of the last entry in the log."""
+            """Recent versions of the write buffer, by the number of their last log entry."""
         except BaseException:
             self._environment.close()
             raise
@@ -129,17 +130,17 @@ class LmdbStateStore:
 
     @property
     def is_new(self) -> bool:
-        """Whether nothing was flushed yet, not even the genesis at height 0."""
+        """Whether nothing has been flushed yet, not even the genesis state."""
         return self._done is None
 
     def height(self) -> Height:
-        """The height up to which this store has executed; 0 for a new one."""
+        """Return the height of the stored state, or 0 for a new store."""
         return self._done or Height(0)
 
     def flush(self, flush: StateFlush) -> None:
-        """Write it all or nothing, in the order of keys; raises StoreError.
+        """Write a flush atomically. Raises StoreError.
 
-        Sorted keys touch neighbouring pages one after the other, which is what makes a B-tree fast.
+        Rows are written in key order, which is fastest for a B-tree because it touches neighbouring pages in turn.
         """
         check_flush(flush, self._done)
         table = self._environment.tables
@@ -164,9 +165,10 @@ class LmdbStateStore:
         self._make_room(room)
 
     def _add_tree(self, txn: "lmdb.Transaction[bytes]", entry: state_log.Logged, records: Writes) -> _Rows:
-        """Put records of the tree into an entry, as patches where these are much shorter; what waits for those.
+        """Add tree records to a log entry, as patches where those are much shorter.
 
-        That is the whole record where it waits already, else all patches since its table has had it.
+        Return what to buffer for the patched records: the whole record if it is already buffered whole, otherwise all
+        patches since the version in the table.
         """
         tree, patched = self._environment.tables[TREE], _Rows()
         for key, record in records.items():
@@ -185,25 +187,27 @@ class LmdbStateStore:
         return patched
 
     def _make_room(self, room: int) -> None:
-        """A part at a time, because LMDB holds changed pages in memory until they are written."""
+        """Move buffered rows to the tables, in several transactions because LMDB holds dirty pages in memory."""
         while self._waiting.is_due(room):
             with self._environment.writing() as txn:
                 log = self._take_in(txn, state_log.Logged({}, {}, []), {}, room)
             self._log, self._is_ahead = log, False
 
     def _take_in(self, txn: "lmdb.Transaction[bytes]", entry: state_log.Logged, patched: Writes, room: int) -> Log:
-        """Log an entry, and put those rows into their tables for which there is no room any more.
+        """Log and buffer an entry, and move rows that no longer fit in the buffer to their tables.
 
-        The last thing of a transaction: memory is ahead of the disk until that is durable, and stays so if it fails.
+        This must come last in a transaction. Memory is ahead of the disk until the commit, and stays so if that fails.
         """
         if self._is_ahead:
-            raise StoreError(f"{self._environment.path} takes no more writes, since one failed")
+            raise StoreError(
+                f"{self._environment.path} accepts no more writes until the node restarts, because one failed"
+            )
         self._is_ahead = self._is_writer = True
         table, before, last = self._environment.tables, self._waiting.newest, self._log.last + 1
         leaving, left, is_turn_over = self._waiting.follow({**entry.rows, **patched}, room)
-        if self._waiting.size:  # else the log is emptied
+        if self._waiting.size:  # otherwise the log is emptied below
             state_log.append(txn, table[LOG], last, entry._replace(left=left))
-        # Before it is durable, because a snapshot may see it from that moment on.
+        # Update this before the commit, because a snapshot may see the new entry from that moment on.
         before.left.update(dict.fromkeys(left, last))
         recent = {number: rows for number, rows in self._known.items() if before in (rows, rows.next)}
         self._known = recent | {self._log.last: before, last: self._waiting.newest}
@@ -220,11 +224,14 @@ class LmdbStateStore:
         return Log(last, last if is_turn_over else self._log.turn)
 
     def settle(self) -> None:
-        """Put all that waits into the tables, for programs that know no log; raises StoreError."""
+        """Move all buffered rows to the tables, for versions that cannot read the log. Raises StoreError."""
         self._make_room(0)
 
     def install(self, pieces: Iterable[StateFlush], gone: Height) -> None:
-        """Have the state of a later height, which all of these name; raises StoreError, and the store is torn then."""
+        """Install the state of a later height, given as pieces that all have that height.
+
+        Raises StoreError, after which the store is incomplete (`is_torn`).
+        """
         self.settle()
         table, done = self._environment.tables, self.height()
         for piece in pieces:
@@ -232,7 +239,7 @@ class LmdbStateStore:
             effects = {height.to_bytes(8, "big"): seal(leaves) for height, leaves in piece.effects}
             with self._environment.writing() as txn:
                 txn.put(_TORN, b"", db=table[META])
-                txn.put(b"format", str(WAITING_FORMAT).encode(), db=table[META])  # no other program may open it
+                txn.put(b"format", str(WAITING_FORMAT).encode(), db=table[META])  # so that release 0.1.0 refuses it
                 for name, rows in zip(_TABLES, (piece.writes, piece.tree, index, receipts, effects), strict=True):
                     _put(txn, table[name], rows)
             done = piece.height
@@ -246,27 +253,27 @@ class LmdbStateStore:
 
     @property
     def is_torn(self) -> bool:
-        """Whether a state was to come in, and only a part of it has."""
+        """Whether an `install` was interrupted, leaving only part of the new state."""
         return self._environment.meta("torn") is not None
 
     def _forget(self, txn: "lmdb.Transaction[bytes]", step: Forgetting) -> None:
         table = self._environment.tables
         gone = int.from_bytes(txn.get(_GONE, b"", db=table[META]), "big")
         for height, number in step.places:
-            if height <= gone:  # since the step was thought of
+            if height <= gone:  # archived since the step was planned
                 continue
             place = _place(height, number)
             value = txn.get(place, db=table[RECEIPTS])
             if value is None:
-                raise UnusableStore(f"the receipt at {place.hex()} is to lose its events, but it is not there")
+                raise UnusableStore(f"the receipt at {place.hex()} is to be pruned, but it is missing")
             txn.put(place, encode(_executed(place, value).pruned()), db=table[RECEIPTS])
         cursor = step.number.to_bytes(8, "big") + step.upto.to_bytes(8, "big")
         txn.put(_FORGOTTEN, cursor, db=table[META])
 
     def let_go(self, upto: Height, keys: Sequence[tuple[int, int]]) -> None:
-        """Keep no receipts of the blocks up to a height, nor what proves them, nor old roots; raises StoreError.
+        """Drop the receipts, effects and checkpoint roots of all blocks up to `upto`. Raises StoreError.
 
-        `keys`: (account number, nonce) by which these receipts are looked up. For the thread that flushes.
+        `keys` are those receipts' (account number, nonce) in the index. Only the thread that flushes may call this.
         """
         table, beyond = self._environment.tables, (upto + 1).to_bytes(8, "big")
         with self._environment.writing() as txn:
@@ -288,9 +295,9 @@ class LmdbStateStore:
         keys: Sequence[tuple[int, int]],
         effects: Sequence[tuple[Height, bytes]],
     ) -> None:
-        """Have again what was let go of the blocks from `first` on; raises StoreError.
+        """Restore the archived receipts and effects of the blocks from `first` on. Raises StoreError.
 
-        What the members have pruned since then goes as soon as the node runs.
+        Anything that the members have pruned since is pruned again when the node next runs.
         """
         table = self._environment.tables
         index, rows = _receipt_rows(receipts, keys)
@@ -304,14 +311,14 @@ class LmdbStateStore:
             txn.put(_GONE, (first - 1).to_bytes(8, "big"), db=table[META])
 
     def receipt_bytes(self) -> int:
-        """What receipts, and what finds and proves them, take of the disk."""
+        """Return the disk space of the receipts, their index and their effects leaves."""
         return self._environment.bytes_of(RECEIPTS, INDEX, EFFECTS)
 
     def snapshot(self) -> "LmdbStateSnapshot":
-        """A consistent read view; close it after use. Unavailable when too many are open."""
+        """Return a consistent read view, which must be closed after use. Raises Unavailable if too many are open."""
         snapshot = LmdbStateSnapshot(self._environment)
         known = self._known.get(snapshot.log_number)
-        if known is None:  # another process writes
+        if known is None:  # another process is the writer
             try:
                 known = snapshot.logged().newest
             except BaseException:
@@ -323,18 +330,18 @@ class LmdbStateStore:
         return snapshot
 
     def room(self) -> int:
-        """Bytes that can still be written."""
+        """Return how many bytes can still be written."""
         return self._environment.room()
 
     def close(self) -> None:
-        """Close the store and whatever snapshots are left."""
+        """Close the store and any snapshots that are still open."""
         self._environment.close()
 
 
 class LmdbStateSnapshot:
-    """A read transaction over the state store, for one thread at a time.
+    """A read transaction on the state store, for use by one thread at a time.
 
-    An old one keeps pages from being reused: close it soon.
+    Close it promptly, because an open snapshot keeps LMDB from reusing pages.
     """
 
     def __init__(self, environment: Environment) -> None:
@@ -343,7 +350,7 @@ class LmdbStateSnapshot:
         self._txn = environment.snapshot()
         self._height = Height(int.from_bytes(self._get(META, _HEIGHT) or b"", "big"))
         self.log_number = int.from_bytes(self._get(META, _LAST) or b"", "big")
-        """Of the last entry in the log."""
+        """The number of the last log entry."""
         self.waiting = WaitingRows({}).newest
 
     @property
@@ -352,7 +359,7 @@ class LmdbStateSnapshot:
         return self._height
 
     def get(self, key: bytes) -> bytes | None:
-        """The value, or None."""
+        """Return the value of a key, or None."""
         if not key:
             return None
         value = self.waiting.get(_STATE_ROW + key)
@@ -364,13 +371,13 @@ class LmdbStateSnapshot:
             raise failed(f"reading table {STATE}", error) from error
 
     def scan(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """(key, value) of all keys that begin with `prefix`, from `prefix + start` on, ascending."""
+        """Yield (key, value) in ascending order for the keys that begin with `prefix`, from `prefix + start` on."""
         changes = self.waiting.range(_STATE_ROW + prefix, start)
         below = self._rows(STATE, prefix, prefix + start)
         return merged([(key[len(_STATE_ROW) :], value) for key, value in changes], below) if changes else below
 
     def tree(self, key: bytes) -> bytes | None:
-        """A record of the authenticated tree."""
+        """Return a record of the authenticated tree, or None."""
         name = _TREE_ROW + key
         value = self.waiting.get(name)
         if not isinstance(value, Patch):
@@ -380,11 +387,11 @@ class LmdbStateSnapshot:
         return stored if has_it else value.applied(stored)
 
     def logged(self) -> WaitingRows:
-        """What waits, from the log."""
+        """Rebuild the write buffer from the log as this snapshot sees it."""
         return state_log.replayed(self._rows(LOG, b"", b""))
 
     def receipt(self, account: int, nonce: int) -> Executed | None:
-        """The receipt of a sender's transaction."""
+        """Return the receipt for an account number and nonce, or None."""
         place = self._get(INDEX, _index_key(account, nonce))
         if place is None:
             return None
@@ -396,12 +403,12 @@ class LmdbStateSnapshot:
         return _executed(place, value)
 
     def receipts_at(self, height: Height, first: int = 0) -> Iterator[Executed]:
-        """All receipts of a height from an index on, in order."""
+        """Yield a height's receipts in order, from index `first` on."""
         prefix = height.to_bytes(8, "big")
         return (_executed(key, value) for key, value in self._rows(RECEIPTS, prefix, _place(height, first)))
 
     def effects_leaves(self, height: Height) -> list[bytes]:
-        """The leaf hashes of a height's effects tree; empty where nothing was executed."""
+        """Return the leaf hashes of a height's effects tree, which are none if it executed nothing."""
         value = self._get(EFFECTS, height.to_bytes(8, "big"))
         if value is None:
             return []
@@ -409,18 +416,18 @@ class LmdbStateSnapshot:
         return [leaves[i : i + 32] for i in range(0, len(leaves), 32)]
 
     def forgotten(self) -> tuple[int, Height]:
-        """The last pruning that was begun, and the height up to which it is done."""
+        """Return the number of the latest pruning, and the height up to which it has been carried out."""
         value = self._get(META, _FORGOTTEN)
         if value is None:
             return (0, Height(0))
         return int.from_bytes(value[:8], "big"), Height(int.from_bytes(value[8:], "big"))
 
     def gone(self) -> Height:
-        """Up to this height there are no receipts any more."""
+        """Return the height up to which receipts have been dropped."""
         return Height(int.from_bytes(self._get(META, _GONE) or b"", "big"))
 
     def close(self) -> None:
-        """End the read transaction; twice does no harm."""
+        """End the read transaction. Closing twice is harmless."""
         self._txn.abort()
 
     def __enter__(self) -> "LmdbStateSnapshot":
@@ -451,7 +458,7 @@ class LmdbStateSnapshot:
 
 
 def _put(txn: "lmdb.Transaction[bytes]", table: "_Database", rows: Writes) -> None:
-    """In the order of keys; None deletes."""
+    """Write rows in key order; a value of None deletes."""
     with txn.cursor(db=table) as cursor:
         cursor.putmulti(sorted((key, value) for key, value in rows.items() if value is not None))
     for key in sorted(key for key, value in rows.items() if value is None):
@@ -461,7 +468,7 @@ def _put(txn: "lmdb.Transaction[bytes]", table: "_Database", rows: Writes) -> No
 def _receipt_rows(
     all_executed: Sequence[Executed], keys: Sequence[tuple[int, int]]
 ) -> tuple[Mapping[bytes, bytes], Mapping[bytes, bytes]]:
-    """The rows of the index and of the receipts."""
+    """Return the rows for the index table and for the receipts table."""
     index: dict[bytes, bytes] = {}
     receipts: dict[bytes, bytes] = {}
     for executed, (account, nonce) in zip(all_executed, keys, strict=True):

@@ -1,10 +1,11 @@
-"""Rows that a store's tables do not have yet: they wait here until many of them belong to the same page.
+"""Buffer the state store's rows in memory, so that many rows reach each LMDB page in one write.
 
-A new key changes one page at a random place, 4 KB for 200 bytes. So a flush appends its rows to a log, one after the
-other, and they are put into the tables later, neighbours together. Who reads looks here first. After a crash the log
-has them all again.
+A new key dirties a page at a random position: 4 KB written for 200 bytes. So a flush only appends its rows to a log,
+and they are moved to the tables later, together with their neighbours. Reads look in the buffer first. After a crash,
+the buffer is rebuilt from the log.
 
-Rows change in place, since there are many. Each flush leaves behind what it has changed, for snapshots of before.
+The buffer is too large to copy, so it changes in place. Each flush keeps the old values that it replaced, for snapshots
+taken before it.
 """
 
 from collections.abc import Iterable
@@ -15,54 +16,55 @@ from p2pledger.state.ordered import OrderedMap
 from p2pledger.state.view import Writes
 
 ABSENT: Any = object()
-"""Not among the rows; None is a row that is gone."""
+"""The result for a key that is not in the buffer. None, in contrast, is a buffered deletion."""
 ROW_BYTES = 130
-"""Of memory for each row beside its own bytes."""
+"""The memory overhead of each row."""
 SHARD = 4
-"""First bytes that rows have in common which leave together."""
+"""Rows whose keys share this many leading bytes form a shard, and move to the tables together."""
 TURN = 64
-"""Every row is put into the tables after so many flushes or few more, or the log would grow for ever."""
+"""One pass moves every shard to the tables in about this many flushes. Otherwise the log would grow for ever."""
 LEAVING_MAX = 2_048
-"""Rows that leave at once, and the rest of their last shard. In a large table each changes a page of its own, and LMDB
-never gives back the memory in which it has held changed pages."""
+"""Rows moved in one transaction, plus the rest of the last shard. In a large table each row dirties its own page, and
+LMDB never releases the memory that it has used for dirty pages.
+"""
 
 Rows = OrderedMap[bytes | None]
 
 
 class Leaving(NamedTuple):
-    """What goes into the tables at once."""
+    """The rows that one transaction moves to the tables."""
 
     rows: dict[bytes, bytes | None]
     shards: list[bytes]
     ends_turn: bool
-    """Whether all have left now that the turn began with."""
+    """Whether this completes a pass, so that every shard which was buffered when the pass began has been moved."""
 
 
 class WaitingRows:
-    """One writer changes the rows; any thread reads a version of them."""
+    """The write buffer. One thread changes it, and any thread may read a version of it."""
 
     def __init__(self, rows: Writes) -> None:
         self.size = 0
-        """Bytes of memory."""
+        """The memory used, in bytes."""
         self.newest = RowsAsOf(self)
         self.lock = Lock()
-        """Held while rows change, and by who reads more than one."""
+        """Held while rows change, and while reading more than one row."""
         self.shards: OrderedMap[Rows] = OrderedMap()
         self._turn: list[bytes] = []
-        """Shards that are still to leave, the last one first."""
+        """The shards still to be moved in this pass, in reverse order."""
         self._owed = 0
-        """Shards that the last flush must still let go."""
+        """How many more shards must be moved for the last flush."""
         self._put(rows, {})
 
     def is_due(self, room: int) -> bool:
-        """Whether more must leave before the next flush."""
+        """Return whether more rows must be moved to the tables before the next flush."""
         return bool(len(self.shards)) and (self._owed > 0 or self.size > room)
 
     def follow(self, writes: Writes, room: int) -> Leaving:
-        """A new version with these, and what leaves it for the tables.
+        """Add `writes` as a new version, and return the rows to move to the tables now.
 
-        A share of the rows is to leave, and so many that the others have room: call it without writes while `is_due`.
-        Those calls share one version, since a reader of an old one looks through all later ones.
+        Each flush must move its share of the pass, and enough to keep the buffer within `room`. Call this again without
+        writes while `is_due`. Those calls share one version, because reading an old version walks all later ones.
         """
         leaving: dict[bytes, bytes | None] = {}
         shards: list[bytes] = []
@@ -77,7 +79,7 @@ class WaitingRows:
             is_over = False
             while self.is_due(room) and len(leaving) < LEAVING_MAX:
                 if not self._turn:
-                    # By their last byte first: kinds of rows cost differently, and each flush gets some of each.
+                    # Sort by last byte, to mix cheap and expensive kinds of rows evenly across flushes.
                     self._turn = sorted(self.shards.values, key=lambda shard: (shard[-1], shard), reverse=True)
                 shards.append(self._turn.pop())
                 leaving.update(self._take_out(shards[-1], undo))
@@ -88,19 +90,19 @@ class WaitingRows:
         return Leaving(leaving, shards, is_over)
 
     def repeat(self, writes: Writes, left: Iterable[bytes]) -> None:
-        """Do again what `follow` has done, before anybody reads."""
+        """Replay a logged call of `follow`. There must be no readers yet."""
         self._put(writes, {})
         for shard in left:
-            if shard in self.shards:  # else its rows are older than the log
+            if shard in self.shards:  # otherwise its rows predate the log
                 self._take_out(shard, {})
 
     def get(self, key: bytes) -> bytes | None:
-        """The newest value, or ABSENT."""
+        """Return the newest value of a key, or ABSENT."""
         shard = self.shards.values.get(key[:SHARD])
         return ABSENT if shard is None else shard.values.get(key, ABSENT)
 
     def _put(self, rows: Writes, undo: dict[bytes, bytes | None]) -> None:
-        """What was there goes into `undo` first, because others read meanwhile."""
+        """Write rows, saving each old value in `undo` first because other threads may be reading."""
         shards, size = self.shards.values, self.size
         for key, value in rows.items():
             shard = shards.get(key[:SHARD])
@@ -123,21 +125,21 @@ class WaitingRows:
 
 
 class RowsAsOf:
-    """The rows as one flush has left them."""
+    """A version of the buffer, as one flush left it."""
 
     __slots__ = ("_waiting", "left", "next", "undo")
 
     def __init__(self, waiting: WaitingRows) -> None:
         self._waiting = waiting
         self.undo: Rows | None = None
-        """What has left since, and what the next flush has changed, as it was."""
+        """This version's values of the rows that were changed or moved out on the way to the next version."""
         self.left: dict[bytes, int] = {}
-        """For shards that have left since: from which entry of the log on the tables have them."""
+        """For each shard moved out since, the log entry from which the tables have it."""
         self.next: RowsAsOf | None = None
 
     def get(self, key: bytes) -> bytes | None:
-        """The value, None for a row that is gone, or ABSENT."""
-        newest = self._waiting.get(key)  # first: what changes from now on is found in `undo`
+        """Return the value of a key, None if it is deleted, or ABSENT."""
+        newest = self._waiting.get(key)  # read this first: any later change is then found in `undo`
         version: RowsAsOf | None = self
         while version is not None and version.undo is not None:
             if key in version.undo.values:
@@ -146,7 +148,7 @@ class RowsAsOf:
         return newest
 
     def range(self, prefix: bytes, start: bytes) -> list[tuple[bytes, bytes | None]]:
-        """(key, value) of the keys that begin with `prefix`, from `prefix + start` on, ascending."""
+        """Return (key, value) in ascending order for the keys that begin with `prefix`, from `prefix + start` on."""
         with self._waiting.lock:
             shards = self._waiting.shards.range(prefix[:SHARD])
             found = {key: value for _, rows in shards for key, value in rows.range(prefix, start)}

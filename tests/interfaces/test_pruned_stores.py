@@ -70,7 +70,7 @@ def test_a_block_may_come_with_what_is_left_of_its_batches(ledger: Ledger) -> No
 def test_an_open_block_needs_its_bodies_whole(ledger: Ledger) -> None:
     """Nothing is pruned that may still have to be executed, and nothing that has lost nothing."""
     ledger.apply([body(b"body 0 of 1")])
-    with pytest.raises(StoreError, match="of no committed block"):
+    with pytest.raises(StoreError, match="belongs to no committed block"):
         ledger.apply([PutPruned(KEY, LEFT)])
     kept = PrunedBatch(
         LEFT.origin, 1, bytes(32), LEFT.signature, (PrunedTransaction((Signature(bytes(64)),), b"body", b"\x90"),)
@@ -112,7 +112,7 @@ def test_only_what_is_durable_can_be_forgotten(state: State) -> None:
         Forgetting(1, Height(0), [(Height(1), 0)]),
         Forgetting(0, Height(1), []),
     ):
-        with pytest.raises(StoreError, match=r"pruning . forgets"):
+        with pytest.raises(StoreError, match=r"pruning . removes events"):
             state.flush(flush(2, wrong))
     with state.snapshot() as snapshot:
         assert snapshot.forgotten() == (0, 0)

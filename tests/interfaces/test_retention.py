@@ -32,7 +32,7 @@ def test_only_headers_stay_of_what_was_let_go(ledger: Ledger, tmp_path: Path) ->
     assert (store.gone(), kept(store, 6)) == (4, [3, 5, 6])
     assert [store.committed_hash(Height(height)) for height in range(1, 7)] == [one.hash for one in headers]
     assert store.batch_bytes() <= before
-    with pytest.raises(StoreError, match="were let go already"):
+    with pytest.raises(StoreError, match="are already dropped"):
         store.apply([LetGo(Height(4))])
 
 
@@ -51,7 +51,7 @@ def test_what_was_let_go_can_come_back(ledger: Ledger, tmp_path: Path) -> None:
     fill(ledger, 4)
     ledger.apply([LetGo(Height(3))])
     ledger.apply([body(b"body 0 of 3"), TakeBack(Height(3))])
-    with pytest.raises(StoreError, match="has not come back"):
+    with pytest.raises(StoreError, match="has not been restored"):
         reopened(ledger, tmp_path).apply([TakeBack(Height(1))])
     store = reopened(ledger, tmp_path)
     assert (store.gone(), kept(store, 4)) == (2, [3, 4])
@@ -79,7 +79,7 @@ def test_receipts_go_with_all_that_finds_and_proves_them(state: State) -> None:
     assert before.receipt(7, 2) == outcome(1, 0)
     before.close()
     for wrong in (2, 4):
-        with pytest.raises(StoreError, match="cannot go"):
+        with pytest.raises(StoreError, match="cannot drop the receipts"):
             state.let_go(Height(wrong), [])
 
 

@@ -252,7 +252,7 @@ async def test_a_hello_in_another_name_is_refused() -> None:
 async def test_a_client_of_another_chain_is_told() -> None:
     """The client itself sees from the challenge that it would talk to the wrong chain."""
     async with serving() as (_, port):
-        with pytest.raises(PeerFault, match=f"is of chain {CHAIN.hex()}, expected {OTHER_CHAIN.hex()}"):
+        with pytest.raises(PeerFault, match=f"belongs to chain {CHAIN.hex()}, expected {OTHER_CHAIN.hex()}"):
             async with to(port, chain=OTHER_CHAIN):
                 pass
 
@@ -292,7 +292,7 @@ async def test_an_unreachable_node_is_unavailable() -> None:
         (encode_frame(encode((20, 1, (), 1))), "of length >= 1"),
         (encode_frame(encode((20, 1, (b"one", bytes(limits.TRANSACTION_BYTES_MAX + 1)), 1))), "length <= 65536"),
         (encode_frame(b"\x94\x14\x01\xdc\x00\x01\xc4\x01t\x01"), "not a request"),  # an array of one in three bytes
-        (encode_frame(b"again", Tag.HELLO), "has no place here"),
+        (encode_frame(b"again", Tag.HELLO), "is not allowed here"),
     ],
 )
 async def test_a_malformed_request_ends_its_session_and_no_other(nonsense: bytes, why: str) -> None:
@@ -315,17 +315,17 @@ async def test_sessions_are_capped_in_all_and_for_each_account() -> None:
     strangers = [SigningKey(sha256(bytes([i]))) for i in range(3)]
     async with serving(settings=settings) as (server, port):
         async with to(port), to(port):
-            with pytest.raises(Unavailable, match="this account has 2 sessions already"):
+            with pytest.raises(Unavailable, match="this account already has 2 sessions open"):
                 async with to(port):
                     pass
             async with to(port, strangers[0]), to(port, strangers[1]):
-                with pytest.raises(Unavailable, match="this node serves 4 sessions already"):
+                with pytest.raises(Unavailable, match="this node has reached its limit of 4 sessions"):
                     async with to(port, strangers[2]):
                         pass
         while server.sessions:
             await trio.lowlevel.checkpoint()
         async with to(port, strangers[0]), to(port, strangers[1]):
-            with pytest.raises(Unavailable, match="this node serves 2 unregistered keys already"):
+            with pytest.raises(Unavailable, match="this node has reached its limit of 2 unregistered keys"):
                 async with to(port, strangers[2]):
                     pass
             async with to(port) as alice:
@@ -389,8 +389,12 @@ async def test_a_handlers_bug_costs_one_reply() -> None:
         raise KeyError("a secret")
 
     async with serving(handler=buggy) as (server, port), to(port) as alice:
-        assert await alice.call(GetAccount(0)) == Failure(1, Code.E_INTERNAL, "this node made a mistake")
-        assert await alice.call(GetAccount(0)) == Failure(2, Code.E_INTERNAL, "this node made a mistake")
+        assert await alice.call(GetAccount(0)) == Failure(
+            1, Code.E_INTERNAL, "internal error in this node; its log has the details"
+        )
+        assert await alice.call(GetAccount(0)) == Failure(
+            2, Code.E_INTERNAL, "internal error in this node; its log has the details"
+        )
         assert server.counters.handler_errors == 2
 
 

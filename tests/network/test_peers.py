@@ -185,7 +185,7 @@ async def test_a_larger_ids_link_does_not_replace_a_smaller_ones(nursery: trio.N
         await stream.send_all(encode_hello(B.hello()))
         await receive_first(stream, Tag.HELLO)
         assert await is_closed(stream)
-    assert await refusal(ours) == "there is a link already, dialed by the smaller id"
+    assert await refusal(ours) == "there is already a link, dialled by the smaller id"
     ours.send(B.node, b"still here")
     assert await bodies_of(theirs, 1) == [b"still here"]
 
@@ -232,10 +232,10 @@ async def test_a_node_does_not_link_with_itself(nursery: trio.Nursery) -> None:
 @pytest.mark.parametrize(
     ("hello", "reason"),
     [
-        (A.hello(chain=OTHER_CHAIN), f"is of chain {OTHER_CHAIN.hex()}, this is {CHAIN.hex()}"),
+        (A.hello(chain=OTHER_CHAIN), f"belongs to chain {OTHER_CHAIN.hex()}, but this node to {CHAIN.hex()}"),
         (A.hello(version=0), "speaks wire version 0, this is 2"),
         (A.hello(version=999), "speaks wire version 999, this is 2"),
-        (B.hello(), f"calls itself {B.node.hex()}, its key is {A.node.hex()}"),  # our own hello, reflected
+        (B.hello(), f"claims to be {B.node.hex()}, but its key is {A.node.hex()}"),  # our own hello, reflected
     ],
 )
 async def test_a_wrong_hello_is_refused_by_name(nursery: trio.Nursery, hello: PeerHello, reason: str) -> None:
@@ -282,7 +282,7 @@ async def test_both_sides_of_two_chains_say_so(nursery: trio.Nursery) -> None:
     await listen(nursery, ours)
     failed = await next_of(ours, LinkFailed)
     assert isinstance(failed, LinkFailed)
-    assert f"is of chain {OTHER_CHAIN.hex()}, this is {CHAIN.hex()}" in failed.reason
+    assert f"belongs to chain {OTHER_CHAIN.hex()}, but this node to {CHAIN.hex()}" in failed.reason
 
 
 @pytest.mark.parametrize(

@@ -95,7 +95,7 @@ async def test_only_the_nodes_own_key_is_answered(tmp_path: Path) -> None:
         authenticated("it", at, 0, node.node, stranger.key, CHAIN, TLS_TO_SIGNERS) as (stream, _, _),
     ):
         connection = SignerConnection(Conversation("it", node.node, stream, 10_000, 60.0))
-        with pytest.raises(Rejected, match="not that of the node"):
+        with pytest.raises(Rejected, match="not the node key"):
             await speaks(connection, FIRST)
 
 

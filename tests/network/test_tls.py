@@ -122,11 +122,11 @@ async def test_who_shows_no_certificate_is_refused(without: Without) -> None:
 async def test_one_member_does_not_pass_for_another(without: Without) -> None:
     """Without the pin a dialer would take B for A; with it, the answer names the key that answered."""
     contexts = B.accepting_context(MEMBERS), C.dialing_context(MEMBERS)
-    with without(handshake, "raise PeerFault(node, f'is not who was expected"):
+    with without(handshake, "raise PeerFault(node, f'is not the expected node"):
         assert (await meet(*contexts, expects=exactly(A)))["dialer"] == B.node
 
     found = await meet(*contexts, expects=exactly(A))
-    assert found["dialer"] == f"is not who was expected: its key is {B.node.hex()}"
+    assert found["dialer"] == f"is not the expected node: its key is {B.node.hex()}"
 
 
 @pytest.mark.attack("T36")
@@ -141,7 +141,7 @@ async def test_a_minted_certificate_is_refused(without: Without) -> None:
         assert (await meet(careless, dialing))["acceptor"] == attacker.public
 
     pinned = await meet(careless, dialing, accepts=lambda node: node in {A.node, C.node})
-    assert str(pinned["acceptor"]).startswith("is not who was expected")
+    assert str(pinned["acceptor"]).startswith("is not the expected node")
     strict = await meet(B.accepting_context(MEMBERS), dialing)
     assert str(strict["acceptor"]).startswith("certificate refused: ")
 
@@ -188,11 +188,11 @@ async def test_a_pin_needs_no_chain_and_is_not_fooled_by_a_name() -> None:
 
     assert await client_meets(A.key, A.certificate) == A.node
     assert await client_meets(A.key, mint(impostor, A.key)) == A.node
-    with pytest.raises(PeerFault, match=f"is not who was expected: its key is {impostor.public.hex()}"):
+    with pytest.raises(PeerFault, match=f"is not the expected node: its key is {impostor.public.hex()}"):
         await client_meets(impostor, mint(impostor, impostor, name=A.node.hex()))
 
 
 async def test_a_certificate_without_its_key_cannot_be_shown() -> None:
     """A node with the certificate of one key and the secret of another does not start."""
-    with pytest.raises(InvalidInput, match=f"certificate of {A.node.hex()} cannot be shown with key {C.node.hex()}"):
+    with pytest.raises(InvalidInput, match=f"certificate of {A.node.hex()} cannot be used with key {C.node.hex()}"):
         peer_contexts(C.key, A.certificate, [B.certificate])

@@ -61,9 +61,9 @@ async def test_an_address_that_is_taken_is_named_and_none_is_kept() -> None:
 async def test_a_name_that_cannot_be_one_is_an_ordinary_failure() -> None:
     """Whoever dials goes on with others."""
     for host in ("node1..example", "a" * 64):
-        with pytest.raises(OSError, match="cannot be the name of a host"):
+        with pytest.raises(OSError, match="is not a valid host name"):
             await TLS_OVER_TCP.connect(host, 7420)
-        with pytest.raises(OSError, match="cannot be the name of a host"):
+        with pytest.raises(OSError, match="is not a valid host name"):
             await TLS_OVER_TCP.listen(host, 7420)
 
 

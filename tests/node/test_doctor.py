@@ -23,7 +23,7 @@ async def test_a_process_that_stands_still_is_named_from_afar_and_at_home(consor
     try:
         from_afar = await diagnosis(cluster.homes[here])
         assert (from_afar["chain"], from_afar["spare"]) == ("moves", 0)
-        assert [(one["member"], "says nothing" in one["reason"]) for one in from_afar["findings"]] == [(there, True)]
+        assert [(one["member"], "did not answer" in one["reason"]) for one in from_afar["findings"]] == [(there, True)]
         at_home = await diagnosis(cluster.homes[there])
         assert f"kill -CONT {frozen.pid}" in at_home["findings"][0]["remedy"]
     finally:

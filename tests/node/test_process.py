@@ -133,7 +133,7 @@ def _without_key(member, consortium):
 def _foreign_genesis(member, consortium):
     other = consortium(2)
     shutil.copy(Layout(other.homes[other.names[0]]).genesis, member.layout.genesis)
-    return "foreign", other.founding.chain.hex()
+    return "does not list this node", other.founding.chain.hex()
 
 
 def _unknown_setting(member, consortium):

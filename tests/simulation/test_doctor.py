@@ -73,7 +73,7 @@ async def _disk_renewed(ward: Ward, sick: Machine) -> None:
     [
         (_clock_off, "its clock is 1 h 0 min ahead of that of the other members"),
         (_stopped, "cannot be reached: "),
-        (_frozen, "its node does not say how it is: it has a link, and says nothing for 2 s"),
+        (_frozen, "its node does not say how it is: it is linked, but did not answer within 2 s"),
         (_cut_off, "cannot be reached"),
         (_disk_full, "its disk has 9 MiB left"),
         (_disk_renewed, "its journal is older than what its key has signed"),

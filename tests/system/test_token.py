@@ -34,7 +34,7 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def test_a_key_moves_into_the_device_and_signs_the_same(home: Path) -> None:
     """Ed25519 is deterministic, so who checks votes sees no difference; the file is gone, and a wrong PIN is named."""
     key = SigningKey(bytes.fromhex((home / "keys" / "consensus.key").read_text()))
-    with pytest.raises(ConfigError, match="a key in two places"):
+    with pytest.raises(ConfigError, match="A key in two places"):
         Home.load(home, {})
     moved = subprocess.run([sys.executable, "-m", "p2pledger", "keys", "to-token", "--home", str(home)], check=False)
     assert moved.returncode == 0

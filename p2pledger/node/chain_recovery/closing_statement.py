@@ -1,8 +1,9 @@
-"""A member closes its part in a chain that has lost its quorum for good (docs/protocol.md, L1).
+"""Permanently stop a validator from voting on a chain that has lost its quorum (docs/protocol.md, L1).
 
-Three things in this order, each durable before the next: the journal takes no vote any more; the sign floor, which
-outlives a lost journal, says so too; the consensus key signs which block it has held a certificate of last. After a
-crash the same command goes on, and makes the same paper again.
+Closing takes three steps, and each is durable before the next begins. First the vote journal is marked closed. Then the
+sign floor is marked too, because it survives the loss of the journal. Last, the consensus key signs a closing statement
+that names the highest block for which it has held a certificate. After a crash, running the command again finishes the
+job and produces the same statement.
 """
 
 import json
@@ -31,7 +32,7 @@ _BYTES = ("chain", "validator", "block", "certificate", "signature")
 
 @dataclass(frozen=True, slots=True)
 class ClosingPaper:
-    """What a member hands to the others: its last words, and what proves their claim."""
+    """The file that a member sends to the others: its signed closing statement and the certificate that backs it."""
 
     chain: ChainId
     member: str
@@ -40,18 +41,21 @@ class ClosingPaper:
 
 
 def close(home: Home) -> ClosingPaper:
-    """Close for good, or make the paper of a home that has closed already.
+    """Close this validator permanently and return its closing statement. Calling it again returns the same one.
 
-    Raises ConfigError for a node that runs, has never signed, has no key any more, or does not know all that it has
-    signed.
+    Raises ConfigError if the node is running, has never signed, no longer has its key, or does not know everything that
+    it has signed.
     """
     if home.layout.ended.exists():
         raise ConfigError(
-            "the seat of this home has ended and its key is erased, so it has nothing to close. If the member has "
-            "another machine now, close there; if not, 'p2pledger node init-replacement' makes a home for the new chain"
+            "this node has left the validator set and its consensus key is erased, so it has nothing to close. If "
+            "the member has moved to another machine, close there; if not, create a home for the new chain with "
+            "'p2pledger node init-replacement'"
         )
     if isinstance(home.keys.consensus, KeyElsewhere):
-        raise ConfigError("a signer has the key of this home, and what it said: close where both are")
+        raise ConfigError(
+            "a remote signer holds this validator's key and vote journal; run this command on the signer's home"
+        )
     chain = home.founding.chain
     with stopped_ledger(home) as ledger:
         floor = SignFloor(home.layout.sign_floor)
@@ -65,20 +69,20 @@ def close(home: Home) -> ClosingPaper:
 
 
 def _check_knows_all(floor: SignFloor, ledger: LmdbLedgerStore) -> None:
-    """Only who knows all that it has signed can say what its highest claim is."""
+    """Raise ConfigError unless the journal has every vote of this key; otherwise its highest claim is unknown."""
     if not floor.exists:
-        raise ConfigError(f"sign floor {floor.path} is missing: nobody knows what this node has signed")
+        raise ConfigError(f"sign floor {floor.path} is missing, so there is no record of what this node has signed")
     standing = next((record for record in ledger.journal() if isinstance(record, ViewRecord)), None)
     floor.check(ledger.identity, ledger.tip(), standing)
     if floor.lost is not None:
         raise ConfigError(
-            "this node has signed more than its journal knows, so it cannot say where the chain has ended. It counts "
-            "as missing"
+            "this node has signed more than its vote journal records, so it cannot state where the chain ended. "
+            "Continue the recovery without its closing statement"
         )
 
 
 def _highest_certificate(ledger: LmdbLedgerStore) -> Certificate:
-    """Of all that it has held, by epoch, view and height (P12)."""
+    """Return the highest certificate that this validator has held, ordered by epoch, view and height (P12)."""
     held = [record.certificate for record in ledger.journal() if isinstance(record, LockRecord)]
     for height in range(ledger.tip(), 0, -1):
         record = ledger.block(Height(height))
@@ -86,12 +90,12 @@ def _highest_certificate(ledger: LmdbLedgerStore) -> Certificate:
             held += [record.certificate] if record is not None and record.certificate is not None else []
             break
     if not held:
-        raise ConfigError("this chain has no block yet: there is nothing to go on from")
-    return max(held, key=lambda one: (one.epoch, *one.rank, one.kind == "commit"))  # which proves more
+        raise ConfigError("this chain has no block yet, so there is nothing to recover; found a new chain instead")
+    return max(held, key=lambda one: (one.epoch, *one.rank, one.kind == "commit"))  # on a tie, commit beats prepare
 
 
 def closing_to_json(paper: ClosingPaper) -> str:
-    """As people mail it."""
+    """Return the closing statement as JSON text that can be sent by email."""
     closing, claim = paper.closing, paper.closing.claim
     fields = {
         "format": FORMAT,
@@ -109,9 +113,9 @@ def closing_to_json(paper: ClosingPaper) -> str:
 
 
 def closing_from_json(text: str, source: str) -> ClosingPaper:
-    """The paper with its signature checked; who had to sign the certificate is for others to know.
+    """Parse a closing statement and verify its signature. Raises InvalidInput.
 
-    Raises InvalidInput.
+    The caller must verify the certificate, because that requires the validator set of its epoch.
     """
     fields = fields_of(text, source, FORMAT, ("member", *_NUMBERS, *_BYTES))
     epoch, view, height = (_number(fields[name], f"{source}: {name}") for name in _NUMBERS)
@@ -129,11 +133,11 @@ def closing_from_json(text: str, source: str) -> ClosingPaper:
         height,
         block,
     ):
-        raise InvalidInput(f"{source}: its certificate is not of the block that it claims")
+        raise InvalidInput(f"{source}: the certificate is not for the block that the closing statement names")
     return ClosingPaper(ChainId(chain), fields["member"], closing, certificate)
 
 
 def _number(text: str, what: str) -> int:
     if not text.isascii() or not text.isdigit() or len(text) > 18:
-        raise InvalidInput(f"{what} is no number")
+        raise InvalidInput(f"{what} is not a number")
     return int(text)

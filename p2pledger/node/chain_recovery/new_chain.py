@@ -1,6 +1,7 @@
-"""Founding a chain that goes on from one which has lost its quorum, once those who are left have closed (L2 to L4).
+"""Found a chain that continues one which has lost its quorum, after the remaining members have closed.
 
-Each of them executes the old ledger to its end for itself, and signs only what it has come to.
+Each member executes the old ledger to its end, and signs the new genesis only if it matches its own result
+(docs/protocol.md, L2 to L4).
 """
 
 import os
@@ -43,13 +44,13 @@ from p2pledger.storage.sign_floor import SignFloor
 
 @dataclass(frozen=True, slots=True)
 class Assembled:
-    """A new genesis for everybody to sign, and the end of the old chain that goes along with it."""
+    """A new genesis for all members to sign, together with the final state of the old chain."""
 
     genesis: NextGenesis
     end: OldEnd
 
     def write_inheritance(self, target: Path) -> None:
-        """Into a new file; raises InvalidInput where there is one."""
+        """Write the state handover file. Raises InvalidInput if `target` exists or cannot be written."""
         try:
             with target.open("xb") as file:
                 state_handover.write(file, self.genesis.continues.chain, self.end.last_blocks, self.end.rows)
@@ -66,15 +67,19 @@ def prepare(
     parameters: Mapping[str, str] | None = None,
     shown: Sequence[Certificate] = (),
 ) -> Assembled:
-    """The genesis that these closings allow, made in the home of somebody who has the highest block.
+    """Build the new genesis from the members' closing statements, in a home that has the highest block.
 
-    `parameters`: in place of some of the old chain's. `shown`: certificates of blocks that nobody who closed has named.
-    Raises InvalidInput, ConfigError, UnusableStore.
+    `parameters` override those of the old chain. `shown` holds certificates of blocks that no closing statement names.
+    Raises InvalidInput, ConfigError or UnusableStore.
     """
     foreign = [paper.member for paper in papers if paper.chain != home.founding.chain]
     if foreign or not papers:
-        raise InvalidInput(f"closings of another chain: {', '.join(foreign)}" if foreign else "there are no closings")
-    claims = {f"the closing of {paper.member!r}": paper.certificate for paper in papers}
+        raise InvalidInput(
+            f"these members' closing statements are for another chain: {', '.join(foreign)}"
+            if foreign
+            else "no closing statements were given"
+        )
+    claims = {f"the closing statement of {paper.member!r}": paper.certificate for paper in papers}
     claims |= {f"proof {number}": certificate for number, certificate in enumerate(shown, start=1)}
     with stopped_ledger(home) as ledger:
         _check_claims(claims, charters_of(home.founding, ledger))
@@ -107,13 +112,13 @@ def prepare(
 
 
 def _check_claims(claims: Mapping[str, Certificate], charters: Charters) -> None:
-    """Raises InvalidInput that names whose certificate nobody has signed, as far as the epochs are known."""
+    """Verify each certificate whose epoch is known. Raises InvalidInput that names the first invalid one."""
     for whose, certificate in claims.items():
         if certificate.epoch <= charters.newest.epoch:
             try:
                 check_certificate(certificate, charters.chain, charters.of(certificate.epoch).validators)
             except InvalidInput as error:
-                raise InvalidInput(f"{whose} is false: {error}") from error
+                raise InvalidInput(f"{whose} is invalid: {error}") from error
 
 
 def _rank(certificate: Certificate) -> tuple[int, int, int]:
@@ -126,12 +131,12 @@ def _proof(certificate: Certificate) -> TipProof:
 
 
 def _check_state(genesis: NextGenesis, rows: StateRows) -> None:
-    """Raises InvalidInput unless this is the state that the genesis names, and the new members fit into it."""
+    """Raise InvalidInput unless `rows` is the state that the genesis names and the new members can be added to it."""
     genesis_flush(KNOWN, Founding(SignedNextGenesis(genesis, ())), rows)
 
 
 def shut_in(rows: StateRows) -> Shut:
-    """What nobody can open any more."""
+    """Return what can no longer be decrypted on the new chain."""
     state = Overlay(NOTHING)
     state.apply(dict(rows))
     return shut_by_refounding(state)
@@ -140,14 +145,17 @@ def shut_in(rows: StateRows) -> Shut:
 def sign(
     root: Path, genesis: NextGenesis, file: Path, now_ms: int, organisation_keys: Path | None = None
 ) -> MemberSignature:
-    """Sign as a new member, after looking at everything that can be seen from this home; `file`: the inheritance.
+    """Check the new genesis against everything this home knows, and sign it as a member of the new chain.
 
-    Raises InvalidInput, ConfigError for an old home that has not closed.
+    `file` is the state handover file. Raises InvalidInput, or ConfigError if this home has not closed the old chain.
     """
     genesis.check()
     if genesis.created_ms < now_ms + limits.PUBLICITY_MS:
         days = limits.PUBLICITY_MS // 86_400_000
-        raise InvalidInput(f"this chain would begin less than {days} days from now; assemble it again with a later day")
+        raise InvalidInput(
+            f"the new chain would begin less than {days} days from now, which leaves too little time to object; "
+            "assemble it again with a later date"
+        )
     blocks, rows = state_handover.read(file, genesis.continues.chain)
     _check_state(genesis, rows)
     layout = Layout(existing_home(root), organisation_keys)
@@ -160,10 +168,14 @@ def _check_by_own_ledger(home: Home, genesis: NextGenesis, blocks: Blocks) -> No
     continued = genesis.continues
     tip, proof = continued.tip, continued.proof
     if home.founding.chain != continued.chain:
-        raise InvalidInput(f"this home is of chain {home.founding.chain.hex()}, not of the one that goes on")
+        raise InvalidInput(
+            f"this home belongs to chain {home.founding.chain.hex()}, not to the chain that is being recovered"
+        )
     end = execute_old(home, Certificate(proof.kind, tip.epoch, proof.view, tip.height, tip.hash, ()), blocks)
     if (end.tip, end.state_root, end.members) != (tip, continued.state_root, continued.members):
-        raise InvalidInput("this member's own execution of the old chain comes to another end: do not sign")
+        raise InvalidInput(
+            "executing the old chain in this home gives a different result from the one in the new genesis: do not sign"
+        )
 
 
 # Installing
@@ -172,14 +184,17 @@ def _check_by_own_ledger(home: Home, genesis: NextGenesis, blocks: Blocks) -> No
 def install(
     root: Path, signed: SignedNextGenesis, file: Path, now_ms: int, organisation_keys: Path | None = None
 ) -> Founding:
-    """Put the new chain into a home, once it was public for long enough; `file`: the inheritance.
+    """Install the new chain in a home, once its public notice period has ended. `file` is the state handover file.
 
-    What the home had of the old chain stays beside it, as `….former-…`. After a crash the same command goes on. Raises
-    InvalidInput, ConfigError for an old home that has not closed.
+    The old chain's files stay in the home, renamed to `NAME.former-…`. After a crash, running the command again
+    finishes the job. Raises InvalidInput, or ConfigError if this home has not closed the old chain.
     """
     genesis, layout = signed.genesis, Layout(existing_home(root), organisation_keys)
     if now_ms < genesis.created_ms:
-        raise InvalidInput(f"this chain begins at {instant(genesis.created_ms)}: until then anybody may show it void")
+        raise InvalidInput(
+            f"the new chain begins at {instant(genesis.created_ms)}; until then anybody may prove it void, so it "
+            "cannot be installed yet"
+        )
     _, rows = state_handover.read(file, genesis.continues.chain)
     _check_state(genesis, rows)
     with exclusive_lock(layout.lock):
@@ -201,21 +216,21 @@ def _set_aside(path: Path, chain: ChainId) -> None:
         path.rename(path.with_name(f"{path.name}.former-{chain[:4].hex()}"))
     except OSError as error:
         raise ConfigError(
-            f"{path} belongs to the old chain and cannot be renamed: {error.strerror}. If it is a volume of its own, "
-            "name a new folder as node.data in config.toml, and install again"
+            f"{path} belongs to the old chain and cannot be renamed: {error.strerror}. If it is a mount point, set "
+            "node.data in config.toml to a new folder and install again"
         ) from error
     sync_folder(path.parent)
 
 
 def _check_is_left(layout: Layout, installed: ChainId, genesis: NextGenesis) -> None:
     if installed != genesis.continues.chain:
-        raise InvalidInput(f"chain {installed.hex()} is installed in this home, not the one that goes on")
+        raise InvalidInput(f"this home has chain {installed.hex()} installed, not the chain that is being recovered")
     if SignFloor(layout.sign_floor).closed != installed:
-        raise ConfigError("this home has not closed its part in the old chain: 'p2pledger chain recover close' does")
+        raise ConfigError("this home has not closed the old chain; run 'p2pledger chain recover close' first")
 
 
 def _take_present_account(layout: Layout, genesis: NextGenesis) -> None:
-    """A key that had replaced the old card's is on the new card: from now on it is the home's only one."""
+    """If the account key was rotated and the new member card has the newer key, make that the home's only one."""
     if layout.account_now.exists():
         present = SigningKey(load_seed(layout.account_now)).public
         if any(card.account == present for card in genesis.cards):
@@ -224,17 +239,17 @@ def _take_present_account(layout: Layout, genesis: NextGenesis) -> None:
 
 
 def member_card(home: Home) -> SignedCard:
-    """This member's card for the new chain: the old one, but for an account key that was replaced since."""
+    """Return this member's card for the new chain: the old card, with the current account key."""
     account = SigningKey(load_seed(home.layout.account_present))
     return sign_card(replace(home.card, account=AccountKey(account.public)), account)
 
 
 def _of_the_old_chain(layout: Layout, chain: ChainId) -> Sequence[Path]:
-    """The genesis first: without one no node starts on what is left."""
+    """Return the old chain's files. The genesis comes first, so that no node can start on a half-moved home."""
     data = layout.root / load_config(layout.config, os.environ).node.data
     first_start = layout.sign_floor.with_name("sign_floor.first_start")
     secrets = (layout.shares, layout.deposits)
-    # After a crash the next chain's inheritance may be here already.
+    # After a crash, the handover file for the new chain may already be in place.
     inherited = () if state_handover.is_kept(layout, chain) else (state_handover.kept_in(layout),)
     rest = (*inherited, layout.joins, layout.passages, layout.ports)
     return (layout.genesis, data, layout.sign_floor, first_start, *secrets, *rest)

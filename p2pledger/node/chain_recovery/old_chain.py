@@ -1,4 +1,4 @@
-"""The end of an old chain, as a member that has closed finds it by its own execution (docs/protocol.md, L2)."""
+"""Compute the final state of a closed chain by executing this member's own ledger (docs/protocol.md, L2)."""
 
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
@@ -35,16 +35,16 @@ Blocks = Mapping[BlockHash, LastBodies]
 
 @dataclass(frozen=True, slots=True)
 class OldEnd:
-    """What holds after the last block."""
+    """The old chain as of its last block."""
 
     charters: Charters
     history: tuple[Passage, ...]
-    """Of all epochs before that of the last block."""
+    """The epoch change proofs of all epochs before the last block's."""
     tip: Header
     following: NextCharter | None
-    """Where the last block ends its epoch."""
+    """The next epoch's configuration, if the last block ends its epoch."""
     members: tuple[FormerMember, ...]
-    """Who had a seat for the next block."""
+    """The members that would have validated the next block."""
     rows: StateRows
     last_blocks: tuple[LastBodies, ...]
 
@@ -54,22 +54,24 @@ class OldEnd:
 
 
 def execute_old(home: Home, claim: Certificate, brought: Blocks | None = None, first: int = 0) -> OldEnd:
-    """Execute the ledger of a home that has closed up to the block that `claim` certifies.
+    """Execute the ledger of a closed home up to the block that `claim` certifies.
 
-    `brought`: last blocks that others have, for a ledger that ends below. `last_blocks` begin at `first`, or above what
-    was pruned. Raises ConfigError for a home that has not closed, InvalidInput where a block is missing or is another
-    than ours, UnusableStore where this node's execution is not that of its chain.
+    `brought` holds other members' last blocks, in case this ledger ends earlier. The result's `last_blocks` start at
+    height `first`, or after the last pruned block.
+
+    Raises ConfigError if the home has not closed, InvalidInput if a block is missing or differs from ours, and
+    UnusableStore if this node's execution disagrees with its chain.
     """
     with ExitStack() as stack:
         ledger = stack.enter_context(stopped_ledger(home))
         closed = closing_mark(ledger)
         if closed is None:
-            raise ConfigError(
-                "this home has not closed its part in the old chain: 'p2pledger chain recover close' does"
-            )
+            raise ConfigError("this home has not closed the old chain; run 'p2pledger chain recover close' first")
         own = closed.certificate
         if (own.epoch, *own.rank) > (claim.epoch, *claim.rank):
-            raise InvalidInput(f"this member has closed with block {own.height} of the old chain, which is left out")
+            raise InvalidInput(
+                f"this member closed the old chain at block {own.height}, which the new chain would leave out"
+            )
         finish_replacing(home.state)
         state = LmdbStateStore(home.state, home.founding.chain, home.map_size)
         stack.callback(state.close)
@@ -84,7 +86,7 @@ def execute_old(home: Home, claim: Certificate, brought: Blocks | None = None, f
             for block in open_blocks:
                 _execute(block, executor, charters)
         except Divergence as error:
-            raise UnusableStore(f"this node's execution is not that of its chain: {error}") from error
+            raise UnusableStore(f"this node's execution disagrees with its own chain: {error}") from error
         history = tuple(passages(ledger))[: executor.last.epoch]
         return _found(executor, charters, history, (*_committed(ledger, first), *open_blocks))
 
@@ -98,21 +100,25 @@ def _execute(block: LastBodies, executor: Executor, charters: Charters) -> None:
 
 
 def _open_blocks(ledger: LmdbLedgerStore, claim: Certificate, brought: Blocks) -> tuple[LastBodies, ...]:
-    """Those above the committed ones, up to the claimed one; raises InvalidInput."""
+    """Return the blocks after the last committed one, up to the claimed block. Raises InvalidInput."""
     own = {record.header.hash: record.header for record in ledger.journal() if isinstance(record, BlockRecord)}
     height, wanted, tip = claim.height, claim.block_hash, ledger.tip()
     if height < tip:
-        raise InvalidInput(f"this member has block {tip} of the old chain, which is above block {height}")
+        raise InvalidInput(
+            f"this member has block {tip} of the old chain, which is later than the claimed block {height}"
+        )
     found: list[LastBodies] = []
     while height > tip:
         header = own.get(wanted)
         block = brought.get(wanted) if header is None else _whole(ledger, header)
         if block is None or block.header.height != height:
-            raise InvalidInput(f"this member lacks block {height} {wanted.hex()}: whoever has claimed it has it")
+            raise InvalidInput(
+                f"this member lacks block {height} {wanted.hex()}; the member whose closing statement names it has it"
+            )
         found.append(block)
         height, wanted = Height(height - 1), block.header.parent
     if wanted != ledger.committed_hash(tip):
-        raise InvalidInput(f"the claimed block does not stand on block {tip} of this member's ledger")
+        raise InvalidInput(f"the claimed block does not descend from block {tip} of this member's ledger")
     return tuple(reversed(found))
 
 
@@ -143,7 +149,7 @@ def _found(
 
 
 def members_of(validators: ValidatorSet, state: StateView) -> tuple[FormerMember, ...]:
-    """The organisations behind these seats, as the directory names them."""
+    """Return the organisations that run these validators, with their names from the on-chain directory."""
     found = (
         directory.organisation_of(one, state) for one in sorted({seat.organisation for seat in validators.members})
     )

@@ -1,8 +1,8 @@
-"""The file in which an old chain's last state goes over to the next one (docs/protocol.md, L3).
+"""Read and write the state handover file, which carries an old chain's final state to its successor.
 
-It has the last blocks, for members whose ledgers end below, and every key of the state after them. Nobody has to
-believe it: whoever has the old ledger executes it to the end for itself, and everybody compares the root that the new
-genesis names.
+The file has the last blocks, for members whose ledgers end earlier, and every key of the state after them. It need not
+be trusted: members that have the old ledger execute it themselves, and everybody compares the state with the root in
+the new genesis (docs/protocol.md, L3). In a home the file is named `inheritance`.
 """
 
 import os
@@ -28,16 +28,16 @@ FORMAT = 1
 
 
 class InheritanceHead(Record, frozen=True, tag=1):
-    """What the file is."""
+    """The header of a state handover file."""
 
     format: int
     chain: ChainId
-    """The old one."""
+    """The id of the old chain."""
     tip: Height
 
 
 class LastBodies(Record, frozen=True, tag=2):
-    """One of the last blocks."""
+    """One of the old chain's last blocks, with its batches."""
 
     header: Header
     bodies: tuple[bytes, ...]
@@ -48,7 +48,7 @@ _PART: Shape[Part] = Shape(Part)
 
 
 def write(target: BinaryIO, chain: ChainId, blocks: Iterable[LastBodies], rows: StateRows) -> None:
-    """The whole file; the last block is the tip."""
+    """Write a complete handover file. The last of `blocks` must be the old chain's tip."""
     last = tuple(blocks)
     write_part(target, InheritanceHead(FORMAT, chain, last[-1].header.height))
     for block in last:
@@ -58,7 +58,7 @@ def write(target: BinaryIO, chain: ChainId, blocks: Iterable[LastBodies], rows: 
 
 
 def read(path: Path, chain: ChainId) -> tuple[dict[BlockHash, LastBodies], list[tuple[bytes, bytes]]]:
-    """(last blocks by hash, rows), of which nothing is believed yet; raises InvalidInput."""
+    """Return the file's blocks by hash and its state rows, both unverified. Raises InvalidInput."""
     blocks: dict[BlockHash, LastBodies] = {}
     rows: list[tuple[bytes, bytes]] = []
     try:
@@ -66,7 +66,10 @@ def read(path: Path, chain: ChainId) -> tuple[dict[BlockHash, LastBodies], list[
             match part:
                 case InheritanceHead():
                     if (part.format, part.chain) != (FORMAT, chain):
-                        raise InvalidInput(f"{path} has format {part.format} and is of chain {part.chain.hex()}")
+                        raise InvalidInput(
+                            f"{path} has format {part.format} and belongs to chain {part.chain.hex()}; expected "
+                            f"format {FORMAT} and chain {chain.hex()}"
+                        )
                 case LastBodies():
                     blocks[part.header.hash] = part
                 case Rows():
@@ -86,12 +89,12 @@ def _parts(path: Path) -> Iterator[Part]:
 
 
 def kept_in(layout: Layout) -> Path:
-    """Where a home has it, for as long as its state store may have to be made anew."""
+    """Return where a home keeps the handover file, which it needs whenever its state store has to be rebuilt."""
     return layout.root / "inheritance"
 
 
 def is_kept(layout: Layout, chain: ChainId) -> bool:
-    """Whether a home has that of this old chain, and not of an earlier one."""
+    """Return whether the home has the handover file of this old chain, rather than none or an earlier one."""
     if not kept_in(layout).exists():
         return False
     try:
@@ -102,7 +105,7 @@ def is_kept(layout: Layout, chain: ChainId) -> bool:
 
 
 def keep(file: Path, layout: Layout) -> None:
-    """Copy it into a home; raises InvalidInput where that is impossible."""
+    """Copy the handover file into a home durably. Raises InvalidInput if that fails."""
     target = kept_in(layout)
     if file.exists() and target.exists() and file.samefile(target):
         return
@@ -119,7 +122,10 @@ def keep(file: Path, layout: Layout) -> None:
 
 
 def first_flush(rules: Rulebook, home: Home) -> StateFlush:
-    """What a new state store begins with; raises ConfigError where the home lacks the old chain's state."""
+    """Return the initial contents of a new state store.
+
+    Raises ConfigError if this is a recovered chain and the home lacks a valid handover file.
+    """
     founding, genesis = home.founding, home.founding.genesis
     if not isinstance(genesis, NextGenesis):
         return genesis_flush(rules, founding)
@@ -127,4 +133,4 @@ def first_flush(rules: Rulebook, home: Home) -> StateFlush:
         _, rows = read(kept_in(home.layout), genesis.continues.chain)
         return genesis_flush(rules, founding, rows)
     except InvalidInput as error:
-        raise ConfigError(f"the state that this chain begins with: {error}") from error
+        raise ConfigError(f"cannot load the state that this recovered chain begins with: {error}") from error

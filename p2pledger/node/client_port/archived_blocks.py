@@ -1,4 +1,4 @@
-"""Who asks for what this node has let go is told who has it."""
+"""Refuse requests for blocks that this node has archived, and tell the client who still has them."""
 
 from dataclasses import dataclass
 
@@ -11,13 +11,13 @@ from p2pledger.primitives.ids import Height, Nonce
 
 @dataclass(frozen=True, slots=True)
 class OldBlocks:
-    """Of one node."""
+    """Checks whether this node still has the contents of a block."""
 
     engine: Engine
     ledger: LedgerStore
 
     def demand(self, height: Height) -> None:
-        """Raises Rejected(E_NOT_FOUND) for a block whose transactions are not here any more."""
+        """Raise Rejected(E_NOT_FOUND) if this node no longer has the block's transactions."""
         executor = self.engine.executor
         if height > executor.gone or executor.effects_leaves(height):
             return
@@ -26,12 +26,14 @@ class OldBlocks:
             raise Rejected(Code.E_NOT_FOUND, f"this node has only the header of block {height}; {self._whom(height)}")
 
     def demand_receipt(self, number: int, nonce: Nonce) -> None:
-        """The same for the receipt of a nonce, which was not found; its account may not have used it yet."""
+        """Raise Rejected(E_NOT_FOUND) if a receipt is missing because it was archived, not because its
+        nonce is unused.
+        """
         executor = self.engine.executor
         window = keys.window_at(keys.nonces(number), executor.state)
         if executor.gone and nonce <= window.highest and window.use(nonce) is None:
             whom = self._whom(Height(executor.genesis + 1))
-            raise Rejected(Code.E_NOT_FOUND, f"the receipt of nonce {nonce} is not here any more; {whom}")
+            raise Rejected(Code.E_NOT_FOUND, f"this node no longer has the receipt of nonce {nonce}; {whom}")
 
     def _whom(self, height: Height) -> str:
         engine = self.engine

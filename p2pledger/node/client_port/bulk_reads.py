@@ -1,4 +1,4 @@
-"""Answers `network.affairs_api`: many values of one checkpoint, and headers that show how long they have stood."""
+"""Answer `network.bulk_read_api`: many proven values from one checkpoint, and headers that show they are current."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
@@ -17,13 +17,14 @@ from p2pledger.primitives.ids import AccountKey, Height
 from p2pledger.state import tree
 
 VALUES_MAX = 512
-"""In a reply: all consents and proxies that a patient can have, and 200 erasures."""
+"""Values in one reply: enough for all consents and proxies that a patient can have, plus 200 erasures."""
 VALUE_BYTES_MAX = 2 * 1024 * 1024
 QUIET_HEADERS_MAX = 1_024
-"""After the checkpoint; by default the next one comes after 100."""
+"""Headers sent after the checkpoint. By default the next checkpoint comes after 100 blocks."""
 REST = 4
-"""After an answer the next one waits so many times as long as it took: one question asks for hundreds of proofs, and
-the thread must vote."""
+"""After each reply, pause for this multiple of the time it took. One request can need hundreds of proofs, and the same
+thread has to vote.
+"""
 
 
 @dataclass
@@ -34,19 +35,19 @@ class _Queue:
 
 @dataclass
 class Affairs:
-    """Rights are judged by the newest state; values are those of the checkpoint."""
+    """The handler for bulk reads. Permissions are checked against the newest state; values come from the checkpoint."""
 
     engine: Engine
     ledger: LedgerStore
     checkpoint: Callable[[], tuple[StateSnapshot, Anchor]]
     _last: tuple[Height, Height, Anchor] | None = None
-    """Checkpoint, tip and their anchor: headers are read once per block, however many ask."""
+    """The cached (checkpoint, tip, anchor), so that headers are read once per block however many clients ask."""
     _known: _Queue = field(default_factory=_Queue)
     _strangers: _Queue = field(default_factory=_Queue)
-    """Apart, so that they cannot keep patients waiting."""
+    """Unregistered clients have their own queue, so that they cannot keep patients waiting."""
 
     async def answer(self, account: AccountKey, request: AffairsQuery) -> ValuesReply:
-        """Raises Rejected(E_ROLE), Unavailable."""
+        """Return the requested values with their proofs. Raises Rejected(E_ROLE) or Unavailable."""
         is_stranger = queries.role_of(account, self.engine.executor.state) == queries.STRANGER
         queue = self._strangers if is_stranger else self._known
         async with queue.turn:
@@ -79,23 +80,25 @@ class Affairs:
             case GetAffairs():
                 if not queries.may_see_patient(account, request.pid, state):
                     about = request.pid.hex()
-                    raise Rejected(Code.E_ROLE, f"key {account.hex()} may not see what concerns pid {about}")
+                    raise Rejected(Code.E_ROLE, f"key {account.hex()} may not see information about pid {about}")
                 return watched_keys.of_patient(request.pid, snapshot)
             case GetValues():
                 if not all(watched_keys.may_read(account, key, state) for key in request.keys):
-                    raise Rejected(Code.E_ROLE, "this state is for member organisations and for those it is about")
+                    raise Rejected(
+                        Code.E_ROLE, "only member organisations and the people it concerns may read this state"
+                    )
                 return request.keys
             case GetDuties():
                 organisation = watched_keys.audited_by(account, self.engine.executor.last.time_ms, state)
                 if organisation is None:
-                    raise Rejected(Code.E_ROLE, f"key {account.hex()} has no valid credential of an auditor")
+                    raise Rejected(Code.E_ROLE, f"key {account.hex()} has no valid auditor credential")
                 return watched_keys.of_organisation(organisation, snapshot)
             case _:
                 assert_never(request)
 
 
 def quiet_anchor(ledger: LedgerStore, checkpoint: Height, sealed: Anchor) -> Anchor:
-    """`sealed`, extended back to the checkpoint and forward over empty blocks; raises Unavailable."""
+    """Extend the anchor `sealed` back to the checkpoint and forward over empty blocks. Raises Unavailable."""
     headers: list[Header] = []
     for height in range(checkpoint, sealed.headers[0].height):
         record = ledger.block(Height(height))

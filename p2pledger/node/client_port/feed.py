@@ -1,7 +1,8 @@
-"""The event feed of the client port: what happened to a patient's data, from any place in the chain on (F-08).
+"""Serve the event feed: what has happened to a patient's data, starting from any position in the chain.
 
-It is read from stored receipts, height by height, never from what passed by: so it goes on after a restart, at any
-node, without a gap. It keeps nothing for a subscriber. The events of a height are looked through once for everybody.
+The feed is read from stored receipts, height by height, rather than from live traffic. A subscriber can therefore
+resume after a restart, at any node, without a gap, and the node keeps no state per subscriber. The events of a recent
+height are decoded once for all subscribers.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -23,38 +24,38 @@ from p2pledger.primitives.ids import AccountKey, Bytes16, Height
 from p2pledger.state.view import StateView
 
 QUIET_S = 15.0
-"""A subscriber hears at least so often how far its node is."""
+"""The longest interval between two replies. An empty reply tells the subscriber how far the node has got."""
 HEIGHTS_PER_REPLY_MAX = 1_000
-"""Heights without news between two replies: the place to go on from keeps moving."""
+"""Heights without matching events after which an empty reply is sent, so that the subscriber's cursor advances."""
 ITEM_BYTES_MAX = 1024 * 1024
 _DIGESTS_MAX = 64
-"""Of the newest heights; pruning stays 99 below the tip."""
+"""How many of the newest heights are cached. Pruning stays 99 blocks below the tip, so it never affects them."""
 _SLICE = 64
-"""Receipts looked through before others get their turn."""
+"""Receipts scanned before yielding to other tasks."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Told:
-    """One event that a feed tells."""
+    """An event that the feed reports."""
 
     place: int
-    """Among the events of its transaction."""
+    """Its index among the events of its transaction."""
     topics: frozenset[Topic]
     person: Bytes16 | None
 
 
 @dataclass(frozen=True, slots=True)
 class _Entry:
-    """A transaction with such an event."""
+    """A transaction with at least one event that the feed reports."""
 
     executed: Executed
     told: tuple[_Told, ...]
     persons: frozenset[Bytes16 | None]
-    """Whom its events are about, those that no feed tells too."""
+    """Everybody its events are about, including events that the feed does not report."""
 
 
 class History(Protocol):
-    """What a feed reads: the executor of a node."""
+    """The part of a node's executor that the feed reads."""
 
     @property
     def executed(self) -> Height:
@@ -62,40 +63,43 @@ class History(Protocol):
 
     @property
     def state(self) -> StateView:
-        """The state there."""
+        """The state at that height."""
 
     def receipts_at(self, height: Height) -> list[Executed]:
-        """All receipts of an executed height, in order."""
+        """Return all receipts of an executed height, in order."""
 
 
 @dataclass(eq=False)
 class Feed:
-    """Pages of the feed. Runs on the driver's thread and never holds it for long."""
+    """Builds the pages of the event feed. It runs on the driver's thread and never blocks it for long."""
 
     history: History
     tip: Callable[[], Height]
     """The last height that is durable here."""
     sealed: Callable[[Height], Anchor | None]
-    """What proves the receipts of a height, once a header does."""
+    """Returns the anchor that proves a height's receipts, or None if no committed header covers them yet."""
     proof: Callable[[Executed], ReceiptProof]
     next_block: Callable[[], Awaitable[None]]
-    """Returns when another block was executed."""
+    """Returns when the next block has been executed."""
     first: Height = Height(1)  # noqa: RUF009 - a NewType of int
-    """Below it nothing is of this chain."""
+    """The first height of this chain. Lower heights belong to the chain it was recovered from."""
     demand: Callable[[Height], None] = lambda _: None
-    """Raises Rejected for a block whose receipts are not here any more."""
+    """Raises Rejected for a block whose receipts this node no longer has."""
     quiet_s: float = QUIET_S
     _digests: dict[Height, Sequence[_Entry]] = field(default_factory=dict)
     _digesting: trio.Lock = field(default_factory=trio.Lock)
 
     async def next_page(self, account: AccountKey, request: Subscribe, place: Cursor) -> FeedReply:
-        """What happened at the first height from `place` on at which something did; waits for it.
+        """Return the matching events of the first height at or after `place` that has any, waiting if necessary.
 
-        After `quiet_s` without news an empty page says how far this node is. Raises Rejected(E_ROLE), judged anew for
-        each page, E_FORMAT for a place that this chain will not reach, and E_NOT_FOUND for one that was let go.
+        After `quiet_s` without a match, return an empty page with the updated cursor. Raises Rejected with E_ROLE
+        (permission is checked again for each page), E_FORMAT for a position far beyond the tip, or E_NOT_FOUND for a
+        position that has been archived.
         """
         if place.height > self._tip() + START_AHEAD_MAX:
-            raise Rejected(Code.E_FORMAT, f"place {place} is far above the tip {self._tip()}; start where it ends")
+            raise Rejected(
+                Code.E_FORMAT, f"position {place} is far above the tip {self._tip()}; subscribe from the tip or earlier"
+            )
         place = max(place, Cursor(self.first, 0), key=lambda one: (one.height, one.index))
         deadline, looked_through = trio.current_time() + self.quiet_s, 0
         while True:
@@ -125,11 +129,11 @@ class Feed:
         return False
 
     def _tip(self) -> Height:
-        """The last height that is executed here and durable."""
+        """Return the last height that is both executed and durable here."""
         return min(self.history.executed, self.tip())
 
     def _about(self, account: AccountKey, request: Subscribe) -> Bytes16 | None:
-        """The person whose events are told, None for everybody's; raises Rejected(E_ROLE)."""
+        """Return the person whose events to report, or None for everybody. Raises Rejected(E_ROLE)."""
         state = self.history.state
         role, own = queries.identity_of(account, state)
         pid = own if request.pid is None and role == "patient" else request.pid
@@ -137,13 +141,14 @@ class Feed:
             return None
         if pid is None or not queries.may_see_patient(account, pid, state):
             whom = "everybody" if pid is None else f"pid {pid.hex()}"
-            raise Rejected(Code.E_ROLE, f"key {account.hex()} may not see what concerns {whom}")
+            raise Rejected(Code.E_ROLE, f"key {account.hex()} may not see information about {whom}")
         return pid
 
     async def _digest(self, height: Height) -> Sequence[_Entry]:
-        """The transactions of a height that a feed tells of; of the newest heights looked through once for all.
+        """Return the transactions of a height that have events for the feed.
 
-        Older ones are read anew each time: what was pruned meanwhile is not told from memory.
+        Only the newest heights are cached. Older ones are read again each time, so that data which has been pruned in
+        the meantime is never served from memory.
         """
         async with self._digesting:
             oldest = self._tip() - _DIGESTS_MAX
@@ -158,11 +163,11 @@ class Feed:
                 await trio.lowlevel.checkpoint()
             if height > oldest:
                 self._digests[height] = found
-            await trio.sleep(trio.current_time() - began)  # all replays together get half of the thread at most
+            await trio.sleep(trio.current_time() - began)  # limit all replays together to half of the thread's time
             return found
 
     def _page(self, request: Subscribe, entries: Sequence[_Entry], person: Bytes16 | None, anchor: Anchor) -> FeedReply:
-        """As many of these transactions of one height as fit."""
+        """Build a reply from as many of these transactions, all of one height, as fit."""
         items: list[FeedItem] = []
         room = ITEM_BYTES_MAX
         for entry in entries:
@@ -181,7 +186,7 @@ class Feed:
         if person is None or entry.persons == {person}:
             return FeedItem(executed, True, proof)
         own = tuple(executed.known[told.place] for told in entry.told if told.person == person)
-        return FeedItem(Executed(executed.receipt, own), False, proof)  # what concerns others stays with us
+        return FeedItem(Executed(executed.receipt, own), False, proof)  # leave out events about other people
 
 
 def _chosen(entries: Sequence[_Entry], index: int, topics: set[Topic], person: Bytes16 | None) -> list[_Entry]:
@@ -195,13 +200,13 @@ def _chosen(entries: Sequence[_Entry], index: int, topics: set[Topic], person: B
 
 def _entry(executed: Executed) -> _Entry | None:
     if not executed.events or sha256(encode(executed.events)) != executed.receipt.events_hash:
-        return None  # its personal part was pruned
+        return None  # its personal data was pruned
     told: list[_Told] = []
     persons: set[Bytes16 | None] = set()
     for place, data in enumerate(executed.events):
         try:
             event = decode_event(data)
-        except InvalidInput:  # of an application that this feed knows nothing about
+        except InvalidInput:  # an event of an application that the feed does not know
             persons.add(None)
             continue
         person, topics = person_of(event), topics_of(event)

@@ -1,7 +1,8 @@
-"""What an observer's clients hand in is ordered by members: it goes from source to source until one can take it.
+"""Forward transactions from an observer's clients to the validators, which alone can order them.
 
-The observer checks signatures first, and tells its clients what is said of each transaction. The receipt comes with its
-own blocks. Whoever serves an observer takes its transactions in as a client's.
+The observer checks the signatures, passes the transactions to one of its sources, and tells its clients whether each
+was accepted. Receipts come from the blocks that the observer executes itself. A source treats forwarded transactions
+like those of any client, and forwards them again if it is an observer too.
 """
 
 from collections import Counter
@@ -22,11 +23,11 @@ from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import NodeId
 
 ANSWER_MS = 5_000
-"""Then a client is told to try again; by then another source is asked."""
+"""How long to wait for a source. The client is then told to try again, and the retry goes to another source."""
 UNDER_WAY_MAX = 200
-"""Transactions of one observer that are being looked at: as many as a stranger's, for anybody may be its client."""
+"""Pending transactions per observer. It is the limit for an unregistered client, since anybody may use an observer."""
 TOGETHER_MAX = 50
-"""In one message."""
+"""Transactions in one message."""
 
 HandIn = Callable[[Sequence[Transaction], Answered], None]
 TakeIn = Callable[[Submit, Decided], None]
@@ -35,14 +36,14 @@ Send = Callable[[NodeId, bytes], None]
 
 @dataclass(slots=True)
 class _Errand:
-    """Transactions that were handed in together, and what is known of each."""
+    """Transactions that were submitted together, and the outcome of each so far."""
 
     answered: Answered
     refusals: list[Rejected | None]
     unanswered: int
 
     def tell(self, start: int, refusals: Sequence[Rejected | None]) -> None:
-        """What was said of some of them; once all are answered, whoever handed them in hears it."""
+        """Record the outcomes from index `start` on, and call back once all transactions have one."""
         self.refusals[start : start + len(refusals)] = refusals
         self.unanswered -= len(refusals)
         if not self.unanswered:
@@ -60,7 +61,7 @@ class _Question:
 
 @dataclass
 class Forwarding:
-    """Both sides: what this node asks of its sources, and what it does for its observers."""
+    """Both ends of forwarding: requests to this node's sources, and replies to its observers."""
 
     engine: Engine
     send: Send
@@ -73,7 +74,7 @@ class Forwarding:
     # For clients
 
     def hand_in(self, transactions: Sequence[Transaction], answered: Answered) -> None:
-        """As `Driver.hand_in`; an observer asks one source after the other, each time another one."""
+        """Submit checked transactions: to the engine on a validator, or to the sources in turn on an observer."""
         sources = sorted(self.engine.router.links)
         if not self.engine.syncer.follows or not sources:
             self.driver.hand_in(transactions, answered)
@@ -87,7 +88,7 @@ class Forwarding:
             self.send(node, encode(ForwardRequest(self._serial, tuple(part))))
 
     def hear(self, node: NodeId, answer: ForwardAnswer) -> None:
-        """A source has looked at them."""
+        """Handle a source's reply to forwarded transactions."""
         question = self._asked.get(answer.serial)
         if question is None or question.node != node:
             return
@@ -99,17 +100,19 @@ class Forwarding:
         question.errand.tell(question.start, refusals)
 
     def expire(self) -> None:
-        """To be called now and then: who waits for a source that says nothing is told so."""
+        """Fail the requests that a source has not answered in time. Call this periodically."""
         now_ms = self.now().monotonic_ms
         for serial in [serial for serial, one in self._asked.items() if one.until_ms <= now_ms]:
             question = self._asked.pop(serial)
-            silence = Rejected(Code.E_BUSY, "the node that orders transactions for this one has not answered")
+            silence = Rejected(
+                Code.E_BUSY, "the node to which this observer forwards transactions has not answered; try again"
+            )
             question.errand.tell(question.start, [silence] * question.count)
 
     # For observers
 
     def serve(self, node: NodeId, request: ForwardRequest, take_in: TakeIn) -> None:
-        """Take an observer's transactions in, and tell it of each whether that went well."""
+        """Submit an observer's transactions, and tell it which were refused."""
         if node not in self.engine.router.served:
             return
         refusals: list[ForwardRefusal] = []
@@ -131,14 +134,18 @@ class Forwarding:
         for place, data in enumerate(request.transactions):
             try:
                 if is_full:
-                    raise Rejected(Code.E_BUSY, f"{UNDER_WAY_MAX} transactions of this observer are being looked at")
+                    raise Rejected(
+                        Code.E_BUSY,
+                        f"the limit of {UNDER_WAY_MAX} pending transactions for this observer is reached; try again "
+                        "later",
+                    )
                 take_in(Submit(0, data), partial(decided, place))
             except Rejected as refusal:
                 decided(place, refusal)
 
 
 def _parts(transactions: Sequence[bytes]) -> list[tuple[int, list[bytes]]]:
-    """Those that go in one message: (place of the first, these)."""
+    """Split transactions into messages. Return (index of the first, transactions) for each message."""
     parts: list[tuple[int, list[bytes]]] = []
     room = 0
     for place, data in enumerate(transactions):

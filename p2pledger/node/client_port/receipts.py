@@ -1,7 +1,7 @@
-"""What became of transactions: receipts found, proven and waited for. Runs on the driver's thread.
+"""Look up, prove and wait for transaction receipts. Runs on the driver's thread.
 
-Whoever waits is a `Waiting`, whether it has asked for one receipt or handed in hundreds of transactions. A durable
-block tells those whom it concerns, each once, and costs the others nothing.
+Every request that waits is a `Waiting`, whether it asked for one receipt or submitted hundreds of transactions. When a
+block becomes durable, each affected request is notified once, and the others cost nothing.
 """
 
 from collections import OrderedDict
@@ -33,33 +33,33 @@ V = TypeVar("V")
 WAIT_MS_MAX = 60_000
 REMEMBERED_MAX = 20_000
 LULL_S = 0.2
-"""Between two looks of those who wait for `news`."""
+"""The shortest time that `Receipts.news` waits."""
 HEIGHTS_MAX = 32
-"""Heights whose proofs are remembered: receipts are asked for soon after they were made."""
+"""How many heights' proofs are cached. Clients usually ask for a receipt soon after it is made."""
 
 
 class Waiting(Protocol):
-    """A request that waits for receipts, each at a place of its own."""
+    """A request that waits for receipts. Each receipt has its own index in the request."""
 
     session: Session
     until_ms: int
     decided: Decided
 
     def tell(self, found: list[tuple[int, Executed]]) -> None:
-        """What one block holds for it, by places."""
+        """Deliver the receipts that one block has for this request, as (index, receipt)."""
 
     def expire(self) -> None:
-        """Its time is over; says so, and waits for nothing any longer."""
+        """Report a timeout to the client and stop waiting."""
 
 
 _Wanted: TypeAlias = TransactionId | tuple[int, int]
-"""A transaction; or whichever has used a nonce: (account number, nonce)."""
+"""A transaction id, or (account number, nonce) for whichever transaction uses that nonce."""
 _Awaiting: TypeAlias = tuple[Waiting, int, Transaction | None, Optional["_Awaiting"]]
-"""Who waits for a receipt: a place of a request, and whoever else does. There is mostly one."""
+"""A linked list of waiters for one receipt: (request, index, transaction, next). It usually has one element."""
 
 
 class _One:
-    """An AwaitReceipt."""
+    """A pending AwaitReceipt request."""
 
     __slots__ = ("_forget", "_request", "decided", "session", "until_ms")
 
@@ -88,29 +88,29 @@ class _One:
 
 
 class Receipts:
-    """Of all that this node has executed, as far as it is durable."""
+    """The receipts of all blocks that this node has executed and made durable."""
 
     def __init__(self, engine: Engine, ledger: LedgerStore, now: Callable[[], Now]) -> None:
         self.now = now
         self.waiting: dict[Waiting, None] = {}
-        """Every request that waits."""
+        """All pending requests, as an ordered set."""
         self.unindexed: OrderedDict[tuple[AccountKey, Nonce], Executed] = OrderedDict()
-        """Receipts that used no nonce (a refused registration), of transactions handed in here."""
+        """Receipts of transactions submitted here that used no nonce, such as a refused registration."""
         self.old_blocks = OldBlocks(engine, ledger)
         self._engine = engine
         self._ledger = ledger
         self._submitted: OrderedDict[TransactionId, tuple[AccountKey, Nonce]] = OrderedDict()
-        """Of transactions for which nobody waits yet."""
+        """Sender and nonce of submitted transactions that nobody is waiting for yet."""
         self._awaited: dict[_Wanted, _Awaiting] = {}
         self._next_block = trio.Event()
         self._trees: OrderedDict[Height, merkle.Tree] = OrderedDict()
         self._anchors: OrderedDict[Height, Anchor] = OrderedDict()
-        """Of the last heights' receipts: made once for all that a block holds."""
+        """Cached for recent heights, and shared by all receipts of a block."""
 
-    # Found
+    # Looking up
 
     def find(self, account: AccountKey, nonce: Nonce) -> Executed | None:
-        """The durable receipt of whichever transaction has used a nonce."""
+        """Return the durable receipt of the transaction that used this nonce, if any."""
         number = keys.account_number(account, self._engine.executor.state)
         if number is not None:
             executed = self._engine.executor.receipt(number, nonce)
@@ -119,31 +119,31 @@ class Receipts:
         return self.unindexed.get((account, nonce))
 
     def decided_by(self, transaction: Transaction) -> Executed | None:
-        """The receipt of its nonce, durable or not: of this transaction or of another."""
+        """Return the receipt for this transaction's nonce, durable or not. It may be another transaction's."""
         executor = self._engine.executor
         number = keys.account_number(transaction.body.sender, executor.state)
         return None if number is None else executor.receipt(number, transaction.body.nonce)
 
     def is_durable(self, executed: Executed) -> bool:
-        """Whether its block is written."""
+        """Return whether the receipt's block has been written to disk."""
         return executed.receipt.height <= self._ledger.tip()
 
-    # Waited for
+    # Waiting
 
     def until_ms(self, timeout_ms: int) -> int:
-        """When a request that begins to wait now has waited long enough."""
+        """Return the deadline, on the monotonic clock, for a request that starts waiting now."""
         return self.now().monotonic_ms + min(timeout_ms, WAIT_MS_MAX)
 
     def note_submitted(self, transaction: Transaction) -> None:
-        """Its sender may ask for the receipt by the nonce, even if the chain does not count that as used."""
+        """Remember a submission, so that its receipt can be found by nonce even if it does not use up the nonce."""
         remember(self._submitted, transaction.id, (transaction.body.sender, transaction.body.nonce))
 
     def wait(self, waiting: Waiting, place: int, transaction: Transaction) -> None:
-        """Its place hears of this transaction as soon as that is decided."""
+        """Deliver this transaction's receipt to index `place` of a request as soon as there is one."""
         self._awaited[transaction.id] = (waiting, place, transaction, self._awaited.get(transaction.id))
 
     def forget(self, waiting: Waiting, wanted: _Wanted) -> None:
-        """It does not wait for this any longer."""
+        """Stop a request from waiting for this receipt."""
         kept: _Awaiting | None = None
         others = self._awaited.pop(wanted, None)
         while others is not None:
@@ -154,10 +154,10 @@ class Receipts:
             self._awaited[wanted] = kept
 
     def answer(self, session: Session, request: api.AwaitReceipt, decided: Decided) -> bool:
-        """Call `decided` once, with the receipt or when the time is over; without a task.
+        """Call `decided` once, with the receipt or on timeout, without starting a task.
 
-        False for a stranger's: without an account its nonces have no place in the chain yet. Raises Rejected where it
-        was let go.
+        Return False, and do nothing, if the key has no account yet, because its nonces are then not indexed. Raises
+        Rejected if the receipt has been archived.
         """
         executed = self.find(request.account, request.nonce)
         if executed is not None:
@@ -179,7 +179,7 @@ class Receipts:
         return True
 
     async def reply(self, session: Session, request: api.AwaitReceipt) -> api.Reply:
-        """The same for who waits in a task: a stranger, or whoever wants the proof as well."""
+        """Wait for a receipt and return the reply. Unlike `answer`, this handles unregistered keys and proofs."""
         with trio.move_on_after(min(request.timeout_ms, WAIT_MS_MAX) / 1000):
             while (executed := self.find(request.account, request.nonce)) is None:
                 happened = trio.Event()
@@ -195,17 +195,19 @@ class Receipts:
         return _not_yet(request)
 
     async def next_block(self) -> None:
-        """Wait until one more block was executed."""
+        """Wait until the next block has been executed."""
         await self._next_block.wait()
 
     async def news(self) -> None:
-        """The same for who looks at the state after each block, which on a busy chain must not be after each one."""
+        """Wait for the next block, but at least LULL_S, so that tasks which poll the state stay cheap on a
+        busy chain.
+        """
         next_block = self._next_block
         await trio.sleep(LULL_S)
         await next_block.wait()
 
     def on_executed(self, block: BlockExecuted) -> None:
-        """A durable block: all that it holds for a request is told at once."""
+        """Notify the requests that wait for receipts of this durable block, each with a single call."""
         if self._awaited or self._submitted:
             found: dict[Waiting, list[tuple[int, Executed]]] = {}
             for executed, key in zip(block.receipts, block.keys, strict=True):
@@ -225,7 +227,7 @@ class Receipts:
         event.set()
 
     def expire(self, live: Container[Session]) -> None:
-        """Called now and then: whose time is over is told so, and what a session that is gone waited for is freed."""
+        """Time out overdue requests, and drop those whose connection has closed. Call this periodically."""
         now_ms = self.now().monotonic_ms
         for waiting in list(self.waiting):
             if waiting.session.connection not in live:
@@ -234,22 +236,22 @@ class Receipts:
             elif waiting.until_ms <= now_ms:
                 waiting.expire()
 
-    # Proven
+    # Proving
 
     def evidence(self, executed: Executed) -> ReceiptEvidence | None:
-        """The proof of a receipt, once a committed header carries its height's effects root."""
+        """Return a receipt with its proof, or None until a committed header has the effects root of its height."""
         anchor = self.sealed(executed.receipt.height)
         return None if anchor is None else ReceiptEvidence(executed, self.proof(executed), anchor)
 
     def sealed(self, height: Height) -> Anchor | None:
-        """What proves the effects root of a height, once a committed header carries it."""
+        """Return the anchor that proves the effects root of a height, or None until a committed header has it."""
         anchor = self._anchors.get(height) or self.anchor(height, lambda header_executed: header_executed >= height)
         if anchor is not None:
             remember(self._anchors, height, anchor, HEIGHTS_MAX)
         return anchor
 
     def proof(self, executed: Executed) -> ReceiptProof:
-        """Its path in the effects tree of its height."""
+        """Return the receipt's path in the effects tree of its height."""
         height = executed.receipt.height
         tree = self._trees.get(height)
         if tree is None:
@@ -258,7 +260,10 @@ class Receipts:
         return ReceiptProof(tree.size, tree.path(executed.receipt.index))
 
     def anchor(self, above: Height, is_wanted: Callable[[Height], bool]) -> Anchor | None:
-        """The headers from the first above a height that is wanted up to one with a certificate of its own."""
+        """Return the headers from the first wanted one after `above` to the next one with its own certificate.
+
+        `is_wanted` is called with each header's executed height. Return None if there is no such range yet.
+        """
         tip, size = self._ledger.tip(), 0
         headers: list[Header] = []
         for height in range(above + 1, min(tip, above + ANCHOR_HEADERS_MAX) + 1):
@@ -274,7 +279,7 @@ class Receipts:
 
 
 def remember(memory: "OrderedDict[K, V]", key: K, value: V, most: int = REMEMBERED_MAX) -> None:
-    """Keep a value, and of all at most so many: the oldest goes."""
+    """Store a value in a bounded cache, evicting the oldest entry if there are more than `most`."""
     memory[key] = value
     if len(memory) > most:
         memory.popitem(last=False)
@@ -289,4 +294,4 @@ def _sets(event: trio.Event) -> Decided:
 
 
 def _unheard(_: object) -> None:
-    """Whoever is gone hears nothing."""
+    """Discard a reply to a client that has disconnected."""

@@ -1,4 +1,4 @@
-"""What the client port answers: submissions, receipts with proofs, logs, blocks and status."""
+"""Answer requests on the client port: submissions, receipts with proofs, access logs, blocks and status."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -46,13 +46,13 @@ class Server:
     releasing: Releasing
     depositing: Depositing
     reload: Callable[[Level | None], Reloaded]
-    """Takes over the settings file, with another log level if one is given; raises ConfigError."""
+    """Reloads the settings file, optionally overriding the log level. Raises ConfigError."""
     compact: Callable[[bool], None] = lambda _: None
-    """Leaves to compact the stores, True: whatever becomes of the chain meanwhile; raises ConfigError."""
+    """Restarts the node to compact its stores; with True, even if the chain would stall. Raises ConfigError."""
     feed: Feed = field(init=False)
     affairs: Affairs = field(init=False)
     log_page_bytes: int = limits.LOG_PAGE_BYTES_MAX
-    """Of log lines in one reply."""
+    """The most bytes of access log lines in one reply."""
 
     def __post_init__(self) -> None:
         self.affairs = Affairs(self.engine, self.ledger, self._checkpoint)
@@ -69,15 +69,15 @@ class Server:
         )
 
     def role_of(self, account: AccountKey) -> str:
-        """What the chain knows a key as."""
+        """Return the role that this key has on the chain."""
         return queries.role_of(account, self.engine.executor.state)
 
     async def next_page(self, session: Session, request: Subscribe, place: Cursor) -> FeedReply:
-        """The next reply of a subscription (F-08); raises Rejected(E_ROLE)."""
+        """Return the next page of a subscription. Raises Rejected(E_ROLE)."""
         return await self.feed.next_page(session.account, request, place)
 
     async def handle(self, session: Session, request: api.Query) -> api.Reply:
-        """The answer to one request; raises Rejected and Unavailable, which the client port puts into words."""
+        """Answer one request. Raises Rejected or Unavailable, which the client port turns into a failure reply."""
         match request:
             case api.AwaitReceipt():
                 return await self._await_receipt(session, request)
@@ -126,7 +126,11 @@ class Server:
                 return self.releasing.judge_access(request)
             case dry_run_api.Foresee():
                 if not self._is_member(session):
-                    raise Rejected(Code.E_ROLE, f"key {session.account.hex()} is no member's: readers ask for access")
+                    raise Rejected(
+                        Code.E_ROLE,
+                        f"key {session.account.hex()} does not belong to a member; only members may preview "
+                        "decisions, readers must request access",
+                    )
                 return await self.releasing.foresee(request)
             case api.GetErasures():
                 return self._erasures(session, request)
@@ -145,7 +149,9 @@ class Server:
 
     def _demand_own_key(self, session: Session) -> None:
         if bytes(session.account) != self.engine.me:
-            raise Rejected(Code.E_ROLE, f"key {session.account.hex()} is not this node's own")
+            raise Rejected(
+                Code.E_ROLE, f"key {session.account.hex()} is not this node's own key, which this request requires"
+            )
 
     def _compact(self, session: Session, request: settings_api.Compact) -> api.Reply:
         self._demand_own_key(session)
@@ -166,7 +172,10 @@ class Server:
     # Transactions
 
     def take(self, session: Session, request: api.Request, decided: Decided) -> bool:
-        """Take in transactions, or note who waits for the receipt of its own; False for everything else."""
+        """Handle a request that needs no task: a submission, or a wait for the client's own unproven receipt.
+
+        Return False for any other request.
+        """
         match request:
             case api.SubmitMany():
                 self.intake.take_many(session, request, decided)
@@ -188,33 +197,36 @@ class Server:
 
     def _demand_right(self, session: Session, pid: bytes) -> None:
         if not queries.may_see_patient(session.account, pid, self.engine.executor.state):
-            raise Rejected(Code.E_ROLE, f"key {session.account.hex()} may not see what concerns pid {pid.hex()}")
+            raise Rejected(Code.E_ROLE, f"key {session.account.hex()} may not see information about pid {pid.hex()}")
 
     def _consents(self, session: Session, request: api.GetConsents) -> api.Reply:
         executor, pid = self.engine.executor, request.pid
         if not queries.may_see_consents(session.account, pid, executor.last.time_ms, executor.state):
-            raise Rejected(Code.E_ROLE, f"key {session.account.hex()} may not see what concerns pid {pid.hex()}")
+            raise Rejected(Code.E_ROLE, f"key {session.account.hex()} may not see information about pid {pid.hex()}")
         return api.ConsentsReply(request.id, queries.consents_of(pid, executor.state))
 
     async def _demand_reader(self, session: Session, access_id: bytes) -> None:
         if not self._is_member(session) and not await self.releasing.is_reader(session, access_id):
-            raise Rejected(Code.E_ROLE, f"access {access_id.hex()} is not that of key {session.account.hex()}")
+            raise Rejected(Code.E_ROLE, f"access {access_id.hex()} was not requested by key {session.account.hex()}")
 
     def _reviews(self, session: Session, request: api.GetReviews) -> api.Reply:
         state = self.engine.executor.state
         if not queries.may_see_all(session.account, state):
             raise Rejected(
-                Code.E_ROLE, f"key {session.account.hex()} is no member's: reviews are for member organisations"
+                Code.E_ROLE,
+                f"key {session.account.hex()} does not belong to a member; only member organisations may list reviews",
             )
         return api.ReviewsReply(request.id, queries.pending_reviews(state))
 
     def _guardians(self, session: Session, request: api.GetGuardians) -> api.Reply:
         state = self.engine.executor.state
         if not queries.may_see_guardians(session.account, request.pid, request.salt, state):
-            raise Rejected(Code.E_ROLE, f"key {session.account.hex()} may not see who guards pid {request.pid.hex()}")
+            raise Rejected(
+                Code.E_ROLE, f"key {session.account.hex()} may not see the guardians of pid {request.pid.hex()}"
+            )
         found = queries.guardianship(request.pid, request.recovery, state)
         if found is None:
-            raise Rejected(Code.E_NOT_FOUND, f"nobody guards pid {request.pid.hex()}")
+            raise Rejected(Code.E_NOT_FOUND, f"pid {request.pid.hex()} has no guardians")
         return api.GuardiansReply(request.id, *found)
 
     def _erasures(self, session: Session, request: api.GetErasures) -> api.Reply:
@@ -222,7 +234,10 @@ class Server:
         if request.pid is not None:
             self._demand_right(session, request.pid)
         elif not queries.may_see_all(session.account, state):
-            raise Rejected(Code.E_ROLE, f"key {session.account.hex()} is no member's: say about which pid")
+            raise Rejected(
+                Code.E_ROLE,
+                f"key {session.account.hex()} does not belong to a member, so it must name a pid to list erasures",
+            )
         return api.ErasuresReply(request.id, queries.erasures(request.pid, state))
 
     def _pack_contents(self, session: Session, request: medicine_api.GetPackContents) -> api.Reply:
@@ -233,7 +248,10 @@ class Server:
 
     def _holders(self, session: Session, request: medicine_api.GetHolders) -> api.Reply:
         if not self._is_member(session):
-            raise Rejected(Code.E_ROLE, f"key {session.account.hex()} is no member's: makers and agencies recall")
+            raise Rejected(
+                Code.E_ROLE,
+                f"key {session.account.hex()} does not belong to a member; only members may list who holds a lot",
+            )
         found = stock.holders(request.lot, self.engine.executor.state, request.after or b"")
         rows = (
             medicine_api.LotHolder(handle, pack.owner, pack.to, units, pack.contacts)
@@ -243,7 +261,7 @@ class Server:
         return medicine_api.HoldersReply(request.id, tuple(rows))
 
     def _checkpoint(self) -> tuple[StateSnapshot, Anchor]:
-        """The newest checkpoint that can be proven, with an anchor of its root."""
+        """Return the newest checkpoint that can be proven, with the anchor of its state root."""
         for snapshot in self.engine.executor.checkpoints():
             anchor = self.receipts.sealed(snapshot.height) if snapshot.height else None
             if anchor is not None:
@@ -252,7 +270,7 @@ class Server:
 
     def _demand_state(self, session: Session, key: bytes) -> None:
         if not queries.may_read_state(session.account, key, self.engine.executor.state):
-            raise Rejected(Code.E_ROLE, "this state is for member organisations and for those it is about")
+            raise Rejected(Code.E_ROLE, "only member organisations and the people it concerns may read this state")
 
     def _state(self, session: Session, request: api.GetState) -> api.Reply:
         self._demand_state(session, request.key)
@@ -286,8 +304,8 @@ class Server:
         if line.height < self.engine.executor.genesis:
             raise Rejected(
                 Code.E_NOT_FOUND,
-                f"line {request.sequence} was written on the chain before this one, and only that has its receipt; the "
-                "whole log proves it here",
+                f"line {request.sequence} was written before the chain was recovered, and only the old chain has its "
+                "receipt; fetch the whole log to prove it here",
             )
         self.receipts.old_blocks.demand(line.height)
         receipts = self.engine.executor.receipts_at(line.height) if line.height <= self.ledger.tip() else []
@@ -296,7 +314,9 @@ class Server:
             raise Rejected(Code.E_NOT_FOUND, f"the events that prove line {request.sequence} were pruned")
         evidence = None if executed is None else self.receipts.evidence(executed)
         if evidence is None:
-            raise Unavailable(f"height {line.height} of line {request.sequence} is not sealed by a header yet")
+            raise Unavailable(
+                f"no committed header covers height {line.height} of line {request.sequence} yet; try again soon"
+            )
         return api.LineReply(request.id, data, evidence)
 
     def _account(self, session: Session, request: api.GetAccount) -> api.Reply:
@@ -309,7 +329,7 @@ class Server:
     # Blocks
 
     def _is_member(self, session: Session) -> bool:
-        """Member organisations validate everything anyway; everybody else sees what is their own."""
+        """Return whether the client is a member. Members validate everything anyway; others see only their own data."""
         return self.role_of(session.account) == "organisation"
 
     def _block(self, session: Session, request: api.GetBlock) -> api.Reply:
@@ -319,7 +339,7 @@ class Server:
             raise Rejected(Code.E_NOT_FOUND, f"there is no block {height}; the tip is {self.ledger.tip()}")
         executor = self.engine.executor
         self.receipts.old_blocks.demand(record.header.height)
-        if not self._is_member(session):  # their number alone needs none of them
+        if not self._is_member(session):  # counting the receipts does not require loading them
             count = executor.count_receipts(Height(height))
             return api.BlockReply(request.id, record.header, record.certificate, (), count)
         receipts = tuple(executor.receipts_at(Height(height)))

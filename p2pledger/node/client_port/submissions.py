@@ -1,8 +1,9 @@
-"""Transactions from clients: checked, handed to the engine, and followed to their receipts where they come in bulk.
+"""Accept transactions from clients: check them, pass them to the engine and, for bulk requests, return receipts.
 
-A request in bulk costs no task, closure, event or frame for each transaction: it is looked through at once, its
-signatures are checked in groups, a group is one word to the engine, and whatever one block decides of a request is one
-frame. Every place of it gets exactly one outcome: a durable receipt or a refusal.
+A bulk request needs no task, closure, event or frame per transaction. It is screened in one pass, its signatures are
+checked in groups, each group is one event for the engine, and all its receipts from one block go out in one frame.
+Every transaction in the request gets exactly one outcome: a durable receipt or a refusal. A transaction's index in its
+request is called its place.
 """
 
 from collections import Counter
@@ -23,15 +24,17 @@ from p2pledger.node.verifier import Submission, groups
 from p2pledger.primitives.errors import Code, Rejected
 
 SUBMISSIONS_MAX = 4_000
-"""Unverified transactions at which the node answers busy instead of queueing."""
+"""With this many unverified transactions queued, the node answers E_BUSY."""
 BULK_MAX = 40_000
-"""Undecided transactions of all requests in bulk: half of what may be undecided at all."""
+"""Undecided transactions across all bulk requests: half of the overall limit on undecided transactions."""
 BULK_OF_SESSION_MAX, BULK_OF_STRANGER_MAX = 2_000, 200
-"""Of one session: a gateway carries many senders, each with a nonce window of its own; a stranger registers itself."""
+"""Per session. A gateway carries many senders, each with its own nonce window; an unregistered client only needs to
+register.
+"""
 
 
 class _Bulk:
-    """A request in bulk until all of its places have their outcomes."""
+    """A bulk request that still has transactions without an outcome."""
 
     def __init__(
         self,
@@ -49,68 +52,68 @@ class _Bulk:
         self.until_ms = until_ms
         self.sees_all = sees_all
         self.open: dict[int, Transaction] = {}
-        """By their places."""
+        """Transactions without an outcome, by place."""
         self.twins: dict[int, list[int]] = {}
-        """Places with the very bytes of an earlier one, by that: they share its signature and its outcome."""
+        """For a place, the later places with identical bytes. They share its signature check and its outcome."""
         self.counted = 0
-        """How many of them count against the session."""
+        """How many transactions count against the session's limit."""
         self.receipts: list[tuple[int, Executed]] = []
         self.refusals: list[api.Refusal] = []
-        """Both not sent yet."""
+        """Like `receipts`: outcomes that have not been sent yet."""
 
     def with_twins(self, place: int) -> tuple[int, ...]:
         return (place, *self.twins[place]) if place in self.twins else (place,)
 
     def may_see(self, transaction: Transaction) -> bool:
-        """As for AwaitReceipt: one's own receipts; members, anybody's."""
+        """Apply the rule of AwaitReceipt: clients may see their own receipts, and members may see all."""
         return self.sees_all or transaction.body.sender == self.session.account
 
     def settle(self, place: int, executed: Executed) -> None:
-        """The receipt of an open place; without its events if they are not this session's business."""
+        """Record the receipt of an open place, without its events if this session may not see them."""
         transaction = self.open.pop(place)
         self.receipts.append((place, executed if self.may_see(transaction) else executed.pruned()))
 
     def tell(self, found: list[tuple[int, Executed]]) -> None:
-        """What one block has decided of it goes out as one reply."""
+        """Send the receipts that one block has for this request, in one reply."""
         for place, executed in found:
             self.settle(place, executed)
         self.intake.send(self)
 
     def expire(self) -> None:
-        """Each place that is still open is told so."""
+        """Report a timeout for every place that is still open."""
         self.intake.expire(self)
 
     def refuse(self, place: int, refusal: Rejected) -> None:
-        """Its last word on a place."""
+        """Record a refusal as the final outcome of a place."""
         self.open.pop(place, None)
         self.refusals.append(api.Refusal(place, int(refusal.code), refusal.detail[: api.DETAIL_CHARS_MAX]))
 
 
 class Intake:
-    """What a node does with Submit and SubmitMany, on the driver's thread."""
+    """The handler for Submit and SubmitMany. It runs on the driver's thread."""
 
     def __init__(
         self, engine: Engine, receipts: Receipts, metrics: Metrics, driver: Driver, hand_in: HandIn | None = None
     ) -> None:
-        """`hand_in`: to whoever can have them ordered, if that is not this node's own engine."""
+        """Create the handler. `hand_in` receives checked transactions; by default they go to this node's engine."""
         self._elsewhere = hand_in
         self._engine = engine
         self._receipts = receipts
         self._metrics = metrics
         self._driver = driver
         self._under_way: Counter[Session] = Counter()
-        """Open places in bulk of each connection, whoever asks over it."""
+        """Open places per connection, summed over all sessions that share the connection."""
         self._all_under_way = 0
 
     def _hand_in(self, transactions: Sequence[Transaction], answered: Answered) -> None:
         (self._elsewhere or self._driver.hand_in)(transactions, answered)
 
-    # One
+    # Single transactions
 
     def take_one(self, request: api.Submit, decided: Decided) -> None:
-        """Cheap rules first, then room, then signatures in the verifier's threads, then the engine's own word.
+        """Submit one transaction: check the cheap rules, queue space and signatures, then ask the engine.
 
-        Calls `decided` once. Raises Rejected where the cheap rules refuse, and then does not.
+        Calls `decided` once, unless the cheap rules or a full queue refuse the transaction: that raises Rejected.
         """
         driver = self._driver
         try:
@@ -139,15 +142,15 @@ class Intake:
         driver.submit(Submission((transaction,), verified))
 
     def _previewed(self, data: bytes) -> Transaction:
-        """Raises Rejected where the cheap rules refuse."""
+        """Parse a transaction and check the cheap admission rules. Raises Rejected."""
         transaction = parse(data)
         self._engine.admission.preview(transaction, self._driver.now)
         return transaction
 
-    # Many
+    # Bulk requests
 
     def take_many(self, session: Session, request: api.SubmitMany, decided: Decided) -> None:
-        """As `take_one` for each place; calls `decided` with Outcomes until all places have one."""
+        """Submit each transaction as `take_one` does, and call `decided` with Outcomes until all have an outcome."""
         until_ms = self._receipts.until_ms(request.timeout_ms)
         sees_all = queries.may_see_all(session.account, self._engine.executor.state)
         bulk = _Bulk(self, session, request, decided, until_ms, sees_all)
@@ -163,12 +166,15 @@ class Intake:
         self.send(bulk)
 
     def _look_through(self, bulk: _Bulk, transactions: Sequence[bytes]) -> dict[int, Transaction]:
-        """The places whose signatures are to be checked. The others are refused, or wait for those or for a block."""
+        """Screen a bulk request, and return the places whose signatures must be checked.
+
+        Each of the others is refused, duplicates an earlier place, or is already in a block.
+        """
         room, now, preview = self._room(bulk.session), self._driver.now, self._engine.admission.preview
         fresh: dict[int, Transaction] = {}
         first: dict[bytes, int] = {}
         for place, data in enumerate(transactions):
-            if len(bulk.open) >= room:  # busy, before it costs anything
+            if len(bulk.open) >= room:  # refuse the rest before spending any work on it
                 self._refuse_rest(bulk, range(place, len(transactions)), _too_many(room))
                 break
             transaction = None
@@ -202,7 +208,7 @@ class Intake:
         self._metrics.admission_rejected[refusal.code].inc(len(places))
 
     def _refuse(self, bulk: _Bulk, place: int, transaction: Transaction | None, refusal: Rejected) -> None:
-        """Unless it is this very transaction that stands in the chain already."""
+        """Refuse a place, unless this same transaction is already in the chain: then its receipt is the outcome."""
         if transaction is not None and refusal.code in (Code.E_NONCE, Code.E_TX_EXPIRED) and bulk.may_see(transaction):
             executed = self._receipts.decided_by(transaction)
             if executed is not None and executed.receipt.transaction == transaction.id:
@@ -236,20 +242,20 @@ class Intake:
                 self._turn_away(bulk, place, transaction, refusal)
                 continue
             for each in bulk.with_twins(place):
-                if each in bulk.open:  # else the session has ended, or its time was over
+                if each in bulk.open:  # otherwise the session has ended or the request has timed out
                     self._receipts.wait(bulk, each, transaction)
         self._metrics.admission_accepted.inc(refusals.count(None))
         self.send(bulk)
 
     def _turn_away(self, bulk: _Bulk, place: int, transaction: Transaction, refusal: Rejected) -> None:
         for each in bulk.with_twins(place):
-            if each in bulk.open:  # else it has been told already that its time was over
+            if each in bulk.open:  # otherwise it has already been reported as timed out
                 self._refuse(bulk, each, transaction, refusal)
 
-    # What becomes of them
+    # Outcomes
 
     def expire(self, bulk: _Bulk) -> None:
-        """Its time is over: each place that is still open is told so."""
+        """Report a timeout for every place that is still open."""
         for place, transaction in list(bulk.open.items()):
             self._receipts.forget(bulk, transaction.id)
             bulk.refuse(place, self._not_yet(transaction))
@@ -262,7 +268,7 @@ class Intake:
         return Rejected(Code.E_BUSY, f"no receipt of nonce {nonce} yet")
 
     def send(self, bulk: _Bulk) -> None:
-        """What was found out since the last reply, if anything was."""
+        """Send the outcomes that have accumulated since the last reply, if any."""
         if not (bulk.receipts or bulk.refusals):
             return
         is_last = not bulk.open
@@ -281,4 +287,6 @@ class Intake:
 
 
 def _too_many(room: int) -> Rejected:
-    return Rejected(Code.E_BUSY, f"room for {max(0, room)} more transactions to check; try again later")
+    return Rejected(
+        Code.E_BUSY, f"the node is busy and has room for only {max(0, room)} more transactions; try again later"
+    )

@@ -1,7 +1,7 @@
-"""The founding of a consortium: every member makes its card, all sign one genesis, each installs it.
+"""Found a consortium: each member creates its member card, all sign one genesis, and each installs it.
 
-Keys never leave the home that made them. `create_consortium` does all of it in one process for demonstrations, where
-one machine sees every key; that is not how a real consortium is founded.
+Private keys never leave the home that created them. The exception is `create_consortium`, which runs every step in one
+process. It is for demonstrations only, because one machine sees every key.
 """
 
 import json
@@ -100,16 +100,17 @@ DEFAULT_MEMBERS: tuple[tuple[str, str], ...] = (
 )
 PORT_DEFAULT = 7420
 PORTS_OF_ONES_OWN = (10_240, 32_768)
-"""Above what services usually have, below what Linux gives to outgoing connections."""
+"""Where to look for free ports: above those of common services and below Linux's ephemeral range."""
 PORTS_PER_MEMBER = 10
 
 
 def init_member(
     root: Path, name: str, kind: str, organisation: bytes | None = None, organisation_keys: Path | None = None
 ) -> SignedCard:
-    """A new home with fresh keys and the signed card that may leave it; `organisation_keys`: another folder for those.
+    """Create a home with new keys, and return its signed member card, which is public.
 
-    Raises InvalidInput if a folder already holds keys, or a name, kind or organisation breaks its rule.
+    `organisation_keys` is a separate folder for the organisation's keys. Raises InvalidInput if a folder already holds
+    keys, or if the name, kind or organisation id is invalid.
     """
     layout = Layout(root, organisation_keys)
     if layout.keys.exists() or layout.keys.is_symlink():
@@ -126,9 +127,9 @@ def init_member(
 
 
 def init_observer(root: Path, name: str, genesis: SignedGenesis) -> SignedCard:
-    """A new home for a node that follows a chain without a vote: fresh keys for the node, none for an organisation.
+    """Create a home for an observer, with new node keys and no organisation keys.
 
-    Raises InvalidInput if the folder already holds keys, or the genesis is not signed by its members.
+    Raises InvalidInput if the folder already holds keys, or if the genesis is not signed by its members.
     """
     layout = Layout(root)
     check_founding(genesis)
@@ -149,7 +150,7 @@ def _signed_card(keys: MemberKeys, name: str, kind: str, organisation: bytes | N
         Card(
             organisation=organisation if organisation is not None else secrets.token_bytes(16),
             name=name,
-            kind=kind,  # type: ignore[arg-type]  # _checked judges it
+            kind=kind,  # type: ignore[arg-type]  # checked_card validates it
             account=AccountKey(keys.account.public),
             box=keys.box.public,
             validator=ValidatorId(keys.consensus.public),
@@ -162,10 +163,10 @@ def _signed_card(keys: MemberKeys, name: str, kind: str, organisation: bytes | N
 
 
 def init_machine(root: Path, member: Card, organisation_keys: Path) -> SignedCard:
-    """A new home for a member that keeps its organisation's keys: fresh keys for the node, and its signed card.
+    """Create a home on an existing member's new machine, with new node keys, and return the signed member card.
 
-    Raises InvalidInput if the folder already holds keys or the organisation's keys are not those on its card,
-    ConfigError where they cannot be read.
+    Raises InvalidInput if the folder already holds keys or the organisation's keys are not those on `member`, and
+    ConfigError if they cannot be read.
     """
     layout, own = Layout(root), load_organisation_keys(Layout(root, organisation_keys))
     if layout.keys.exists() or layout.keys.is_symlink():
@@ -192,7 +193,7 @@ def assemble_genesis(
     cards: Sequence[SignedCard],
     rules: int = PROTOCOL_VERSION,
 ) -> Genesis:
-    """The genesis for everybody to sign; raises InvalidInput."""
+    """Return the unsigned genesis for all members to sign. Raises InvalidInput."""
     for signed in cards:
         check_certificate(signed.card.certificate, signed.card.node)
     check_names_differ([signed.card.name for signed in cards])
@@ -200,12 +201,12 @@ def assemble_genesis(
 
 
 def parse_parameters(given: Mapping[str, str]) -> Parameters:
-    """Defaults with `given` in place of some; raises InvalidInput naming the key, the value and the rule."""
+    """Return the default parameters, overridden by `given`. Raises InvalidInput with the key, value and rule."""
     fields = {field.name: field for field in msgspec.structs.fields(Parameters)}
     changed: dict[str, Any] = {}
     for key, text in given.items():
         if key not in fields:
-            raise InvalidInput(f"parameter {key!r} is unknown, known are {', '.join(fields)}")
+            raise InvalidInput(f"parameter {key!r} is unknown; the parameters are {', '.join(fields)}")
         try:
             changed[key] = msgspec.convert(text, fields[key].type, strict=False)
         except msgspec.ValidationError as error:
@@ -214,48 +215,54 @@ def parse_parameters(given: Mapping[str, str]) -> Parameters:
 
 
 def sign_as_member(root: Path, genesis: Genesis, organisation_keys: Path | None = None) -> MemberSignature:
-    """Sign with the present account key; raises InvalidInput unless this member is in the genesis with these keys."""
+    """Sign a genesis with the current account key. Raises InvalidInput unless it lists this member with its keys."""
     layout = Layout(existing_home(root), organisation_keys)
     keys, box = load_node_keys(layout), load_organisation_keys(layout).box
     account = SigningKey(load_seed(layout.account_present))
     card = next((card for card in genesis.cards if card.account == account.public), None)
     if card is None:
-        raise InvalidInput(f"account key {account.public.hex()} is of no member of this genesis")
+        raise InvalidInput(f"this home's account key {account.public.hex()} belongs to no member of this genesis")
     own = (keys.consensus.public, keys.node.public, box.public)
     if (card.validator, card.node, card.box) != own:
-        raise InvalidInput(f"the genesis gives {card.name!r} other keys than this home holds; do not sign it")
+        raise InvalidInput(
+            f"the genesis lists keys for {card.name!r} that differ from those in this home; do not sign it"
+        )
     check_names_differ([card.name for card in genesis.cards])
     return MemberSignature(card.account, genesis.chain, sign_genesis(genesis, account))
 
 
 def combine_signatures(genesis: Genesis, signatures: Sequence[MemberSignature]) -> SignedGenesis:
-    """The signed genesis; raises InvalidInput naming who is missing, wrong or signed something else."""
+    """Return the signed genesis. Raises InvalidInput that names whose signature is missing, invalid or misplaced."""
     names = {card.account: card.name for card in genesis.cards}
     for signature in signatures:
         if signature.account not in names:
-            raise InvalidInput(f"signature by {signature.account.hex()}, who is no member")
+            raise InvalidInput(
+                f"there is a signature by {signature.account.hex()}, who is not a member of this genesis"
+            )
         if signature.chain != genesis.chain:
             raise InvalidInput(
-                f"{names[signature.account]!r} signed genesis {signature.chain.hex()}, this is {genesis.chain.hex()}"
+                f"{names[signature.account]!r} signed genesis {signature.chain.hex()}, but this one is "
+                f"{genesis.chain.hex()}"
             )
     return combine(genesis, {signature.account: signature.signature for signature in signatures})
 
 
 def install_genesis(root: Path, signed: SignedGenesis, *, joins: bool = False) -> Founding:
-    """Put the signed genesis into a home; raises InvalidInput if it is foreign or another one is installed.
+    """Install a signed genesis in a home.
 
-    `joins`: this home is of no founder, and its members are to admit it.
+    Pass `joins` for a home that is not a founder's and is to be admitted later. Raises InvalidInput if `joins` does not
+    match the genesis, or if a genesis is already installed.
     """
     layout = Layout(existing_home(root))
     founding = check_founding(signed)
     keys = load_node_keys(layout)
     is_founder = any(card.node == keys.node.public for card in founding.genesis.cards)
     if joins and is_founder:
-        raise InvalidInput("this home is one of the founders': use 'genesis install'")
+        raise InvalidInput("this home belongs to a founding member: use 'p2pledger genesis install'")
     if not joins and not is_founder:
         raise InvalidInput(
-            f"genesis is foreign: node key {keys.node.public.hex()} is not among its members. A new member uses "
-            "'node join'"
+            f"the genesis does not list this node: node key {keys.node.public.hex()} is not among its members. To "
+            "join an existing chain, use 'p2pledger node join'"
         )
     write_new(layout.genesis, encode(signed))
     if joins:
@@ -268,7 +275,7 @@ def install_genesis(root: Path, signed: SignedGenesis, *, joins: bool = False) -
 
 @dataclass(frozen=True)
 class CreatedMember:
-    """A member made on this machine."""
+    """A member that `create_consortium` created on this machine."""
 
     name: str
     home: Path
@@ -276,7 +283,7 @@ class CreatedMember:
     client: Address
     ops: Address
     organisation_keys: Path | None = None
-    """None: in the home."""
+    """The folder of the organisation's keys, or None if they are in the home."""
 
 
 def create_consortium(
@@ -291,16 +298,16 @@ def create_consortium(
     has_records: bool = True,
     rules: int = PROTOCOL_VERSION,
 ) -> list[CreatedMember]:
-    """Homes of all members with one genesis and loopback addresses. Demonstrations only: one machine sees all keys.
+    """Create homes for all members, with one genesis and loopback addresses. For demonstrations only.
 
-    `keys_apart`: the organisations' keys lie in a folder `organisations` beside the homes. `has_records`: validators
-    make a joint key for records as soon as they run.
+    With `keys_apart`, the organisations' keys go into a folder `organisations` next to the homes. With `has_records`,
+    the validators generate a threshold key as soon as they run.
 
-    Ports are base, base+1, base+2 for the first member, ten further for each next; base 0 takes free ones.
-    Raises InvalidInput.
+    The first member uses ports `base_port` to `base_port` + 2, and each further member's are ten higher. With
+    `base_port` 0, any free ports are used. Raises InvalidInput.
     """
     if not 1 <= len(members) <= limits.VALIDATORS_MAX:
-        raise InvalidInput(f"{len(members)} members, allowed are 1 to {limits.VALIDATORS_MAX}")
+        raise InvalidInput(f"{len(members)} members were requested, but a consortium has 1 to {limits.VALIDATORS_MAX}")
     if folder.exists() and any(folder.iterdir()):
         raise InvalidInput(f"{folder} is not empty; a consortium needs a new folder")
     check_names_differ([member for member, _ in members])
@@ -325,17 +332,35 @@ def create_consortium(
 
 
 def default_members(count: int) -> list[tuple[str, str]]:
-    """Two hospitals, an insurer and an agency; further ones are numbered hospitals."""
+    """Return (name, kind) for `count` members: two hospitals, an insurer, an agency, then numbered hospitals."""
     return [DEFAULT_MEMBERS[i] if i < 4 else (f"Hospital {i + 1}", "hospital") for i in range(count)]
 
 
 def render_config(own: tuple[Address, Address, Address], peers: Mapping[str, Address], has_records: bool = True) -> str:
-    """A config.toml with these addresses and defaults for everything else."""
+    """Return the text of a config.toml with these addresses. All other settings keep their defaults."""
     p2p, client, ops = own
-    lines = ["[p2p]", f'listen = "{p2p}"', "", "[p2p.peers]"]
-    lines += [f'{json.dumps(name, ensure_ascii=False)} = "{address}"' for name, address in peers.items()]
-    lines += ["", "[client]", f'listen = "{client}"', "", "[ops]", f'listen = "{ops}"']
-    lines += [] if has_records else ["", "[release]", 'begin = "manual"']
+    lines = [
+        "# This node's settings. Anything that is not listed here has its default value.",
+        "# After a change, run 'p2pledger node reload'; it names the settings that need a restart.",
+        "",
+        "[p2p]",
+        "# Where this node accepts links from the other members.",
+        f'listen = "{p2p}"',
+        "",
+        "[p2p.peers]",
+        "# The other members, by name, and the addresses of their nodes.",
+        *(f'{json.dumps(name, ensure_ascii=False)} = "{address}"' for name, address in peers.items()),
+        "",
+        "[client]",
+        "# Where wallets, gateways and the command line connect.",
+        f'listen = "{client}"',
+        "",
+        "[ops]",
+        "# Health checks and metrics over HTTP. There is no authentication, so this must be a loopback address.",
+        f'listen = "{ops}"',
+    ]
+    if not has_records:
+        lines += ["", "[release]", "# Generate a threshold key for records only on request.", 'begin = "manual"']
     return "\n".join(lines) + "\n"
 
 
@@ -345,17 +370,19 @@ def _addresses(count: int, base: int) -> list[tuple[Address, Address, Address]]:
     else:
         last = base + PORTS_PER_MEMBER * (count - 1) + 2
         if not (base >= 1024 and last <= 65_535):
-            raise InvalidInput(f"ports {base} to {last}, allowed are 1024 to 65535 (0 = any free ones)")
+            raise InvalidInput(
+                f"ports {base} to {last} are outside the range 1024 to 65535; use base port 0 for any free ports"
+            )
         ports = [base + PORTS_PER_MEMBER * member + port for member in range(count) for port in range(3)]
     loopback = [Address("127.0.0.1", port) for port in ports]
     return [(loopback[i], loopback[i + 1], loopback[i + 2]) for i in range(0, 3 * count, 3)]
 
 
 def free_ports(count: int) -> list[int]:
-    """Distinct ports that were free a moment ago, from a random one on.
+    """Return distinct ports that were free a moment ago.
 
-    Below those that the system gives to outgoing connections: one of these could take a port before its node does. And
-    others may be looking, too.
+    They lie below the ephemeral range, where an outgoing connection could take a port before its node binds it. The
+    search starts at a random port because other processes may be searching too.
     """
     first, beyond = PORTS_OF_ONES_OWN
     start, size = secrets.randbelow(beyond - first), beyond - first
@@ -368,11 +395,11 @@ def free_ports(count: int) -> list[int]:
                 found.append(port)
             if len(found) == count:
                 return found
-    raise InvalidInput(f"{count} free ports are wanted between {first} and {beyond}, there are {len(found)}")
+    raise InvalidInput(f"{count} free ports are needed between {first} and {beyond}, but only {len(found)} were found")
 
 
 def _home_names(names: Sequence[str]) -> list[str]:
-    """A folder name for each member: its name in small letters, numbered where that is empty or taken."""
+    """Return a folder name for each member: its name in lower case, or a number if that is empty or taken."""
     found: list[str] = []
     for number, name in enumerate(names, 1):
         slug = re.sub(r"[^a-z0-9]+", "-", name.lower()).strip("-")

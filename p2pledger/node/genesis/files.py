@@ -1,4 +1,4 @@
-"""The files that travel between members: cards, and signatures under a genesis."""
+"""Read and write the JSON files that founding members exchange: member cards and genesis signatures."""
 
 import json
 import re
@@ -18,7 +18,7 @@ SIGNATURE_FORMAT = "p2pledger/genesis-signature/1"
 
 @dataclass(frozen=True)
 class MemberSignature:
-    """One member's signature under a genesis."""
+    """One member's signature on a genesis."""
 
     account: AccountKey
     chain: bytes
@@ -26,8 +26,11 @@ class MemberSignature:
 
 
 def checked_card(card: Card, source: str) -> Card:
+    """Return the card after validating its name and field types. Raises InvalidInput that names `source`."""
     if any(not character.isprintable() for character in card.name) or card.name != card.name.strip():
-        raise InvalidInput(f"{source}: a public name has printable characters only and no spaces around it")
+        raise InvalidInput(
+            f"{source}: a public name must have only printable characters, and no leading or trailing spaces"
+        )
     try:
         return msgspec.convert(msgspec.to_builtins(card, builtin_types=(bytes,)), Card, builtin_types=(bytes,))
     except msgspec.ValidationError as error:
@@ -35,7 +38,7 @@ def checked_card(card: Card, source: str) -> Card:
 
 
 def card_to_json(signed: SignedCard) -> str:
-    """A card as people mail it."""
+    """Return a member card as JSON text that can be sent by email."""
     card = signed.card
     fields: dict[str, str] = {"format": CARD_FORMAT, "name": card.name, "kind": card.kind}
     for key in ("organisation", "account", "box", "validator", "node", "certificate"):
@@ -44,7 +47,7 @@ def card_to_json(signed: SignedCard) -> str:
 
 
 def card_from_json(text: str, source: str) -> SignedCard:
-    """The card with its signature checked; raises InvalidInput."""
+    """Parse a member card and verify its signature and certificate. Raises InvalidInput."""
     names = ("organisation", "account", "box", "validator", "node", "certificate")
     fields = fields_of(text, source, CARD_FORMAT, ("name", "kind", *names, "signature"))
     raw = {name: bytes_of(fields[name], f"{source}: {name}") for name in (*names, "signature")}
@@ -57,7 +60,7 @@ def card_from_json(text: str, source: str) -> SignedCard:
 
 
 def signature_to_json(signature: MemberSignature, name: str) -> str:
-    """A signature as people mail it."""
+    """Return a genesis signature as JSON text that can be sent by email."""
     fields = {
         "format": SIGNATURE_FORMAT,
         "member": name,
@@ -69,7 +72,7 @@ def signature_to_json(signature: MemberSignature, name: str) -> str:
 
 
 def signature_from_json(text: str, source: str) -> MemberSignature:
-    """The signature, not yet checked against a genesis; raises InvalidInput."""
+    """Parse a genesis signature without verifying it. Raises InvalidInput."""
     fields = fields_of(text, source, SIGNATURE_FORMAT, ("member", "account", "chain", "signature"))
     account, chain, signature = (
         bytes_of(fields[name], f"{source}: {name}") for name in ("account", "chain", "signature")
@@ -78,10 +81,10 @@ def signature_from_json(text: str, source: str) -> MemberSignature:
 
 
 def fields_of(text: str, source: str, form: str, names: tuple[str, ...]) -> dict[str, str]:
-    """The fields of a paper of this form; raises InvalidInput unless they are exactly these, and texts."""
+    """Parse a JSON file of format `form`. Raises InvalidInput unless it has exactly these fields, all strings."""
     value = read_json(text, f"{form} in {source}")
     if not isinstance(value, dict) or value.get("format") != form:
-        raise InvalidInput(f"{source} is not of the format {form}")
+        raise InvalidInput(f"{source} is not in the format {form}")
     if set(value) != {"format", *names}:
         wrong = sorted(set(value) ^ {"format", *names})
         raise InvalidInput(f"{source}: missing or unknown field {', '.join(wrong)}")
@@ -91,7 +94,7 @@ def fields_of(text: str, source: str, form: str, names: tuple[str, ...]) -> dict
 
 
 def bytes_of(text: str, what: str) -> bytes:
-    """Of a field in small hexadecimal digits; raises InvalidInput that names it."""
+    """Decode a field of lower-case hexadecimal digits. Raises InvalidInput that names the field."""
     if not re.fullmatch(r"(?:[0-9a-f]{2})*", text):
-        raise InvalidInput(f"{what} is not an even number of small hexadecimal digits")
+        raise InvalidInput(f"{what} is not an even number of lower-case hexadecimal digits")
     return bytes.fromhex(text)

@@ -1,7 +1,7 @@
-"""What a consortium begins with: a first project rarely needs everything (F-74).
+"""Starting profiles for a consortium, since a first project rarely needs every feature.
 
-A profile is the members of a demonstration, and whether validators make a joint key for records at once. Contracts are
-the same in all: whoever began with one can have the others' at any time, without a new chain.
+A profile chooses the members of a demonstration, and whether the validators generate a threshold key at once. All
+profiles have the same contracts, so a consortium can adopt the other features later without a new chain.
 """
 
 from dataclasses import dataclass
@@ -15,13 +15,14 @@ PROFILES: tuple[ProfileName, ...] = get_args(ProfileName)
 
 @dataclass(frozen=True, slots=True)
 class Profile:
-    """Where a consortium starts."""
+    """The initial members and features of a consortium."""
 
     members: tuple[tuple[str, str], ...]
-    """Name and kind."""
+    """Each member's name and kind."""
     has_records: bool
-    """Sealed records in vaults, whose keys the validators hold together."""
+    """Whether the consortium stores encrypted records, and so needs a threshold key."""
     rules_min: int = 1
+    """The lowest protocol version that has the profile's features."""
 
 
 BY_NAME: dict[ProfileName, Profile] = {

@@ -1,8 +1,9 @@
-"""A copy of a member's home, made while its node runs: it replaces a lost machine, and never votes against it.
+"""Back up a running node's home, so that a lost machine can be replaced without any risk of double signing.
 
-Each store is copied as it was at one moment, the state before the ledger, which may not be behind it. The ledger's copy
-gets another identity: wherever it lies, the sign floor beside it refuses it until an operator accepts the risk. Then
-the node stays silent as P20 has it. The copy is proven as a stopped node is, by checking and executing it.
+Each store is copied as of one moment. The state is copied first, because the ledger must never be behind it. The
+ledger's copy gets a new identity, so the sign floor refuses it until an operator accepts the risk, and even then the
+node does not sign at heights where it may already have voted (P20). The finished copy is verified like a stopped node's
+stores, by checking and executing it.
 """
 
 import shutil
@@ -26,13 +27,14 @@ KEPT = (
     *("node.crt.der", "card.json", "genesis", "config.toml", "joins", "ended", "inheritance", "staff.csv"),
     *("medicines.key", "sign_floor"),
 )
-"""Beside the stores and the office's tables. Not the shares: an old copy would undo a refresh. Nor records and samples:
-no erasure would reach them."""
+"""What is copied besides the stores and the custodian database. Key shares are left out because an old copy would undo
+a refresh; records and vital signs are left out because erasure could not reach the copy.
+"""
 
 
 @dataclass
 class CopyPace:
-    """No more than so many bytes a second on average."""
+    """A rate limiter that keeps the average at or below `bytes_per_s`."""
 
     bytes_per_s: int
     now: Callable[[], float] = time.monotonic
@@ -41,7 +43,7 @@ class CopyPace:
     _bytes: int = 0
 
     def __call__(self, size: int) -> None:
-        """So many were copied: wait until they may have been."""
+        """Count `size` copied bytes, and sleep until the rate allows them."""
         began = self._began = self.now() if self._began is None else self._began
         self._bytes += size
         self.sleep(max(0.0, began + self._bytes / self.bytes_per_s - self.now()))
@@ -49,7 +51,7 @@ class CopyPace:
 
 @dataclass(frozen=True, slots=True)
 class HomeCopy:
-    """A copy that was proven."""
+    """A verified backup of a home."""
 
     folder: Path
     bytes: int
@@ -58,9 +60,9 @@ class HomeCopy:
 
 
 def copy_home(home: Home, folder: Path, pace: Callable[[int], None], progress: Progress) -> HomeCopy:
-    """Copy and prove it; `folder` must not exist, and does not unless both succeed.
+    """Copy a home into the new `folder` and verify the copy. The folder appears only if both steps succeed.
 
-    Raises InvalidInput, StoreError, UnusableStore, and RootMismatch where this node is not what its chain says.
+    Raises InvalidInput, StoreError, UnusableStore, or RootMismatch if this node's state disagrees with its chain.
     """
     began = time.monotonic()
     partial = folder.with_name(f"{folder.name}.partial")
@@ -82,7 +84,7 @@ def copy_home(home: Home, folder: Path, pace: Callable[[int], None], progress: P
 
 
 def prove_copy(folder: Path, progress: Progress) -> Rebuilt:
-    """That a node can go on from this copy, by checking every certificate and value, and executing its last blocks."""
+    """Verify that a node can run from this copy: check every certificate and value, and execute the last blocks."""
     home = Home.load(folder, {}, {"node.data": "data"})
     with stopped(home, KNOWN) as node:
         return node.prove(progress)
@@ -91,7 +93,7 @@ def prove_copy(folder: Path, progress: Progress) -> Rebuilt:
 def _check_room(home: Home, folder: Path) -> None:
     needed, free = sum((store / "data.mdb").stat().st_size for store in (home.ledger, home.state)), free_bytes(folder)
     if free < needed:
-        raise StoreError(f"{folder} has {free >> 20} MiB free, and a copy may take {needed >> 20}")
+        raise StoreError(f"{folder} has {free >> 20} MiB free, but the backup may need {needed >> 20} MiB")
 
 
 def _copy(home: Home, target: Path, pace: Callable[[int], None]) -> int:
@@ -105,7 +107,7 @@ def _copy(home: Home, target: Path, pace: Callable[[int], None]) -> int:
         with closing(sqlite3.connect(home.layout.office_tables)) as source, closing(sqlite3.connect(place)) as copy:
             source.backup(copy)
         place.chmod(0o600)
-    for name in KEPT:  # the sign floor last: it must know all that the stores do
+    for name in KEPT:  # the sign floor comes last, so that it covers everything in the copied stores
         if (root / name).is_dir():
             shutil.copytree(root / name, target / name)
         elif (root / name).exists():

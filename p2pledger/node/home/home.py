@@ -1,17 +1,17 @@
-"""A member's home: its keys, its genesis, its settings and its stores, in one folder that is nobody else's business.
+"""Load and check a member's home: the private directory with its keys, genesis, settings and stores.
 
     keys/       consensus.key node.key account.key box.key    32-byte seeds in hexadecimal, 0600 in a 0700 folder
     node.crt.der  card.json  genesis  config.toml  joins
     data/       ledger  state  releases
-    shares/     seeds and shares of joint keys, 0600 in a 0700 folder
-    deposits/   the keys to which one-time secrets are sealed, the same
+    shares/     seeds and shares of threshold keys, 0600 in a 0700 folder
+    deposits/   the keys to which one-time secrets are encrypted, with the same modes
     labels/     the organisation's own tables of sensitive codes, if it has any
     sign_floor  sign_floor.first_start  lock  ports.json  charts
 
-Account and box key are the organisation's, and may lie elsewhere (`Layout.organisation_keys`): the node starts without
-them, so that who takes its home can neither act as the organisation nor open what it keeps.
+The account and box keys belong to the organisation and may be kept elsewhere (`Layout.organisation_keys`). The node
+runs without them, so somebody who steals the home can neither act as the organisation nor decrypt its data.
 
-`Home.load` raises ConfigError for everything a node must not start with, and says which command repairs it (T33).
+`Home.load` raises ConfigError for anything that a node must not start with, and says how to repair it.
 """
 
 import os
@@ -74,7 +74,7 @@ __all__ = [
 
 @dataclass(frozen=True, slots=True)
 class NodeKeys:
-    """What a running node needs."""
+    """The keys that a running node needs."""
 
     consensus: Ed25519Signer
     node: SigningKey
@@ -82,21 +82,21 @@ class NodeKeys:
 
 @dataclass(frozen=True, slots=True)
 class KeyElsewhere:
-    """A consensus key that its signer has (`signer.at`)."""
+    """A placeholder for a consensus key that a remote signer holds (`signer.at`)."""
 
     public: bytes = b""
 
     def sign(self, message: bytes) -> Signature:
-        """Raises ConfigError."""
+        """Raise ConfigError, because the key is not here."""
         raise ConfigError("this home does not hold its consensus key: its signer does (signer.at)")
 
 
 @dataclass(frozen=True, slots=True)
 class OrganisationKeys:
-    """What an organisation acts and reads with."""
+    """The keys with which an organisation signs and decrypts."""
 
     account: SigningKey
-    """Signs the organisation's transactions and the genesis: the card's key, even where another has replaced it."""
+    """Signs the organisation's transactions and the genesis. It is the member card's key, even after a rotation."""
     box: BoxKey
 
 
@@ -111,13 +111,13 @@ class MemberKeys:
 
     @staticmethod
     def generate() -> "MemberKeys":
-        """Fresh keys from the system's randomness."""
+        """Generate new keys from the operating system's randomness."""
         account, consensus, node = (SigningKey(secrets.token_bytes(32)) for _ in range(3))
         return MemberKeys(account, consensus, node, BoxKey(secrets.token_bytes(32)))
 
     @property
     def seeds(self) -> dict[str, bytes]:
-        """Name -> secret, for the one who stores them."""
+        """The secret seeds by key name, for writing them to files."""
         return {
             "account": self.account.seed,
             "consensus": self.consensus.seed,
@@ -128,18 +128,18 @@ class MemberKeys:
 
 @dataclass(frozen=True)
 class Home:
-    """A home that a node may start from: everything in it has been checked against everything else."""
+    """A home that a node can start from: its keys, genesis and settings have been checked against each other."""
 
     layout: Layout
     keys: NodeKeys
     founding: Founding
     card: Card
-    """This member's entry in the genesis, or what it has shown the others since."""
+    """This member's card from the genesis, or the newer one with which it joined or changed its keys."""
     config: Config
     organisation_keys: OrganisationKeys | None = None
-    """None: they lie elsewhere."""
+    """None if they are kept outside the home."""
     spared: "Home | None" = None
-    """Of a spare's node in one of its roles: the home with all that its settings say (`node/standby/follower.py`)."""
+    """On a standby node, the home as configured, before it was adapted to a role (`node/standby/follower.py`)."""
 
     @staticmethod
     def load(
@@ -148,7 +148,10 @@ class Home:
         flags: Mapping[str, Any] | None = None,
         organisation_keys: Path | None = None,
     ) -> "Home":
-        """The home in `root`; `organisation_keys`: where those lie if not in it. Raises ConfigError."""
+        """Load and check the home in `root`. Raises ConfigError.
+
+        `organisation_keys` is the folder of the organisation's keys, if they are not in the home.
+        """
         layout = Layout(existing_home(root), organisation_keys)
         config = load_config(_plain(layout.config), environ, flags)
         keys = load_node_keys(layout, config.signer)
@@ -158,7 +161,7 @@ class Home:
         if isinstance(keys.consensus, KeyElsewhere):
             keys = NodeKeys(KeyElsewhere(card.validator), keys.node)
         home = Home(layout, keys, founding, card, config, own)
-        home.peers()  # an unknown name must not wait for the first dial
+        home.peers()  # report an unknown member name now, not at the first dial
         home.vault_replicas()
         home.sources()
         home.admitted()
@@ -167,15 +170,15 @@ class Home:
 
     @property
     def is_founder(self) -> bool:
-        """Whether the genesis names this very node."""
+        """Whether the genesis lists this node's key."""
         return any(card.node == self.node for card in self.founding.genesis.cards)
 
     def office(self) -> OrganisationKeys:
-        """The organisation's keys; raises ConfigError where they lie elsewhere."""
+        """Return the organisation's keys. Raises ConfigError if they are kept elsewhere and were not loaded."""
         if self.organisation_keys is None:
             raise ConfigError(
-                f"the keys of {self.card.name!r} are not in {self.layout.keys}; say where account.key and box.key lie, "
-                "with --organisation-keys or P2PLEDGER_ORGANISATION_KEYS"
+                f"the keys of {self.card.name!r} are not in {self.layout.keys}; name the folder that has account.key "
+                "and box.key with --organisation-keys or P2PLEDGER_ORGANISATION_KEYS"
             )
         return self.organisation_keys
 
@@ -193,7 +196,7 @@ class Home:
 
     @cached_property
     def map_size(self) -> int:
-        """Address space for each store."""
+        """The address space to reserve for each store, in bytes."""
         return address_space(self.data, self.config.node.map_gib << 30)
 
     @property
@@ -206,12 +209,12 @@ class Home:
 
     @property
     def taken(self) -> Path:
-        """What was taken of others' state so far; only there while it is needed."""
+        """The staging store for state sync. It exists only during a sync."""
         return self.data / "taken"
 
     @property
     def archives(self) -> Path | None:
-        """Where old blocks go; None where nothing is kept of them."""
+        """The folder for archives of old blocks, or None if old blocks are simply dropped."""
         return self.layout.root / self.config.retention.archives if self.config.retention.archives else None
 
     @property
@@ -219,25 +222,28 @@ class Home:
         return self.data / "releases"
 
     def peers(self) -> dict[NodeId, Address]:
-        """Node id -> where to dial it; raises ConfigError for a name that the genesis does not know."""
+        """Return the peers' addresses by node id. Raises ConfigError for a name that is not in the genesis."""
         return self._by_node("p2p.peers", self.config.p2p_peers)
 
     def vault_replicas(self) -> dict[NodeId, Address]:
-        """Node id of who keeps copies for us -> where its vault is; raises ConfigError as `peers`."""
+        """Return the addresses of the replicas' vaults by node id. Raises ConfigError as `peers` does."""
         return self._by_node("vault.replicas", self.config.vault_replicas)
 
     def sources(self) -> dict[NodeId, Address]:
-        """Whom this node follows as an observer -> where; none: it is no observer. Raises ConfigError as `peers`."""
+        """Return the addresses of the nodes that this observer follows, by node id. Empty on a validator.
+
+        Raises ConfigError as `peers` does.
+        """
         return self._by_node("observers.sources", self.config.observer_sources)
 
     def admitted(self) -> dict[NodeId, str]:
-        """Which observers this member lets follow the chain, and what it calls them; raises ConfigError."""
+        """Return the names of the observers that this member admits, by node id. Raises ConfigError."""
         found: dict[NodeId, str] = {}
         for name, text in self.config.observers.admitted.items():
             if not re.fullmatch("[0-9a-fA-F]{64}", text):
                 raise ConfigError(
-                    f"observers.admitted.{name} = {text!r} is not the key of a node: 64 hexadecimal digits, which "
-                    "'p2pledger node init-observer' prints there"
+                    f"observers.admitted.{name} = {text!r} is not a node key; use the 64 hexadecimal digits that "
+                    "'p2pledger node init-observer' printed on the observer"
                 )
             found[NodeId(bytes.fromhex(text))] = name
         return found
@@ -252,84 +258,88 @@ class Home:
             except InvalidInput as error:
                 raise ConfigError(f"{setting}.{name}: {error}") from error
             if node == self.node:
-                raise ConfigError(f"{setting}.{name}: that is this node itself")
+                raise ConfigError(f"{setting}.{name}: that is this node itself; remove the entry")
             if node in found:
-                raise ConfigError(f"{setting}.{name}: a second address of node {node.hex()}")
+                raise ConfigError(f"{setting}.{name}: this is a second address for node {node.hex()}; keep only one")
             found[node] = address
         return found
 
 
 def _node_of_id(text: str) -> NodeId | None:
-    """None for a name."""
+    """Parse a node id in hexadecimal. Return None for anything else, such as a member name."""
     return NodeId(bytes.fromhex(text)) if re.fullmatch("[0-9a-fA-F]{64}", text) else None
 
 
 def home_path(flag: str | None, environ: Mapping[str, str]) -> Path:
-    """--home > P2PLEDGER_HOME > XDG data folder."""
+    """Return the home directory: --home if given, else P2PLEDGER_HOME, else p2pledger in the XDG data folder."""
     if flag:
         return Path(flag)
     if environ.get("P2PLEDGER_HOME"):
         return Path(environ["P2PLEDGER_HOME"])
-    data = environ.get("XDG_DATA_HOME")  # the standard says: ignore it unless absolute
+    data = environ.get("XDG_DATA_HOME")  # the XDG specification says to ignore a relative path
     if not data or not Path(data).is_absolute():
         data = str(Path(environ.get("HOME") or "~").expanduser() / ".local" / "share")
     return Path(data) / "p2pledger"
 
 
 def existing_home(root: Path) -> Path:
-    """The folder; raises ConfigError where there is none."""
+    """Return `root`. Raises ConfigError if it is not a directory."""
     if not root.is_dir():
         raise ConfigError(
-            f"there is no member's home at {root}; name yours with --home DIR, or make one with 'p2pledger node init'"
+            f"there is no member's home at {root}; name yours with --home DIR, or create one with 'p2pledger node init'"
         )
     return root
 
 
 def load_node_keys(layout: Layout, signer: SignerSection = SignerSection()) -> NodeKeys:  # noqa: B008 - frozen
-    """What the node runs with; raises ConfigError for a missing, malformed, shared or linked key."""
+    """Load the node and consensus keys. Raises ConfigError for a missing, malformed, exposed or symlinked key."""
     _check_secret_folder(layout.keys)
     return NodeKeys(_consensus_key(layout, signer), SigningKey(load_seed(layout.key("node"))))
 
 
 def _consensus_key(layout: Layout, signer: SignerSection) -> Ed25519Signer:
     path = layout.key("consensus")
-    if layout.ended.exists():  # a node whose seat has ended signs nothing: any key will do
+    if layout.ended.exists():  # a former validator signs nothing, so any key will do
         return SigningKey(secrets.token_bytes(32))
     if not (signer.at or signer.module):
         return SigningKey(load_seed(path))
     if os.path.lexists(path):
         where = "signer.at" if signer.at else "signer.module"
-        raise ConfigError(f"{path} lies here, though {where} says elsewhere: a key in two places may sign twice")
+        raise ConfigError(
+            f"{path} exists, but {where} says that the key is elsewhere. A key in two places can double-sign: remove "
+            "the file or the setting"
+        )
     return KeyElsewhere() if signer.at else token_key(layout, signer)
 
 
 def load_organisation_keys(layout: Layout) -> OrganisationKeys:
-    """What the organisation acts and reads with; raises ConfigError as `load_node_keys`."""
+    """Load the account and box keys. Raises ConfigError as `load_node_keys` does."""
     _check_secret_folder(layout.office)
     return OrganisationKeys(SigningKey(load_seed(layout.key("account"))), BoxKey(load_seed(layout.key("box"))))
 
 
 def _has_organisation_keys(layout: Layout) -> bool:
-    """Whether any is there: then both must be."""
+    """Return whether either organisation key is present. If one is, both are required."""
     return any(os.path.lexists(layout.key(name)) for name in ORGANISATION_KEY_NAMES)
 
 
 def load_seed(path: Path) -> bytes:
-    """The 32 bytes of a key file that only its owner may read; raises ConfigError."""
+    """Return the 32-byte seed in a key file that only its owner can read. Raises ConfigError."""
     try:
         text = read_private(path, 128)
     except FileNotFoundError as error:
         raise ConfigError(
-            f"key file {path} is missing; restore it from the backup ('p2pledger node init' makes new ones)"
+            f"key file {path} is missing; restore it from a backup ('p2pledger node init' creates new keys, for a "
+            "new member)"
         ) from error
     except ConfigError as error:
         raise ConfigError(f"key file {error}") from error
     try:
         seed = bytes.fromhex(text.decode("ascii"))
     except ValueError as error:
-        raise ConfigError(f"key file {path} does not hold hexadecimal digits") from error
+        raise ConfigError(f"key file {path} does not hold hexadecimal digits; restore it from a backup") from error
     if len(seed) != 32:
-        raise ConfigError(f"key file {path} holds {len(seed)} bytes, a key has 32")
+        raise ConfigError(f"key file {path} holds {len(seed)} bytes, but a key has 32; restore it from a backup")
     return seed
 
 
@@ -338,7 +348,7 @@ def _check_secret_folder(path: Path) -> None:
         status = path.lstat()
     except FileNotFoundError as error:
         raise ConfigError(
-            f"key folder {path} is missing; make a home with 'p2pledger node init' or restore it"
+            f"key folder {path} is missing; restore it from a backup, or create a home with 'p2pledger node init'"
         ) from error
     if not stat.S_ISDIR(status.st_mode):
         raise ConfigError(f"key folder {path} must be a folder, not a link or file")
@@ -351,12 +361,15 @@ def _check_secret_folder(path: Path) -> None:
 
 def _plain(path: Path) -> Path:
     if path.is_symlink():
-        raise ConfigError(f"{path} is a symbolic link; what a node trusts must lie in its home")
+        raise ConfigError(
+            f"{path} is a symbolic link; the node only trusts files that are really in its home, so replace the link "
+            "with its target"
+        )
     return path
 
 
 def load_founding(layout: Layout) -> Founding:
-    """The installed genesis; raises ConfigError if there is none or not everybody has signed it."""
+    """Load the installed genesis. Raises ConfigError if it is missing or not signed by all members."""
     path = _plain(layout.genesis)
     try:
         data = read_bounded(path, GENESIS_BYTES_MAX)
@@ -371,8 +384,8 @@ def load_founding(layout: Layout) -> Founding:
     except InvalidInput as error:
         if _is_unsigned(data):
             raise ConfigError(
-                f"genesis {path} is not signed; every member signs it ('p2pledger genesis sign'), "
-                "then 'p2pledger genesis combine' joins the signatures"
+                f"genesis {path} is not signed; every member must sign it ('p2pledger genesis sign'), and then "
+                "'p2pledger genesis combine' joins the signatures"
             ) from error
         raise ConfigError(f"genesis {path}: {error}") from error
 
@@ -386,15 +399,16 @@ def _is_unsigned(data: bytes) -> bool:
 
 
 def _own_card(layout: Layout, keys: NodeKeys, own: OrganisationKeys | None, founding: Founding) -> Card:
-    """This member's card in the genesis; a foreign genesis, a foreign key or a foreign certificate is a ConfigError."""
+    """Return this member's card. Raises ConfigError if the genesis, a key or the certificate does not match it."""
     genesis = founding.genesis
     cards = (*_later_card(layout, founding), *genesis.cards)
     card = next((card for card in cards if card.node == keys.node.public), None)
     if card is None:
         members = ", ".join(card.name for card in genesis.cards)
         raise ConfigError(
-            f"genesis {layout.genesis} is foreign: node key {keys.node.public.hex()} is not among its members "
-            f"({members}); chain {founding.chain.hex()}"
+            f"the genesis {layout.genesis} does not list this node: node key {keys.node.public.hex()} is not among "
+            f"its members ({members}) of chain {founding.chain.hex()}. Check that the genesis and the keys belong "
+            "together"
         )
     held: list[tuple[str, bytes, bytes]] = []
     if not layout.ended.exists() and not isinstance(keys.consensus, KeyElsewhere):
@@ -404,7 +418,8 @@ def _own_card(layout: Layout, keys: NodeKeys, own: OrganisationKeys | None, foun
     for what, wanted, public in held:
         if wanted != public:
             raise ConfigError(
-                f"key file {layout.key(what)} holds {public.hex()}, the members know {wanted.hex()} for {card.name!r}"
+                f"key file {layout.key(what)} holds {public.hex()}, but the members know {wanted.hex()} for "
+                f"{card.name!r}; restore the right key from a backup"
             )
     try:
         certificate = read_bounded(_plain(layout.certificate), CERTIFICATE_BYTES_MAX)
@@ -414,19 +429,21 @@ def _own_card(layout: Layout, keys: NodeKeys, own: OrganisationKeys | None, foun
     except InvalidInput as error:
         raise ConfigError(f"certificate {layout.certificate}: {error}") from error
     if certificate != card.certificate:
-        raise ConfigError(f"certificate {layout.certificate} is not the one that the members know")
+        raise ConfigError(
+            f"certificate {layout.certificate} is not the one that the members know; restore it from a backup"
+        )
     return card
 
 
 def _later_card(layout: Layout, founding: Founding) -> tuple[Card, ...]:
-    """The card of a home that has joined this chain later, or has another consensus key since; none of any other."""
+    """Return card.json if this home joined after the founding or has changed its consensus key, else nothing."""
     if not layout.joins.exists() or read_text(layout.joins).strip() != founding.chain.hex():
         return ()
     return (card_from_json(read_text(layout.card), str(layout.card)).card,)
 
 
 def check_founding(signed: SignedGenesis) -> Founding:
-    """A genesis that everybody signed and whose certificates fit their nodes; raises InvalidInput."""
+    """Check that all members signed the genesis and that their certificates match their keys. Raises InvalidInput."""
     check_genesis(signed)
     for card in signed.genesis.cards:
         check_certificate(card.certificate, card.node)
@@ -434,7 +451,7 @@ def check_founding(signed: SignedGenesis) -> Founding:
 
 
 def read_bounded(path: Path, bytes_max: int) -> bytes:
-    """The bytes of a file; raises InvalidInput if it is longer than `bytes_max` or unreadable, FileNotFoundError."""
+    """Read a file. Raises FileNotFoundError, or InvalidInput if it is unreadable or longer than `bytes_max`."""
     try:
         with path.open("rb") as file:
             data = file.read(bytes_max + 1)
@@ -448,9 +465,9 @@ def read_bounded(path: Path, bytes_max: int) -> bytes:
 
 
 def write_new(path: Path, data: bytes, mode: int = 0o644) -> None:
-    """A new file, whole and durable, never over an existing one: keys and a genesis are not overwritten by accident.
+    """Create a file atomically and durably. It never replaces one, so keys cannot be overwritten by accident.
 
-    Raises InvalidInput where something already lies there, or nothing can.
+    Raises InvalidInput if the path exists or cannot be written.
     """
     try:
         create_new(path, data, mode)
@@ -459,7 +476,7 @@ def write_new(path: Path, data: bytes, mode: int = 0o644) -> None:
 
 
 def write_keys(layout: Layout, keys: MemberKeys) -> None:
-    """The seeds, each in its own file; raises InvalidInput if a key is already there."""
+    """Write each seed to its own file. Raises InvalidInput if a key file already exists."""
     make_folder(layout.keys)
     make_folder(layout.office)
     for name, seed in keys.seeds.items():
@@ -467,7 +484,7 @@ def write_keys(layout: Layout, keys: MemberKeys) -> None:
 
 
 def write_node_keys(layout: Layout, consensus: SigningKey, node: SigningKey) -> None:
-    """The seeds of a node whose organisation's keys lie elsewhere; raises InvalidInput if a key is already there."""
+    """Write only the consensus and node keys. Raises InvalidInput if a key file already exists."""
     make_folder(layout.keys)
     for name, key in (("consensus", consensus), ("node", node)):
         write_new(layout.key(name), key.seed.hex().encode() + b"\n", 0o600)
@@ -477,7 +494,7 @@ TEXT_BYTES_MAX = 64 * 1024
 
 
 def read_text(path: Path, bytes_max: int = TEXT_BYTES_MAX) -> str:
-    """A text that somebody hands in, in any form that `text_of` reads; raises InvalidInput that names the file."""
+    """Read a user's text file, in any encoding that `text_of` accepts. Raises InvalidInput that names the file."""
     try:
         return text_of(read_bounded(path, bytes_max), str(path), bytes_max)
     except FileNotFoundError as error:

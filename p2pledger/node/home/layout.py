@@ -1,4 +1,4 @@
-"""Where things lie in a member's home; what they are stands in `home.py`."""
+"""The paths of the files in a member's home. `home.py` describes and loads their contents."""
 
 from dataclasses import dataclass
 from pathlib import Path
@@ -10,13 +10,14 @@ KEY_NAMES = (*NODE_KEY_NAMES, *ORGANISATION_KEY_NAMES)
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """Where things lie in a home."""
+    """The paths in one home."""
 
     root: Path
     organisation_keys: Path | None = None
-    """Where account and box key lie; None: beside the node's."""
+    """The folder of the account and box keys. None means the same folder as the node's keys."""
 
     def key(self, name: str) -> Path:
+        """Return the path of the key file with this name, one of KEY_NAMES."""
         return (self.office if name in ORGANISATION_KEY_NAMES else self.keys) / f"{name}.key"
 
     @property
@@ -25,7 +26,7 @@ class Layout:
 
     @property
     def pin(self) -> Path:
-        """Opens the device that holds the consensus key, where one does."""
+        """The PIN of the HSM that holds the consensus key, if one does."""
         return self.keys / "pin"
 
     @property
@@ -35,17 +36,17 @@ class Layout:
 
     @property
     def account_now(self) -> Path:
-        """The account key that signs for the organisation where it has replaced the card's."""
+        """The current account key, if the one on the member card has been rotated."""
         return self.office / "account.now"
 
     @property
     def account_present(self) -> Path:
-        """The key that signs for the organisation now."""
+        """The key that currently signs for the organisation: `account_now` if it exists, else the original."""
         return self.account_now if self.account_now.exists() else self.key("account")
 
     @property
     def account_next(self) -> Path:
-        """The account key that is about to replace it."""
+        """The new account key, while a rotation is in progress."""
         return self.office / "account.next"
 
     @property
@@ -62,12 +63,12 @@ class Layout:
 
     @property
     def joins(self) -> Path:
-        """The chain that this home joins after its founding, or has shown another card since: that of `card` holds."""
+        """A marker with the chain id. If present, `card` applies instead of a member card in the genesis."""
         return self.root / "joins"
 
     @property
     def ended(self) -> Path:
-        """Says that this home's seat has ended, and that its consensus key is erased."""
+        """A marker that this node has left the validator set and its consensus key is erased."""
         return self.root / "ended"
 
     @property
@@ -80,7 +81,7 @@ class Layout:
 
     @property
     def shares(self) -> Path:
-        """Seeds and shares of joint keys; secret, and not for backups (docs/running.md)."""
+        """Seeds and shares of threshold keys. They are secret and must not be backed up (docs/running.md)."""
         return self.root / "shares"
 
     @property
@@ -90,37 +91,37 @@ class Layout:
 
     @property
     def vitals(self) -> Path:
-        """The minutes of this house's vital signs that are in no record yet (`client/vitals/`)."""
+        """The minutes of this hospital's vital signs that are not in a record yet (`vitals/`)."""
         return self.root / "vitals"
 
     @property
     def medicine_names(self) -> Path:
-        """The secret by which members name packages on the chain (`medicines/client.py`)."""
+        """The secret from which members derive the on-chain names of medicine packs (`medicines/client.py`)."""
         return self.root / "medicines.key"
 
     @property
     def office_tables(self) -> Path:
-        """What the house knows for its gateways (`custodian/service/database.py`)."""
+        """The custodian service's database, which its gateways query (`custodian/service/database.py`)."""
         return self.root / "office.db"
 
     @property
     def withheld(self) -> Path:
-        """Records that turned out to be more sensitive than they were committed to."""
+        """The list of records that turned out to be more sensitive than their committed labels say."""
         return self.labels / ".withheld"
 
     @property
     def charts(self) -> Path:
-        """Notes by which a patient's batches are found quickly; they may be lost."""
+        """An index for finding a patient's record batches quickly. It is a cache and may be deleted."""
         return self.root / "charts"
 
     @property
     def deposits(self) -> Path:
-        """Deposit keys; secret, and to be backed up as keys are: what is sealed to them is never sealed anew."""
+        """Deposit keys. Back them up like other secret keys, because data encrypted to them is never re-encrypted."""
         return self.root / "deposits"
 
     @property
     def passages(self) -> Path:
-        """Which members may sign, as the home's commands have learnt it; it may be lost."""
+        """The epoch change proofs that this home's commands have verified. It is a cache and may be deleted."""
         return self.root / "passages"
 
     @property
@@ -133,16 +134,16 @@ class Layout:
 
     @property
     def vault(self) -> Path:
-        """The folder of our own sealed records, where they do not lie in a bucket."""
+        """The folder of this organisation's encrypted records, unless they are in an S3 bucket."""
         return self.root / "vault"
 
     @property
     def vault_copies(self) -> Path:
-        """The folder of what we keep for other custodians, a folder for each."""
+        """The replicas that we keep for other custodians, with a subfolder for each custodian."""
         return self.root / "vault-copies"
 
     def stand_in_tables(self, custodian: bytes) -> Path:
-        """The file with what another custodian has told us, so that we can serve its readers."""
+        """Return the path of the database with which we serve another custodian's readers as its failover replica."""
         return self.root / f"stand-in-{custodian.hex()}.db"
 
     @property
@@ -151,7 +152,7 @@ class Layout:
 
     @property
     def vault_audit(self) -> Path:
-        """What the last `vault audit` found."""
+        """The result of the last `vault audit`."""
         return self.root / "vault-audit.json"
 
     @property

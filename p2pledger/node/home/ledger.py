@@ -1,4 +1,4 @@
-"""The ledger of a home: opened as its genesis says, for the node or for a command that works while it does not run."""
+"""Open a home's ledger store, for the node or for a command that works on a stopped node."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -10,19 +10,19 @@ from p2pledger.storage.ledger import LmdbLedgerStore
 
 
 def open_ledger(home: Home, may_create: bool = True) -> LmdbLedgerStore:
-    """For whoever holds the home's lock, or only reads. Raises ConfigError, UnusableStore."""
+    """Open the ledger store. The caller must hold the home's lock or only read. Raises ConfigError or UnusableStore."""
     chain, genesis = home.founding.chain, home.founding.header
     return LmdbLedgerStore(home.ledger, chain, home.node, genesis.hash, home.map_size, may_create, genesis.height)
 
 
 def is_new(home: Home, ledger: LmdbLedgerStore) -> bool:
-    """Whether it has no block yet."""
+    """Return whether the ledger has no block yet."""
     return ledger.tip() == home.founding.header.height
 
 
 @contextmanager
 def stopped_ledger(home: Home) -> Iterator[LmdbLedgerStore]:
-    """The ledger while the node does not run. Raises ConfigError where it does, or there is none."""
+    """Open a stopped node's ledger under the home's lock. Raises ConfigError if the node runs or has no ledger."""
     if not home.ledger.exists():
         raise ConfigError(f"{home.ledger} is missing: this node has never taken part in its chain")
     with exclusive_lock(home.layout.lock):

@@ -1,4 +1,4 @@
-"""What takes how much disk in a home, by names that its operator knows."""
+"""Report what uses disk space in a home, under names that an operator recognises."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,7 +15,7 @@ KINDS = {
     for name, value in vars(module).items()
     if name.isupper() and isinstance(value, bytes) and len(value) == 1
 }
-"""What the state holds, by the first byte of its keys."""
+"""Names for the kinds of state, by the first byte of their keys."""
 WORDS = {
     "bodies": "batches",
     "loose": "batches without a block",
@@ -25,11 +25,11 @@ WORDS = {
     "effects": "hashes of receipts",
     "log": "latest changes",
 }
-"""For tables whose names say little outside of this program."""
+"""Display names for tables whose own names would mean little to an operator."""
 
 
 def home_sizes(home: Home) -> Iterator[tuple[str, Size]]:
-    """Where, and what takes how much there. Raises ConfigError, StoreError."""
+    """Yield (location, size) for each table, kind of state and folder. Raises ConfigError or StoreError."""
     for size in table_sizes(home.ledger):
         yield "ledger", _named(size)
     for size in table_sizes(home.state):
@@ -49,7 +49,7 @@ def _named(table: Size) -> Size:
 
 
 def _disk_use(folder: Path) -> int:
-    """Of all files below it; those that go meanwhile do not count."""
+    """Return the disk space of all files in a folder tree, ignoring files that are deleted meanwhile."""
     total = 0
     for path in folder.rglob("*"):
         try:

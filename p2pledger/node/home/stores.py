@@ -1,4 +1,4 @@
-"""The stores of a home: opened for the node that runs on it, or looked at without a change."""
+"""Open a home's stores for its node, or check them without changing anything."""
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
@@ -29,12 +29,12 @@ from p2pledger.storage.staging import LmdbShelf
 from p2pledger.storage.state_store import LmdbStateStore, finish_replacing
 
 ELSEWHERE = bytes(16)
-"""In place of a journal's identity: the key signs with that of its signer."""
+"""Written to the sign floor instead of a journal identity when a remote signer keeps the key's journal."""
 
 
 @dataclass(frozen=True, slots=True)
 class Stores:
-    """What outlives the process."""
+    """All of a node's persistent data."""
 
     ledger: LedgerStore
     state: StateStore
@@ -43,17 +43,18 @@ class Stores:
     shares: ShareFiles
     deposits: DepositFiles
     settle: Callable[[], None]
-    """The last thing of an orderly end: leaves the state as programs of 0.1.0 read it."""
+    """Called last in a clean shutdown, to leave the state store in a form that release 0.1.0 can read."""
     shelf: LmdbShelf
     has_promised: bool = False
-    """Whether programs of 0.1.0 refuse the ledger (A2)."""
+    """Whether the ledger is marked so that release 0.1.0 refuses to open it (A2)."""
 
 
 @contextmanager
 def opened_stores(home: Home, accept_resign_risk: bool = False) -> Iterator[Stores]:
-    """What a home keeps, under its exclusive lock: checked against its sign floor, or adopted by it.
+    """Open the stores under the home's exclusive lock, and check the ledger against the sign floor.
 
-    Raises ConfigError and StoreError.
+    On a first start, or with `accept_resign_risk`, the sign floor adopts the ledger instead. Raises ConfigError or
+    StoreError.
     """
     with ExitStack() as stack:
         stack.enter_context(exclusive_lock(home.layout.lock))
@@ -81,7 +82,7 @@ def _open_stores(home: Home, accept_resign_risk: bool, stack: ExitStack) -> Stor
     stack.callback(state.close)
     if state.is_new:
         state.flush(first_flush(KNOWN, home))
-    if has_signer:  # P25: whose journal counts; with this one alone the key never signs again
+    if has_signer:  # The signer's journal is the one that counts, so the key must never sign with this one alone (P25).
         floor.adopt(ELSEWHERE, ledger.tip(), _standing(ledger))
     elif (not floor.exists and is_new(home, ledger)) or accept_resign_risk:
         floor.adopt(ledger.identity, ledger.tip(), _standing(ledger))
@@ -92,8 +93,8 @@ def _open_stores(home: Home, accept_resign_risk: bool, stack: ExitStack) -> Stor
     take_in(shelf, ledger, state)
     if state.is_torn:
         raise UnusableStore(
-            f"a state from other members came only partly into {home.state}, and the rest is gone or damaged. "
-            f"{_ANOTHERS_STATE}"
+            f"state sync was interrupted while writing {home.state}, and the rest of the downloaded state is missing "
+            f"or damaged. {_ANOTHERS_STATE}"
         )
     releases = ReleaseEntries(home.releases, founding.chain, home.node, home.map_size)
     stack.callback(releases.close)
@@ -103,9 +104,10 @@ def _open_stores(home: Home, accept_resign_risk: bool, stack: ExitStack) -> Stor
 
 
 def check_stores(home: Home) -> None:
-    """What `opened_stores` checks, without a change to anything, also while the node runs or starts.
+    """Run the checks of `opened_stores` without changing anything. This is safe while the node runs or starts.
 
-    What only grows is read before what may not be behind it. Raises ConfigError, StoreError.
+    The sign floor and the state are read before the ledger, so a growing ledger never appears to be behind them. Raises
+    ConfigError or StoreError.
     """
     check_data_folder(home.data)
     require_room(home)
@@ -125,7 +127,10 @@ def check_stores(home: Home) -> None:
 
 
 def promise(home: Home) -> None:
-    """Let no program of 0.1.0 vote for this stopped node again (A2). Raises ConfigError, StoreError."""
+    """Mark a stopped node's ledger so that release 0.1.0 can never vote with it again (A2).
+
+    Raises ConfigError or StoreError.
+    """
     if not _is_there(home.ledger):
         raise ConfigError(f"{home.ledger} is missing: start the node once, and let it catch up")
     with ExitStack() as stack:
@@ -137,7 +142,7 @@ def promise(home: Home) -> None:
 
 
 def has_promised(home: Home) -> bool:
-    """Whether that was done; also while the node runs. Raises ConfigError, StoreError."""
+    """Return whether `promise` has marked the ledger. The node may be running. Raises ConfigError or StoreError."""
     if not _is_there(home.ledger):
         return False
     with closing(_ledger(home, may_create=False)) as ledger:
@@ -151,21 +156,27 @@ def _ledger(home: Home, may_create: bool) -> LmdbLedgerStore:
     try:
         return open_ledger(home, may_create)
     except UnusableStore as error:
-        raise UnusableStore(f"{error}. Move {home.ledger} away: then its journal is lost. {LOST_JOURNAL}") from error
+        raise UnusableStore(
+            f"{error}. Move {home.ledger} away; the node then counts as having lost its vote journal. {LOST_JOURNAL}"
+        ) from error
 
 
 def _state(home: Home) -> LmdbStateStore:
     try:
         return LmdbStateStore(home.state, home.founding.chain, home.map_size)
     except UnusableStore as error:
-        raise UnusableStore(f"{error}. 'p2pledger node resync --home {home.layout.root}' makes it anew") from error
+        raise UnusableStore(
+            f"{error}. Rebuild the state store with 'p2pledger node resync --home {home.layout.root}'"
+        ) from error
 
 
 def _shelf(home: Home) -> LmdbShelf:
     try:
         return LmdbShelf(home.taken, home.founding.chain, home.map_size)
     except UnusableStore as error:
-        raise UnusableStore(f"{error}. Remove {home.taken}: the node takes it from the others again") from error
+        raise UnusableStore(
+            f"{error}. Remove {home.taken}; the node will download the state from its peers again"
+        ) from error
 
 
 def _is_there(store: Path) -> bool:
@@ -177,23 +188,26 @@ def _standing(ledger: LmdbLedgerStore) -> ViewRecord | None:
 
 
 def closing_mark(ledger: LedgerStore) -> ClosedRecord | None:
-    """What this validator said last on its chain, where it has closed."""
+    """Return the journal record which says that this validator has closed its chain, if it has."""
     return next((record for record in ledger.journal() if isinstance(record, ClosedRecord)), None)
 
 
 def _check_not_closed(has_closed: bool) -> None:
     if has_closed:
         raise ConfigError(
-            "this member has closed its part in this chain for good, because too few members were left: its node never "
-            "runs on it again"
+            "this member has permanently closed this chain because too few validators were left, so its node cannot "
+            "run on it again. Install the recovered chain with 'p2pledger chain recover install'"
         )
 
 
 def _check_not_halted(home: Home, ledger: LmdbLedgerStore) -> None:
-    """P22: a halt needs a person; starting again would only halt again."""
+    """Raise ConfigError if the node has halted itself. A restart would only halt again, so a person must act (P22)."""
     halt = halt_mark(ledger)
     if halt is not None:
-        remedy = f"'p2pledger node resync --home {home.layout.root}' finds out whether it may run again"
+        remedy = f"run 'p2pledger node resync --home {home.layout.root}' to find out whether it can run again"
         if has_fork(ledger):
-            remedy = "its journal proves that more than f validators have lied, and the members must decide what holds"
+            remedy = (
+                "its journal proves that more than f validators have misbehaved, so the members must decide which "
+                "history is valid"
+            )
         raise ConfigError(f"this node halted itself and stays halted: {halt.reason}; {remedy}")

@@ -1,9 +1,9 @@
-"""This node's part in one-time secrets: its deposit keys, and the check of what writers deposit.
+"""Manage this validator's deposit keys, and check the shares of one-time secrets that writers deposit.
 
-`health/key_release/deposit_keeper.py` decides what to announce and to acknowledge, and this performs it: a key is
-durable before it
-is announced. A deposit is judged on the node's thread, its boxes are opened in a worker thread (0.6 ms each), and what
-is good is owed to the chain from then on. Nothing of it is kept: each share waits in its box, inside the capsule.
+`health/key_release/deposit_keeper.py` decides what to announce and acknowledge, and this module performs it. A key is
+durable before it is announced. A deposit is validated on the node's thread, and its encrypted shares are opened in a
+worker thread (0.6 ms each). The valid ones are then acknowledged on the chain. The node stores no share: each stays
+encrypted inside its capsule.
 """
 
 import time
@@ -43,18 +43,18 @@ log = structlog.get_logger()
 
 @dataclass
 class Depositing:
-    """A node whose organisation has no seat has no keeper, and refuses every deposit."""
+    """The deposit task and request handler. A node that is not a validator has no keeper and refuses all deposits."""
 
     engine: Engine
     files: DepositFiles
     surroundings: Surroundings
     metrics: Metrics
     post: Callable[[EngineEvent], None]
-    """News for the engine."""
+    """Queues an event for the engine."""
     next_block: Callable[[], Awaitable[None]]
     news: Callable[[], Awaitable[None]]
     threads: int = 1
-    """0: boxes are opened on the spot."""
+    """With 0, shares are checked on the node's thread."""
     keeper: DepositKeeper | None = field(init=False)
     _under_way: Counter[Session] = field(default_factory=Counter)
     _limiter: trio.CapacityLimiter = field(default_factory=lambda: trio.CapacityLimiter(1))
@@ -67,11 +67,11 @@ class Depositing:
             self.keeper = DepositKeeper(validator, self.files.load(), random)
 
     def holder_of(self, table: DepositTable) -> OneTimeHolder | None:
-        """This node as a member of a table."""
+        """Return this node's holder for a deposit table, or None if it has no key in the table."""
         return None if self.keeper is None else self.keeper.holder(table)
 
     async def run(self) -> None:
-        """Until cancelled. Raises StoreError, which stops the node."""
+        """Step the keeper as blocks arrive, until cancelled. Raises StoreError, which stops the node."""
         if self.keeper is None:
             return
         while True:
@@ -84,7 +84,10 @@ class Depositing:
                 await self.news()
 
     def _speaks(self, state: StateView) -> bool:
-        """Whether this node's words count for this validator: with a new consensus key once that has the seat."""
+        """Return whether the chain accepts this node as acting for its validator.
+
+        After a change of consensus key, that is only so once the new key is in the validator set.
+        """
         return validator_set.validator_of(AccountKey(self.engine.me), state) == self.engine.validator
 
     async def _perform(self, effect: DepositEffect) -> None:
@@ -100,7 +103,7 @@ class Depositing:
                 assert_never(effect)
 
     async def deposit(self, session: Session, question: api.Deposit) -> api.DepositReply:
-        """Which shares are good; they are acknowledged from now on. Raises Rejected(code)."""
+        """Check the deposited shares, acknowledge the valid ones, and report the others. Raises Rejected."""
         state = self.engine.executor.state
         batch_id = question.openings[0].batch_id
         with trio.move_on_after(ACCESS_WAIT_S):
@@ -108,14 +111,18 @@ class Depositing:
                 await self.next_block()
         work = deposit_check.to_check(state, self.engine.chain, session.account, question.openings)
         if isinstance(work, Code):
-            raise Rejected(work, f"{len(question.openings)} records of batch {batch_id.hex()} are not taken in deposit")
+            raise Rejected(
+                work, f"the deposit of {len(question.openings)} records of batch {batch_id.hex()} was refused"
+            )
         holder = self.holder_of(work.table)
         if self.keeper is None or holder is None:
             raise Rejected(Code.E_NO_SHARE, f"this node has no key in deposit table {work.table.number}")
         with room(self._under_way, session, len(work.shown)):
             good = await self._checked(work, holder)
         if not self.keeper.has_room(batch_id):
-            raise Rejected(Code.E_BUSY, f"{limits.DEPOSITS_OWED_MAX} batches wait to be acknowledged; try again later")
+            raise Rejected(
+                Code.E_BUSY, f"{limits.DEPOSITS_OWED_MAX} batches are waiting to be acknowledged; try again later"
+            )
         self.keeper.found_good(batch_id, work.table.number, good)
         bad = sorted({one.label.index for one in work.shown}.difference(good))
         validator = work.table.holders[holder.index - 1]

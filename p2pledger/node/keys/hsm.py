@@ -1,4 +1,7 @@
-"""The consensus key in a PKCS#11 device: it signs there, and never leaves it. Needs the extra `hsm`."""
+"""Keep the consensus key in a PKCS#11 hardware security module (HSM), which signs without revealing the key.
+
+Requires the extra `hsm`.
+"""
 
 from dataclasses import dataclass
 from typing import Any
@@ -12,29 +15,29 @@ from p2pledger.storage.files import erase_private, read_private
 
 PIN_BYTES_MAX = 256
 _ED25519 = bytes.fromhex("06032b6570")
-"""The curve's name, as devices want it."""
+"""The DER-encoded object identifier of Ed25519."""
 _TRIAL = b"p2pledger tries whether this key signs"
 
 
 @dataclass(frozen=True, slots=True)
 class TokenKey:
-    """A key in an open session with its device."""
+    """A key in an HSM, with an open session."""
 
     public: bytes
     _private: Any
 
     def sign(self, message: bytes) -> Signature:
-        """As `SigningKey.sign`; raises StoreError where the device fails, which ends the node."""
+        """Sign a message in the HSM. Raises StoreError if the device fails, which stops the node."""
         from pkcs11 import Mechanism, PKCS11Error
 
         try:
             return Signature(self._private.sign(message, mechanism=Mechanism.EDDSA))
         except PKCS11Error as error:
-            raise StoreError(f"the device with the consensus key does not sign: {type(error).__name__}") from error
+            raise StoreError(f"the HSM that holds the consensus key failed to sign: {type(error).__name__}") from error
 
 
 def token_key(layout: Layout, signer: SignerSection) -> TokenKey:
-    """The Ed25519 key that the settings name; raises ConfigError that says which step failed."""
+    """Open the Ed25519 key that the settings name. Raises ConfigError that says which step failed."""
     from pkcs11 import Attribute, KeyType, ObjectClass, PKCS11Error
 
     where = f"key {signer.label!r} in token {signer.token!r}"
@@ -44,16 +47,16 @@ def token_key(layout: Layout, signer: SignerSection) -> TokenKey:
         point = session.get_key(ObjectClass.PUBLIC_KEY, KeyType.EC_EDWARDS, label=signer.label)[Attribute.EC_POINT]
     except PKCS11Error as error:
         raise ConfigError(f"{where} cannot be used: {type(error).__name__} {error}".rstrip()) from error
-    public = bytes(point)[-32:]  # some devices put its length before it, as the standard has it
+    public = bytes(point)[-32:]  # some devices prefix it with a DER header, as the standard requires
     if len(public) != 32:
-        raise ConfigError(f"{where} is no Ed25519 key")
+        raise ConfigError(f"{where} is not an Ed25519 key")
     return TokenKey(public, private)
 
 
 def move_key(layout: Layout, signer: SignerSection, key: SigningKey) -> None:
-    """Put a stopped home's consensus key into the token, from where nobody gets it back, then erase its file.
+    """Import a stopped node's consensus key into the token as non-extractable, test it, and erase the key file.
 
-    Raises ConfigError. After an interruption the key may be in both.
+    Raises ConfigError. After an interruption the key may be in both places.
     """
     from pkcs11 import Attribute, KeyType, ObjectClass, PKCS11Error
 
@@ -67,15 +70,19 @@ def move_key(layout: Layout, signer: SignerSection, key: SigningKey) -> None:
     session = _open_session(layout, signer)
     try:
         if list(session.get_objects({Attribute.LABEL: signer.label})):
-            raise ConfigError(f"token {signer.token!r} has a key {signer.label!r} already")
+            raise ConfigError(f"token {signer.token!r} already has a key {signer.label!r}; choose another signer.label")
         session.create_object({**common, **secret, Attribute.CLASS: ObjectClass.PRIVATE_KEY, Attribute.VALUE: key.seed})
         point = bytes([4, len(key.public)]) + key.public
         session.create_object({**common, Attribute.CLASS: ObjectClass.PUBLIC_KEY, Attribute.EC_POINT: point})
     except PKCS11Error as error:
-        raise ConfigError(f"token {signer.token!r} does not take the key: {type(error).__name__} {error}") from error
+        raise ConfigError(
+            f"token {signer.token!r} refused to import the key: {type(error).__name__} {error}"
+        ) from error
     there = token_key(layout, signer)
     if there.public != key.public or not verify(key.public, _TRIAL, there.sign(_TRIAL)):
-        raise ConfigError(f"token {signer.token!r} signs otherwise than the key that was put there; the file stays")
+        raise ConfigError(
+            f"token {signer.token!r} does not produce valid signatures with the imported key; the key file was kept"
+        )
     erase_private(layout.key("consensus"))
 
 
@@ -87,12 +94,14 @@ def _open_session(layout: Layout, signer: SignerSection) -> Any:
     try:
         pin = read_private(layout.pin, PIN_BYTES_MAX).decode().strip()
     except FileNotFoundError as error:
-        raise ConfigError(f"{layout.pin} is missing: it holds the PIN of token {signer.token!r}") from error
+        raise ConfigError(
+            f"{layout.pin} is missing; write the PIN of token {signer.token!r} to it, with mode 600"
+        ) from error
     try:
         token = pkcs11.lib(signer.module).get_token(token_label=signer.token)
         try:
             return token.open(rw=True, user_pin=pin)
-        except pkcs11.exceptions.UserAlreadyLoggedIn:  # for the whole process
+        except pkcs11.exceptions.UserAlreadyLoggedIn:  # a login applies to the whole process
             return token.open(rw=True)
     except (pkcs11.PKCS11Error, RuntimeError) as error:
         reason = f"{type(error).__name__} {error}".rstrip()

@@ -1,7 +1,7 @@
-"""Erases the consensus key of a seat that has ended, because others may come by this disk one day (P18).
+"""Erase the consensus key of a validator that has left the set, in case its disk is stolen later (P18).
 
-Until the next validators have committed a block, whoever is behind may still need this node's word. A home gets another
-key for its next seat, because no key has two (G3).
+The key is kept until the next validator set has committed a block, because nodes that are behind may need this node's
+votes until then. To become a validator again, a home needs a new key: no key joins the set twice (G3).
 """
 
 import secrets
@@ -26,7 +26,7 @@ log = structlog.get_logger()
 
 
 async def erase_ended_key(home: Home, engine: Engine, receipts: Receipts, surroundings: Surroundings) -> None:
-    """Return once that was necessary; until then wait. Raises StoreError where the file cannot be erased."""
+    """Wait until this validator has left the set, then erase its key. Raises StoreError if that fails."""
     while not _has_ended(home, engine):
         await receipts.news()
     if not home.layout.ended.exists() or home.layout.key("consensus").exists():
@@ -38,7 +38,7 @@ async def erase_ended_key(home: Home, engine: Engine, receipts: Receipts, surrou
 
 
 def _has_ended(home: Home, engine: Engine) -> bool:
-    """Whether validators of an epoch without this one have committed a block."""
+    """Return whether a later validator set, without this validator, has committed a block."""
     sat = epoch_configs.sat(home.validator, engine.executor.state)
     certificate = engine.replica.committed_certificate
     if sat is None or sat.until is None or certificate is None:
@@ -47,10 +47,11 @@ def _has_ended(home: Home, engine: Engine) -> bool:
 
 
 def renew_consensus_key(home: Home) -> SignedCard:
-    """Erase the consensus key of a home whose node is stopped, and make the next; the card that shows it.
+    """Replace a stopped node's consensus key with a new one, and return the new signed member card.
 
-    It votes once the members have given this card a seat. Raises ConfigError for a node that runs, or without the
-    organisation's keys. After a crash the home starts without a key, and the same call makes one.
+    The node votes once the members have admitted that card to the validator set. Raises ConfigError if the node is
+    running or the organisation's keys are unavailable. After a crash the home can still start, without a key, and
+    calling this again creates one.
     """
     layout, own = home.layout, home.office().account
     with exclusive_lock(layout.lock):
@@ -67,6 +68,6 @@ def renew_consensus_key(home: Home) -> SignedCard:
 
 
 def _erase(home: Home) -> None:
-    """The mark comes first: with it, a home starts without this key."""
+    """Erase the key file. The marker is written first, because it lets the home start without the key."""
     put_private(home.layout.ended, home.validator.hex().encode() + b"\n")
     erase_private(home.layout.key("consensus"))

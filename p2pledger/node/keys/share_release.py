@@ -1,12 +1,12 @@
-"""Answers readers that ask for shares: judged on the node's thread, written down, computed beside it, judged again.
+"""Release this validator's decryption shares to authorised readers.
 
-1. `may_share` on the final state as it is now, with the own clock (R4).
-2. The entries become durable. From then on the release is reported, whatever happens next (I-9).
-3. The shares are computed in a worker thread: 0.8 ms of processor time each would hold up every vote behind them. They
-   are computed anew whenever they are asked for: a cache would have to be judged all the same, and would keep secrets.
-4. If blocks were executed meanwhile, the first step once more: a revocation that overtook us is obeyed (I-2).
+1. Check the request with `may_share`, against the current committed state and this node's own clock (R4).
+2. Record the release durably. From then on it will be reported on the chain, whatever happens next (I-9).
+3. Compute the shares in a worker thread, because at 0.8 ms of CPU time each they would delay votes. They are not
+   cached: a cached share would need the same checks, and the cache would hold secrets.
+4. If blocks were executed in the meantime, check again, so that a revocation in them is obeyed (I-2).
 
-Only the key that the access was granted to may ask. What a session, and all together, may have under way is bounded.
+Only the key that was granted the access may ask. Pending work is limited per session and in total.
 """
 
 import time
@@ -40,9 +40,11 @@ from p2pledger.threshold.long_term import LongTermHolder
 from p2pledger.threshold.one_time import ONE_TIME_EPOCH, OneTimeHolder, read_capsule
 
 RECORDS_WAITING_MAX = 16 * limits.RELEASE_RECORDS_MAX
-"""Of all sessions together: four seconds of one processor."""
+"""Pending records across all sessions: about four seconds of work for one CPU."""
 ACCESS_WAIT_S = 2.0
-"""For an access that this node has not executed yet: the reader has its receipt from a faster one."""
+"""How long to wait for an access that this node has not executed yet. The reader's receipt may be from a
+faster node.
+"""
 
 T = TypeVar("T")
 HolderOf = Callable[[ActiveKey], LongTermHolder | None]
@@ -52,24 +54,24 @@ WriteDown = Callable[[Sequence[ReleaseEntry]], Awaitable[None]]
 
 @dataclass(frozen=True, slots=True)
 class _Held:
-    """What this node has of the secret that a request is about, whichever of the two kinds it is."""
+    """This node's share of the secret that a request needs: a threshold key or a one-time secret."""
 
     holder: ShareHolder
     validator: ValidatorId
     key_epoch: int
     share_epoch: int
-    """Of one-time secrets the number of their table."""
+    """For one-time secrets, the number of their deposit table."""
 
 
 @dataclass
 class Releasing:
-    """One node's answers to `GetShares` and `Judge`."""
+    """The handler for `GetShares` and for dry runs of access decisions."""
 
     engine: Engine
     holder_of: HolderOf
-    """The share of an active key that this node holds."""
+    """Returns this node's share of an active threshold key."""
     one_time_holder_of: OneTimeHolderOf
-    """This node as a member of a table of deposit keys."""
+    """Returns this node's holder for a deposit table."""
     write_down: WriteDown
     """Returns once the entries are durable."""
     next_block: Callable[[], Awaitable[None]]
@@ -79,12 +81,12 @@ class Releasing:
     started_at: Height
     """The tip of the ledger when the node started."""
     threads: int = 1
-    """0: computed on the spot."""
+    """With 0, shares are computed on the node's thread."""
     _under_way: Counter[Session] = field(default_factory=Counter)
     _limiter: trio.CapacityLimiter = field(default_factory=lambda: trio.CapacityLimiter(1))
 
     async def shares(self, session: Session, question: api.GetShares) -> api.SharesReply:
-        """The sealed shares; raises Rejected(code)."""
+        """Return the decryption shares for a request, encrypted to the reader. Raises Rejected."""
         request = question.request
         try:
             await self._seen(lambda state: recovery_release.asker_of(request, state))
@@ -99,7 +101,7 @@ class Releasing:
         return api.SharesReply(question.id, held.validator, held.holder.index, held.key_epoch, held.share_epoch, shares)
 
     def judge(self, question: api.Judge) -> api.JudgeReply:
-        """What `shares` would say of the request itself."""
+        """Return the code with which `shares` would decide this request, without releasing anything."""
         judged = self._judged(question.request)
         asker = recovery_release.asker_of(question.request, self.engine.executor.state)
         if question.reader is not None and asker not in (None, question.reader):
@@ -107,7 +109,7 @@ class Releasing:
         return api.JudgeReply(question.id, int(judged if isinstance(judged, Code) else Code.OK))
 
     def judge_access(self, question: dry_run_api.JudgeAccess) -> api.JudgeReply:
-        """Whether an access stands, whatever its records are."""
+        """Return whether an access is still valid, without looking at particular records."""
         state = self.engine.executor.state
         judged = policy.judge_access(state, question.access_id, self._moment()) if self._is_current else Code.E_STALE
         decided = access_contracts.access_of(question.access_id, state)
@@ -116,11 +118,11 @@ class Releasing:
         return api.JudgeReply(question.id, int(judged))
 
     async def foresee(self, question: dry_run_api.Foresee) -> dry_run_api.ForeseeReply:
-        """What the chain would decide; votes do not wait for all of it."""
+        """Predict how the chain would decide these access requests. Yields between requests so that votes go on."""
         decisions = []
         for request in question.requests:
             if not self._is_current:
-                raise Unavailable("this node does not know yet what the others have decided")
+                raise Unavailable("this node has not caught up with the chain yet; try again or ask another node")
             found = policy.foresee(self.engine.executor.state, request, question.reader, self._moment())
             consent_id = None if found.consent_id is None else Bytes16(found.consent_id)
             decisions.append(dry_run_api.Foreseen(int(found.code), consent_id))
@@ -128,12 +130,12 @@ class Releasing:
         return dry_run_api.ForeseeReply(question.id, tuple(decisions))
 
     async def is_reader(self, session: Session, access_id: bytes) -> bool:
-        """Whether the session's account has made this request."""
+        """Return whether the session's account requested this access."""
         decided = await self._seen(lambda state: access_contracts.access_of(access_id, state))
         return decided is not None and decided.author == session.account
 
     async def _seen(self, find: Callable[[StateView], T | None]) -> T | None:
-        """What is found, at once or in one of the next blocks."""
+        """Return the result of `find`, waiting up to ACCESS_WAIT_S for a block that makes it other than None."""
         with trio.move_on_after(ACCESS_WAIT_S):
             while find(self.engine.executor.state) is None:
                 await self.next_block()
@@ -146,7 +148,7 @@ class Releasing:
         if self.engine.executor.executed != judged_at:
             self._permitted(request)
         if held.key_epoch != ONE_TIME_EPOCH and not self._is_newest(held):
-            raise Rejected(Code.E_NO_SHARE, f"key epoch {held.key_epoch} was shared anew meanwhile; ask again")
+            raise Rejected(Code.E_NO_SHARE, f"key epoch {held.key_epoch} was reshared during the request; ask again")
         return shares
 
     def _is_newest(self, held: _Held) -> bool:
@@ -181,18 +183,22 @@ class Releasing:
         if asker is None:
             raise Rejected(Code.E_NOT_FOUND, f"there is no access {request.access_id.hex()} at height {self._height}")
         if asker != session.account:
-            raise Rejected(Code.E_ROLE, f"access {request.access_id.hex()} is not that of key {session.account.hex()}")
+            raise Rejected(
+                Code.E_ROLE, f"access {request.access_id.hex()} was not requested by key {session.account.hex()}"
+            )
 
     def _held(self, request: ShareRequest) -> _Held:
         epochs = {opening.key_epoch for opening in request.openings}
         if len(epochs) > 1:
-            raise Rejected(Code.E_KEY_EPOCH, f"openings of {len(epochs)} key epochs; ask for each epoch by itself")
+            raise Rejected(
+                Code.E_KEY_EPOCH, f"the request spans {len(epochs)} key epochs; send one request for each epoch"
+            )
         (epoch,) = epochs
         if epoch == ONE_TIME_EPOCH:
             return self._held_of_table(request)
         active = threshold_key_contracts.active_key(epoch, self.engine.executor.state)
         if active is None:
-            raise Rejected(Code.E_NOT_FOUND, f"there is no joint key of epoch {epoch} at height {self._height}")
+            raise Rejected(Code.E_NOT_FOUND, f"there is no threshold key of epoch {epoch} at height {self._height}")
         holder = self.holder_of(active)
         if holder is None:
             raise Rejected(
@@ -205,9 +211,11 @@ class Releasing:
         try:
             numbers = {read_capsule(capsule).table for capsule in recovery_release.capsules_of(request)}
         except InvalidInput as error:
-            raise Rejected(Code.E_CAPSULE, f"no one-time capsule: {error}") from error
+            raise Rejected(Code.E_CAPSULE, f"not a valid one-time capsule: {error}") from error
         if len(numbers) > 1:
-            raise Rejected(Code.E_KEY_EPOCH, f"capsules for {len(numbers)} deposit tables; ask for each by itself")
+            raise Rejected(
+                Code.E_KEY_EPOCH, f"the request spans {len(numbers)} deposit tables; send one request for each table"
+            )
         (number,) = numbers
         table = deposits.table_of(number, self.engine.executor.state)
         if table is None:
@@ -239,10 +247,10 @@ class Releasing:
 
 
 def is_current(engine: Engine, started_at: Height) -> bool:
-    """Whether this node knows what the others have decided, or nearly: a home restored from a backup does not at first.
+    """Return whether this node is nearly up to date. A node restored from a backup is not, at first.
 
-    At least one honest validator says that it has committed no more than a window above us; or, where too few have said
-    anything yet, a block has been executed here since the start.
+    It is up to date if at most f validators report a height more than one window above ours, so that no correct
+    validator is known to be further ahead. If too few have reported, it must have executed a block since it started.
     """
     if not engine.is_at_tip:
         return False
@@ -255,12 +263,19 @@ def is_current(engine: Engine, started_at: Height) -> bool:
 
 @contextmanager
 def room(under_way: Counter[Session], session: Session, records: int) -> Iterator[None]:
-    """A place for so many records; raises Rejected(E_BUSY) where there is none."""
+    """Reserve capacity for this many records while the context is open. Raises Rejected(E_BUSY) if there is none."""
     own, most = under_way[session], limits.RELEASE_RECORDS_MAX
     if own + records > most:
-        raise Rejected(Code.E_BUSY, f"{own} records of this session are under way, {records} more exceed {most}")
+        raise Rejected(
+            Code.E_BUSY,
+            f"this session has {own} records pending, and {records} more would exceed the limit of {most}; wait for "
+            "the replies",
+        )
     if under_way.total() + records > RECORDS_WAITING_MAX:
-        raise Rejected(Code.E_BUSY, f"{RECORDS_WAITING_MAX} records wait for their shares here; try again later")
+        raise Rejected(
+            Code.E_BUSY,
+            f"this node has reached its limit of {RECORDS_WAITING_MAX} records waiting for shares; try again later",
+        )
     under_way[session] += records
     try:
         yield

@@ -1,7 +1,8 @@
-"""Performs what the keeper of joint keys asks for, and decides nothing (health/threshold_key/key_keeper.py).
+"""Perform the effects of the threshold key's keeper (health/threshold_key/key_keeper.py), which makes the decisions.
 
-One task: after each block, and now and then, it asks the keeper what to do. Secrets are durable before anything after
-them; words go through the engine, which has the node's nonces. A node whose organisation has no seat has no keeper.
+One task steps the keeper as blocks arrive and on a timer. Each secret is durable before any later effect. The keeper's
+operations are submitted through the engine, which manages the node's nonces. A node that is not a validator has no
+keeper.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -43,7 +44,7 @@ log = structlog.get_logger()
 
 @dataclass
 class Sharing:
-    """One node's part in key ceremonies and its memory of releases."""
+    """The task that takes part in distributed key generation and reports this node's share releases."""
 
     engine: Engine
     files: ShareFiles
@@ -51,11 +52,11 @@ class Sharing:
     surroundings: Surroundings
     metrics: Metrics
     post: Callable[[EngineEvent], None]
-    """News for the engine."""
+    """Queues an event for the engine."""
     news: Callable[[], Awaitable[None]]
     begins: bool
     peers: Callable[[Charter], frozenset[NodeId]]
-    """The nodes of those who vote, as far as this one wants links to them."""
+    """Returns the validators' nodes to which this node wants a direct link."""
     keeper: KeyKeeper | None = field(init=False)
     _wishes: set[Wish] = field(default_factory=set)
 
@@ -76,11 +77,11 @@ class Sharing:
             )
 
     def holder_of(self, active: ActiveKey) -> LongTermHolder | None:
-        """The share of this sharing that this node holds."""
+        """Return this node's share of an active key, if it has one."""
         return None if self.keeper is None else self.keeper.holder(active)
 
     async def write_down(self, entries: Sequence[ReleaseEntry]) -> None:
-        """Return once the entries are durable; from then on they are reported."""
+        """Record releases durably, and then have the keeper report them on the chain."""
         totals: dict[bytes, int] = {}
 
         def write() -> None:
@@ -91,7 +92,7 @@ class Sharing:
             self.keeper.entered(totals)
 
     async def run(self) -> None:
-        """Until cancelled. Raises StoreError, which stops the node."""
+        """Step the keeper until cancelled. Raises StoreError, which stops the node."""
         if self.keeper is None:
             return
         while True:

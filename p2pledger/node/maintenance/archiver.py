@@ -1,6 +1,6 @@
-"""Puts the blocks that the engine lets go into archives, and then takes their receipts out of the state store.
+"""Write blocks that are past the retention limit to archives, then remove their receipts from the state store.
 
-It works in small steps and rests for as long as each has taken: whoever waits for a block goes first.
+The archiver works in small steps and pauses after each for as long as the step took, so that new blocks come first.
 """
 
 from collections.abc import Callable
@@ -28,19 +28,19 @@ log = structlog.get_logger()
 
 
 def retention_of(config: Config) -> Retention:
-    """What the settings say."""
+    """Return the retention policy in the settings."""
     kept = config.retention
     return Retention(kept.days * DAY_MS or None, kept.mib_max << 20 or None)
 
 
 class Step:
-    """One archive on its way; without a folder only what the state store has to know of it."""
+    """One archive being written. Without a folder, it only collects the receipt keys to remove from the state store."""
 
     def __init__(self, founding: Founding, ledger: LedgerStore, state: StateStore, asked: Archive) -> None:
         self.upto: Height | None = None
-        """The last block that it has."""
+        """The last block added so far."""
         self.is_over = False
-        """There are no more."""
+        """Whether all blocks have been added."""
         self.keys: list[tuple[int, int]] = []
         self._founding = founding
         self._ledger = ledger
@@ -51,7 +51,9 @@ class Step:
         self._file: NewArchive | None = None
 
     def begin(self, folder: Path | None) -> None:
-        """Unless it cannot be proven from the genesis yet. Raises OSError."""
+        """Start the archive, or end the step if its first block cannot be proven from the genesis yet.
+        Raises OSError.
+        """
         head = archive_head(self._founding, self._ledger, self.first)
         self.is_over = head is None
         if head is not None and folder is not None:
@@ -59,7 +61,7 @@ class Step:
             write_part(self._file.stream, head)
 
     def more(self) -> None:
-        """Take in some more blocks, if there are any. Raises OSError."""
+        """Add the next few blocks, if there are any. Raises OSError."""
         part = next(self._parts, None)
         if part is None:
             self.is_over = True
@@ -70,12 +72,12 @@ class Step:
             write_part(self._file.stream, part)
 
     def keep(self) -> None:
-        """Make it durable. Raises OSError, StoreError."""
+        """Make the archive durable under its final name. Raises OSError or StoreError."""
         if self._file is not None and self.upto is not None:
             self._file.keep(self.upto)
 
     def close(self) -> None:
-        """Leave nothing behind but what was kept."""
+        """Release the state snapshot, and delete the file unless `keep` has finished it."""
         self._snapshot.close()
         if self._file is not None:
             self._file.drop()
@@ -84,7 +86,7 @@ class Step:
 def archive_at_once(
     founding: Founding, ledger: LedgerStore, state: StateStore, asked: Archive, folder: Path | None
 ) -> Height | None:
-    """A whole step for who has nothing else to do: up to where it went. Raises OSError, StoreError."""
+    """Write one archive without pausing, and return its last height. Raises OSError or StoreError."""
     step = Step(founding, ledger, state, asked)
     try:
         step.begin(folder)
@@ -99,7 +101,7 @@ def archive_at_once(
 
 
 class Archiving:
-    """One step after the other, as the engine asks for them."""
+    """The task that writes archives, one at a time, as the engine requests them."""
 
     def __init__(
         self,
@@ -109,20 +111,20 @@ class Archiving:
         folder: Callable[[], Path | None],
         driver: Driver,
     ) -> None:
-        """`folder`: None where the settings want no archives."""
+        """Create the task. `folder` returns None if the settings ask for no archives."""
         self.failure = ""
-        """Why old blocks stay, where they should go."""
+        """Why the last attempt to archive failed; empty if it did not."""
         self._founding, self._ledger, self._state = founding, ledger, state
         self._folder, self._driver = folder, driver
         self._disk = driver.surroundings.disk
         self._send, self._receive = trio.open_memory_channel[Archive](1)
 
     def ask(self, step: Archive) -> None:
-        """The engine asks for one step at a time."""
+        """Queue a request from the engine, which has at most one outstanding."""
         self._send.send_nowait(step)
 
     async def run(self) -> None:
-        """Until cancelled. Raises StoreError where the state store fails."""
+        """Serve requests until cancelled. Raises StoreError if the state store fails."""
         async for asked in self._receive:
             upto = await self._perform(asked)
             self._driver.post(Archived(upto))
@@ -142,7 +144,7 @@ class Archiving:
         return step.upto
 
     async def _write(self, step: Step) -> None:
-        """What stands in its way is no reason to stop a node."""
+        """Write the archive. A failure is logged and reported, but does not stop the node."""
         try:
             await self._disk(partial(step.begin, self._folder()))
             while not step.is_over:
@@ -150,7 +152,9 @@ class Archiving:
                 await self._disk(step.more)
                 await trio.sleep(trio.current_time() - began_s)
             await self._disk(step.keep)
-            self._notes("" if step.upto is not None else f"no certificate here proves block {step.first} yet")
+            self._notes(
+                "" if step.upto is not None else f"this node has no certificate that proves block {step.first} yet"
+            )
         except (OSError, StoreError) as error:
             self._notes(str(error))
 

@@ -1,4 +1,4 @@
-"""Archives of old blocks as files: checked by anybody, read for an audit, and taken back into a stopped node."""
+"""Verify archive files, read blocks from them, and restore them into a stopped node's stores."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -24,7 +24,7 @@ _PART: Shape[ArchivePart] = Shape(ArchivePart)
 
 @dataclass(frozen=True, slots=True)
 class ArchiveSummary:
-    """What an archive has, all of it proven."""
+    """The contents of a verified archive."""
 
     chain: ChainId
     first: Height
@@ -36,13 +36,16 @@ class ArchiveSummary:
 
 @contextmanager
 def opened_archive(path: Path) -> Iterator[ArchiveReader]:
-    """Its blocks, each proven when it is read. Raises InvalidInput where there is no file, ProofError, StoreError."""
+    """Open an archive whose blocks are verified as they are read.
+
+    Raises InvalidInput if the file does not exist, and ProofError or StoreError if it is damaged.
+    """
     with reading_archive(path) as source:
         yield ArchiveReader(part for _, part in read_parts(source, _PART))
 
 
 def verify_archive(path: Path) -> ArchiveSummary:
-    """Read all of it; raises as `opened_archive`."""
+    """Read and verify a whole archive. Raises as `opened_archive` does."""
     with opened_archive(path) as archive:
         blocks = archive.blocks()
         first = last = next(blocks, None)
@@ -56,7 +59,7 @@ def verify_archive(path: Path) -> ArchiveSummary:
 
 
 def block_in(path: Path, height: Height) -> PastBlock:
-    """One of its blocks; raises as `opened_archive`, and InvalidInput where it has none of that height."""
+    """Return one block of an archive. Raises as `opened_archive` does, or InvalidInput if the block is not in it."""
     with opened_archive(path) as archive:
         for block in archive.blocks():
             if block.header.height == height:
@@ -65,10 +68,10 @@ def block_in(path: Path, height: Height) -> PastBlock:
 
 
 def take_back(home: Home, paths: Sequence[Path]) -> Height:
-    """Put archived blocks back into the stores of a stopped node, the newest first; the first that is whole then.
+    """Restore archives into a stopped node's stores, newest first. Return the lowest height that is now complete.
 
-    A crash on the way leaves some of them back, and doing it again does the rest. Raises as `opened_archive`,
-    ConfigError for a node that runs, InvalidInput for archives that leave a gap, or of another chain.
+    After a crash, calling this again restores the rest. Raises as `opened_archive` does, ConfigError if the node is
+    running, and InvalidInput if the archives leave a gap or belong to another chain.
     """
     with stopped_ledger(home) as ledger:
         state = LmdbStateStore(home.state, home.founding.chain, home.map_size)
@@ -88,28 +91,32 @@ def _first_of(path: Path) -> Height:
 def _take_back(path: Path, ledger: LedgerStore, state: LmdbStateStore, chain: ChainId) -> None:
     with opened_archive(path) as archive:
         if archive.founding.chain != chain:
-            raise InvalidInput(f"{path} is of chain {archive.founding.chain.hex()}, this home of {chain.hex()}")
-        parts = list(archive.replies())  # an archive is as small as its writer's memory
+            raise InvalidInput(
+                f"{path} belongs to chain {archive.founding.chain.hex()}, but this home to chain {chain.hex()}"
+            )
+        parts = list(archive.replies())  # the node that wrote the archive also had it all in memory
     gone = ledger.gone()
     if archive.first > gone or not parts:
         return
     if parts[-1].blocks[-1].header.height < gone:
         raise InvalidInput(
-            f"{path} ends with block {parts[-1].blocks[-1].header.height}, but what follows up to {gone} is not here "
-            "either: give the archives in between, too"
+            f"{path} ends with block {parts[-1].blocks[-1].header.height}, but this node also lacks the blocks from "
+            f"there to {gone}: pass the archives in between too"
         )
     for part in reversed(parts):
         _take_part_back(part, ledger, state)
 
 
 def _take_part_back(part: PastReply, ledger: LedgerStore, state: LmdbStateStore) -> None:
-    """Bodies first: receipts that are there without them would never go again."""
+    """Restore the batches before the receipts, because receipts without their batches would never be archived again."""
     first, writes = part.blocks[0].header.height, list[LedgerWrite]()
     for block in part.blocks:
         header = block.header
         record = ledger.block(header.height)
         if record is None or record.header.hash != header.hash:
-            raise UnusableStore(f"block {header.height} of this ledger is not the archived one: the chain has forked")
+            raise UnusableStore(
+                f"block {header.height} of this ledger differs from the archived one: the chain has forked"
+            )
         if header.height <= ledger.gone():
             for key, batch in zip(header.batches, block.batches, strict=True):
                 writes += batch_writes(ledger, key, batch)

@@ -1,4 +1,7 @@
-"""Gives freed pages of both stores back to the disk. Nobody writes meanwhile: a node leaves for it and comes back."""
+"""Compact the ledger and state stores, returning their free pages to the file system.
+
+Nothing may write meanwhile, so a running node closes its stores, compacts them and starts again.
+"""
 
 from typing import NamedTuple
 
@@ -15,7 +18,7 @@ log = structlog.get_logger()
 
 
 class CompactedStore(NamedTuple):
-    """One of them, in bytes."""
+    """A store's size in bytes before and after compaction."""
 
     store: str
     before: int
@@ -23,20 +26,20 @@ class CompactedStore(NamedTuple):
 
 
 def require_room_to_compact(home: Home) -> None:
-    """One store after the other is copied, without its free pages; raises ConfigError where that does not fit.
+    """Raise ConfigError unless the disk has room for a compacted copy of the larger store.
 
-    Not for the process that has the stores open: LMDB opens a store once.
+    Do not call this while the process has the stores open: LMDB allows a store to be opened only once per process.
     """
     copies = (
         sum(size.bytes for size in table_sizes(store) if size.part != FREE) for store in (home.ledger, home.state)
     )
     needed_mib, free_mib = (max(copies) >> 20) + 1 + home.config.node.free_mib_min, free_bytes(home.data) >> 20
     if free_mib < needed_mib:
-        raise ConfigError(f"compacting needs {needed_mib} MiB for a copy, and {home.data} has {free_mib} MiB free")
+        raise ConfigError(f"compacting needs {needed_mib} MiB for a copy, but {home.data} has only {free_mib} MiB free")
 
 
 def compact_between_lives(home: Home) -> None:
-    """For a node that has left for it: whatever is in the way, it goes on with its stores as they are."""
+    """Compact the stores between two runs of the node. A failure is only logged, so that the node starts again."""
     try:
         with exclusive_lock(home.layout.lock):
             for one in compact_stores(home):
@@ -46,6 +49,9 @@ def compact_between_lives(home: Home) -> None:
 
 
 def compact_stores(home: Home) -> list[CompactedStore]:
-    """For who holds the home's lock. Raises ConfigError, StoreError; then each store is as it was, or compacted."""
+    """Compact both stores. The caller must hold the home's lock.
+
+    Raises ConfigError or StoreError, after which each store is either unchanged or fully compacted.
+    """
     require_room_to_compact(home)
     return [CompactedStore(path.name, *compacted(path)) for path in (home.ledger, home.state)]

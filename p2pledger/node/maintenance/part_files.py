@@ -1,4 +1,4 @@
-"""Files of parts, one after the other, each a record with its length before it: snapshots, inheritances, archives."""
+"""Read and write files of length-prefixed records ("parts"): snapshots, archives and state handover files."""
 
 from collections.abc import Iterator
 from struct import Struct
@@ -9,26 +9,29 @@ from p2pledger.primitives.errors import InvalidInput, ProofError
 
 T = TypeVar("T")
 PART_BYTES_MAX = 32 * 1024 * 1024
-"""A block with its bodies, or a height's receipts, is smaller by far."""
+"""Far above the size of a block with its batches, or of one height's receipts."""
 _LENGTH = Struct(">I")
 
 
 def write_part(target: BinaryIO, part: Record) -> int:
-    """With its length before it; the bytes written."""
+    """Write a record with its length prefix, and return the number of bytes written."""
     data = encode(part)
     return target.write(_LENGTH.pack(len(data)) + data)
 
 
 def read_parts(source: BinaryIO, shape: Shape[T]) -> Iterator[tuple[bytes, T]]:
-    """(bytes, value) of the parts of a file; raises ProofError where it is none, or is cut short."""
+    """Yield (encoded bytes, value) for each part. Raises ProofError if the file is malformed or truncated."""
     while head := source.read(_LENGTH.size):
         size = _LENGTH.unpack(head)[0] if len(head) == _LENGTH.size else PART_BYTES_MAX + 1
         if size > PART_BYTES_MAX:
-            raise ProofError(f"damaged, or no file of this kind: a part of {size} bytes, the limit is {PART_BYTES_MAX}")
+            raise ProofError(
+                f"the file is damaged or of the wrong kind: it has a part of {size} bytes, and the limit is "
+                f"{PART_BYTES_MAX}"
+            )
         data = source.read(size)
         if len(data) != size:
-            raise ProofError(f"the file was cut short: {len(data)} bytes of a part of {size}")
+            raise ProofError(f"the file is truncated: its last part has {len(data)} of {size} bytes")
         try:
             yield data, decode(shape, data, PART_BYTES_MAX)
         except InvalidInput as error:
-            raise ProofError(f"damaged, or no file of this kind: {error}") from error
+            raise ProofError(f"the file is damaged or of the wrong kind: {error}") from error

@@ -1,12 +1,11 @@
-"""Execute the whole ledger of a stopped node afresh, and let it run again if that agrees with the chain (P22).
+"""Rebuild a stopped node's state by executing its whole ledger, and lift a halt if the result matches (P22).
 
-Blocks are what a quorum decided and votes are what this key has signed: neither is touched, so the key can never sign
-against itself through this. Only the state store is derived, and only it is replaced: the new one grows beside the old
-one and takes its place when every root that any header lists, the disputed one too, has come out the same.
-A process that dies on the way leaves a home that can be resynchronised again.
+Blocks and the vote journal are never changed, so a resync cannot cause double signing. Only the state store is derived
+data, and only it is replaced. The new store is built next to the old one, and takes its place once every root in every
+header, including the disputed one, has been reproduced. After a crash, run the resync again.
 
-Nobody can execute what the members have pruned. Then the node's own last checkpoint is where execution begins, once it
-has been proven against the chain as another member's snapshot would be.
+Pruned blocks cannot be executed. In that case execution starts from the node's own last checkpoint, after verifying it
+against the chain like another member's snapshot.
 """
 
 import shutil
@@ -37,37 +36,37 @@ from p2pledger.storage.ledger import LmdbLedgerStore
 from p2pledger.storage.state_store import LmdbStateStore, finish_replacing, replace_store
 
 Progress = Callable[[str, int, int], None]
-"""(what is done, heights done, heights in all)"""
+"""A progress callback: (activity, heights done, total heights)."""
 
 
 @dataclass(frozen=True, slots=True)
 class Rebuilt:
-    """A state store that agrees with the chain, and took the place of the old one."""
+    """A summary of a state store that has been verified against the chain."""
 
     height: Height
     """The last height executed: the ledger's tip."""
     checkpoint: Height
-    """The height that the state store shows; `start` executes what is above it."""
+    """The height stored in the state store. The node executes later blocks again when it starts."""
     proven: Height
-    """Up to here every block is under a commit certificate that was checked."""
+    """Every block up to this height is covered by a verified commit certificate."""
     keys: int
 
 
 def halt_mark(ledger: LmdbLedgerStore) -> HaltRecord | None:
-    """What the journal says about a halt."""
+    """Return the journal's record of a halt, if there is one."""
     return next((record for record in ledger.journal() if isinstance(record, HaltRecord)), None)
 
 
 def has_fork(ledger: LmdbLedgerStore) -> bool:
-    """Whether the journal proves that more than f validators have lied (P7).
+    """Return whether the journal proves that more than f validators are Byzantine (P7).
 
-    Release 0.1.0 halted over less and kept no proof: if there was a fork, this version finds it again.
+    Release 0.1.0 halted on weaker evidence and kept no proof. If there really was a fork, this version finds it again.
     """
     return any(isinstance(record, ForkRecord) for record in ledger.journal())
 
 
 class StoppedNode:
-    """The stores of a node that does not run, under its home's lock."""
+    """The stores of a stopped node, opened under its home's lock."""
 
     def __init__(self, home: Home, ledger: LmdbLedgerStore, rules: Rulebook) -> None:
         self._home = home
@@ -79,7 +78,7 @@ class StoppedNode:
         self.halt = halt_mark(ledger)
 
     def damage(self) -> str | None:
-        """What is wrong with the state store by its own tree, or None. Reads all of it."""
+        """Check the whole state store against its own Merkle tree. Return what is wrong, or None."""
         if not self._home.state.exists():
             return "there is no state store"
         try:
@@ -97,9 +96,9 @@ class StoppedNode:
         return None
 
     def prove(self, progress: Progress) -> Rebuilt:
-        """That a node can go on from these stores as they are; the state comes up to the ledger's tip.
+        """Verify that a node can run from these stores, executing blocks up to the ledger's tip.
 
-        Raises RootMismatch and UnusableStore.
+        Raises RootMismatch or UnusableStore.
         """
         proven = self._check_ledger(progress)
         with ExitStack() as stack:
@@ -113,11 +112,11 @@ class StoppedNode:
             return Rebuilt(self.tip, state.height(), proven, keys)
 
     def rebuild(self, progress: Progress) -> Rebuilt:
-        """Execute everything afresh, put the result in the state store's place, and lift the halt.
+        """Execute the ledger again, replace the state store with the result, and lift the halt.
 
-        Raises WrongRoot where the chain has another root than this program comes to: the old state store stays and the
-        node stays, or is now, halted. Raises UnusableStore for a ledger that is damaged, or a halt of another
-        kind, ConfigError where blocks were pruned and our own state does not stand in for them.
+        Raises RootMismatch if execution gives a different root from the chain's; the old state store is then kept and
+        the node is marked as halted. Raises UnusableStore for a damaged ledger or a halt of another kind, and
+        ConfigError if blocks were pruned and this node's own checkpoint cannot replace them.
         """
         self._check_halt()
         shutil.rmtree(self._fresh, ignore_errors=True)
@@ -139,8 +138,9 @@ class StoppedNode:
             return
         if has_fork(self._ledger):
             raise UnusableStore(
-                f"this node did not halt over a root, but because of: {halt.reason}. More than f validators have lied; "
-                "no execution repairs that, the members have to"
+                f"this node did not halt over a state mismatch, but because of this: {halt.reason}. More than f "
+                "validators have misbehaved; a resync cannot repair that, so the members must decide which history "
+                "is valid"
             )
         if halt.disputed is not None and halt.disputed.height > self.tip + 1:
             raise UnusableStore(
@@ -149,7 +149,9 @@ class StoppedNode:
             )
 
     def _check_ledger(self, progress: Progress) -> Height:
-        """The last height under a checked commit certificate; raises UnusableStore where the ledger is not a chain."""
+        """Verify the ledger's hash chain and certificates, and return the last certified height. Raises
+        UnusableStore.
+        """
         parent = self._home.founding.header
         proven, charters = parent.height, charters_of(self._home.founding, self._ledger)
         for height in range(parent.height + 1, self.tip + 1):
@@ -183,7 +185,7 @@ class StoppedNode:
             return Rebuilt(self.tip, fresh.height(), proven, _audit(fresh))
 
     def _is_pruned(self) -> bool:
-        """Whether the members have taken operations out of a block, or this node has let some go."""
+        """Return whether any block has been pruned by the members or archived by this node."""
         first = self._home.founding.header.height + 1
         if self._ledger.gone() >= first:
             return True
@@ -193,7 +195,7 @@ class StoppedNode:
         return any(self._ledger.pruned(key) is not None for header in headers for key in header.batches)
 
     def _own_checkpoint(self) -> snapshots.Checked:
-        """All that the state store holds, after it was proven; raises ConfigError where it does not hold."""
+        """Return the contents of the state store, verified against the chain. Raises ConfigError if that fails."""
         founding = self._home.founding
         try:
             if not self._home.state.exists():
@@ -206,25 +208,25 @@ class StoppedNode:
                 return snapshots.check(founding, file)
         except (ConfigError, ProofError, StoreError, Unavailable) as error:
             raise ConfigError(
-                "the members have pruned blocks, so nobody can execute the whole ledger, and this node's own state "
-                f"does not stand in for them: {error}. Install another member's state with "
+                "blocks have been pruned or archived, so the whole ledger cannot be executed, and this node's own "
+                f"state cannot be used as a starting point: {error}. Install another member's state with "
                 "'p2pledger node snapshot install'"
             ) from error
 
     def _compare_disputed(self, executor: Executor, disputed: Header) -> None:
-        """The header that halted the node is the next one, or stands in the ledger and was compared there."""
+        """Check the header that halted the node. It is either the next one, or in the ledger and already checked."""
         if disputed.height == self.tip + 1:
             _follows(disputed, executor.last.hash)
             executor.compare(disputed)
         elif self._ledger.committed_hash(disputed.height) != disputed.hash:
-            raise UnusableStore(f"the halt disputes another header {disputed.height} than the ledger has")
+            raise UnusableStore(f"the halt disputes a header {disputed.height} that differs from the one in the ledger")
 
 
 @contextmanager
 def stopped(home: Home, rules: Rulebook) -> Iterator[StoppedNode]:
-    """The node's stores while it does not run. Raises ConfigError where it runs or has no ledger, StoreError."""
+    """Open a stopped node's stores. Raises ConfigError if the node is running or has no ledger, or StoreError."""
     if not home.ledger.exists():
-        raise ConfigError(f"{home.ledger} is missing: there is nothing to execute; 'p2pledger start' begins it")
+        raise ConfigError(f"{home.ledger} is missing, so there is nothing to execute; 'p2pledger start' creates it")
     with ExitStack() as stack:
         stack.enter_context(exclusive_lock(home.layout.lock))
         finish_replacing(home.state)
@@ -242,13 +244,15 @@ def _check_decided(certificate: Certificate, header: Header, charters: Charters)
     decided = (certificate.kind, certificate.height, certificate.block_hash)
     try:
         if decided != ("commit", header.height, header.hash):
-            raise InvalidInput(f"its {certificate.kind} certificate is of {certificate.height}, another block")
+            raise InvalidInput(
+                f"its {certificate.kind} certificate is for another block, at height {certificate.height}"
+            )
         check_certificate(certificate, charters.chain, charters.of(certificate.epoch).validators)
     except InvalidInput as error:
         raise UnusableStore(f"block {header.height} of the ledger is not what a quorum decided: {error}") from error
 
 
 def _audit(state: LmdbStateStore) -> int:
-    """The number of keys in a state store, each of them under its tree."""
+    """Check every key of a state store against its Merkle tree, and return the number of keys."""
     with state.snapshot() as snapshot:
         return audit_state(snapshot, root(snapshot.tree))

@@ -1,12 +1,12 @@
-"""A snapshot: what a member's stores hold up to a checkpoint, in one file that proves itself.
+"""Save, verify and install snapshots: a node's stores up to a checkpoint, in one self-verifying file.
 
-For nodes that cannot execute the chain themselves because blocks below were pruned, or whose state store is lost.
-Nothing in the file is believed: headers link from the genesis to a commit certificate, batches or what is left of them
-belong to their blocks, receipts are the leaves of the effects roots in headers, and the state has the root that a
-header lists for the checkpoint. The one thing that is not proven is which receipt a used nonce is looked up by; it is
-checked for form.
+A snapshot serves nodes that cannot execute the chain because earlier blocks were pruned, or that have lost their state
+store. Nothing in the file is trusted. The headers must link from the genesis to a commit certificate, batches (whole or
+pruned) must belong to their blocks, receipts must be the leaves of the headers' effects roots, and the state must have
+the root that a header lists for the checkpoint. Only the index from used nonces to receipts cannot be proven; it is
+checked for consistency.
 
-While it is checked and installed the state and all receipts are in memory.
+The state and all receipts are held in memory while a snapshot is verified and installed.
 """
 
 import shutil
@@ -54,25 +54,25 @@ from p2pledger.storage.state_store import LmdbStateSnapshot, LmdbStateStore, fin
 
 FORMAT = 3
 LATER_FORMAT = 4
-"""With the charters of later epochs, where there are any."""
+"""The format of a snapshot that also has the configurations of later epochs."""
 BARE_FORMAT = 5
-"""Whose first blocks have headers only, since their sender has let go the rest."""
+"""The format of a snapshot whose first blocks are headers only, because the sender has archived their contents."""
 ROWS_EACH = 1_000
 
 
 class Head(Record, frozen=True, tag=1):
-    """What the file is."""
+    """The header of a snapshot file."""
 
     format: int
     chain: ChainId
     checkpoint: Height
-    """The state is of this height."""
+    """The height of the state in the file."""
     tip: Height
     """The last block in the file; it has a commit certificate."""
 
 
 class KeptBlock(Record, frozen=True, tag=2):
-    """A block with each batch whole, or what is left of it; with none where they were let go."""
+    """A block with each batch either whole or pruned, or with no batches if they were archived."""
 
     record: CommittedRecord
     whole: tuple[bytes | None, ...]
@@ -80,7 +80,7 @@ class KeptBlock(Record, frozen=True, tag=2):
 
 
 class HeightOutcome(Record, frozen=True, tag=3):
-    """What a height came to."""
+    """The receipts and effects of one height."""
 
     height: Height
     receipts: tuple[Executed, ...]
@@ -95,7 +95,7 @@ class Rows(Record, frozen=True, tag=4):
 
 
 class LastBlock(Record, frozen=True, tag=5):
-    """The block that ends an epoch, which has a certificate of its own, and the charter that it names."""
+    """The last block of an epoch, which has its own certificate, with the next epoch's configuration."""
 
     block: KeptBlock
     charter: NextCharter
@@ -107,7 +107,7 @@ _PART: Shape[Part] = Shape(Part)
 
 @dataclass(frozen=True, slots=True)
 class Saved:
-    """What a file holds."""
+    """A summary of a snapshot file."""
 
     chain: ChainId
     checkpoint: Height
@@ -119,7 +119,7 @@ class Saved:
 
 
 def save(home: Home, target: BinaryIO) -> Saved:
-    """Write a stopped node's stores. Raises Unavailable where its last checkpoint is in no certified header yet."""
+    """Write a snapshot of a stopped node. Raises Unavailable if no certified header covers its checkpoint yet."""
     founding = home.founding
     with exclusive_lock(home.layout.lock):
         ledger = open_ledger(home, may_create=False)
@@ -135,14 +135,15 @@ def save(home: Home, target: BinaryIO) -> Saved:
 
 
 def write(founding: Founding, ledger: LmdbLedgerStore, snapshot: LmdbStateSnapshot, target: BinaryIO) -> Saved:
-    """As `save`, of open stores."""
+    """Write a snapshot from stores that are already open. Otherwise like `save`."""
     base = founding.header.height
     tip = next((h for h in range(ledger.tip(), base, -1) if _record(ledger, h).certificate is not None), base)
     checkpoint = snapshot.height
     sealed = {root.height for h in range(checkpoint + 1, tip + 1) for root in _record(ledger, h).header.state_roots}
     if checkpoint not in sealed:
         raise Unavailable(
-            f"no certified header lists the state root of checkpoint {checkpoint} yet: let the node go on"
+            f"no certified header lists the state root of checkpoint {checkpoint} yet; run the node a little longer "
+            "and try again"
         )
     charters = {charter.first - 1: charter for charter in ledger.charters() if charter.first <= tip + 1}
     gone = max(base, ledger.gone(), snapshot.gone())
@@ -155,7 +156,10 @@ def write(founding: Founding, ledger: LmdbLedgerStore, snapshot: LmdbStateSnapsh
         is_bare = height <= gone and not all(map(ledger.has_body, record.header.batches))
         kept = KeptBlock(record, () if is_bare else whole, () if is_bare else pruned)
         if height in charters and record.certificate is None:
-            raise Unavailable(f"block {height} ends an epoch, and its certificate is not here yet: let the node go on")
+            raise Unavailable(
+                f"block {height} ends an epoch, and this node does not have its certificate yet; run the node a "
+                "little longer and try again"
+            )
         write_part(target, LastBlock(kept, charters[height]) if height in charters else kept)
         if gone < height <= checkpoint:
             write_part(target, _outcome(Height(height), whole, pruned, snapshot))
@@ -203,62 +207,67 @@ def _record(ledger: LedgerStore, height: int) -> CommittedRecord:
 
 @dataclass(slots=True)
 class Checked:
-    """A file that holds: everything that is to be written, but for the blocks, of which only the hashes are here."""
+    """A verified snapshot: everything to be installed except the blocks, of which only the hashes are kept."""
 
     saved: Saved
     hashes: Mapping[int, bytes]
-    """Of the headers, by height."""
+    """Header hashes by height."""
     parts: list[bytes]
-    """SHA-256 of every part, in order: the second reading must find the same."""
+    """The SHA-256 of every part, in order, to detect a file that changes before it is read a second time."""
     flush: StateFlush
     gone: Height
-    """Up to here there are only headers."""
+    """Blocks up to this height have headers only."""
 
 
 def parts(source: BinaryIO) -> Iterator[tuple[bytes, Part]]:
-    """(bytes, value) of the parts of a file; raises ProofError where it is none, or is cut short."""
+    """Yield (encoded bytes, value) for each part of a snapshot. Raises ProofError if it is malformed or truncated."""
     return read_parts(source, _PART)
 
 
 def check(founding: Founding, source: BinaryIO) -> Checked:
-    """Everything that a snapshot of this chain claims; raises ProofError naming what does not hold."""
+    """Verify a snapshot against this chain's genesis. Raises ProofError that names what is wrong."""
     reading = _Reading(Charters(founding))
     for data, part in parts(source):
         reading.digests.append(sha256(data))
         try:
             reading.take(part)
         except InvalidInput as error:
-            raise ProofError(f"the snapshot does not hold: {error}") from error
+            raise ProofError(f"the snapshot is invalid: {error}") from error
     return reading.finish()
 
 
 @dataclass(slots=True)
 class _Reading:
+    """The state of verifying a snapshot, part by part."""
+
     charters: Charters
     head: Head | None = None
     digests: list[bytes] = field(default_factory=list)
     headers: list[Header] = field(default_factory=list)
     is_certified: bool = False
     effects: dict[int, bytes] = field(default_factory=dict)
-    """Roots as headers list them."""
+    """Effects roots by height, as the headers list them."""
     states: dict[int, bytes] = field(default_factory=dict)
     outcomes: list[HeightOutcome] = field(default_factory=list)
     bodies: dict[bytes, Body] = field(default_factory=dict)
-    """Of the block before, by transaction."""
+    """The transactions of the last block read, by id."""
     decided: set[tuple[AccountKey, int]] = field(default_factory=set)
     senders: list[tuple[AccountKey, int]] = field(default_factory=list)
-    """Of each receipt, in order."""
+    """Sender and nonce for each receipt, in order."""
     gone: Height = Height(0)  # noqa: RUF009 - a NewType of int
-    """Below the first outcome."""
+    """The height just below the first one that has receipts."""
     rows: dict[bytes, bytes] = field(default_factory=dict)
 
     def take(self, part: Part) -> None:
         if (self.head is None) != isinstance(part, Head):
-            raise ProofError("a snapshot begins with its head, and has one")
+            raise ProofError("a snapshot must have exactly one header, at its start")
         match part:
             case Head():
                 if part.format not in (FORMAT, LATER_FORMAT, BARE_FORMAT) or part.chain != self.charters.chain:
-                    raise ProofError(f"a snapshot of format {part.format} and chain {part.chain.hex()}")
+                    raise ProofError(
+                        f"the snapshot has an unknown format or belongs to another chain: format {part.format}, chain "
+                        f"{part.chain.hex()}"
+                    )
                 self.head = part
                 self.headers.append(self.charters.founding.header)
             case KeptBlock():
@@ -277,18 +286,18 @@ class _Reading:
             raise ProofError(f"block {header.height} does not follow block {parent.height}")
         charter = self.charters.at(header.height)
         if (header.epoch, header.validators_hash) != (charter.epoch, charter.validators.hash):
-            raise ProofError(f"block {header.height} is not of epoch {charter.epoch}")
+            raise ProofError(f"block {header.height} does not belong to epoch {charter.epoch}")
         certificate = block.record.certificate
         if certificate is not None:
             decided = (certificate.kind, certificate.epoch, certificate.height, certificate.block_hash)
             if decided != ("commit", header.epoch, header.height, header.hash):
-                raise ProofError(f"the certificate of block {header.height} is of another one")
+                raise ProofError(f"the certificate of block {header.height} is for another block")
             check_certificate(certificate, self.charters.chain, charter.validators)
         self.is_certified = certificate is not None
         kept: list[AnyBatch] = []
         for whole, pruned in zip(block.whole, block.pruned, strict=False):
             if (whole is None) == (pruned is None):
-                raise ProofError(f"a batch of block {header.height} is there twice, or not at all")
+                raise ProofError(f"a batch of block {header.height} is missing, or is both whole and pruned")
             kept.append(whole if pruned is None else pruned)  # type: ignore[arg-type]
         assert self.head is not None, "it comes first"
         is_bare = self.head.format == BARE_FORMAT and not self.outcomes and not kept
@@ -312,7 +321,7 @@ class _Reading:
             self.gone = Height(height - 1)
         following = max(self.gone, self.headers[0].height) + len(self.outcomes) + 1
         if height != self.headers[-1].height or height != following or len(outcome.leaves) % 32:
-            raise ProofError(f"what height {height} came to stands in the wrong place")
+            raise ProofError(f"the receipts of height {height} are in the wrong place in the file")
         leaves = [outcome.leaves[i : i + 32] for i in range(0, len(outcome.leaves), 32)]
         receipts = [executed.receipt for executed in outcome.receipts]
         if effects_leaves(receipts, {}) != leaves[: len(receipts)] or len(receipts) != len(outcome.receipt_keys):
@@ -320,14 +329,16 @@ class _Reading:
         for place, executed in enumerate(outcome.receipts):
             receipt = executed.receipt
             if (receipt.height, receipt.index) != (height, place) or not executed.is_whole:
-                raise ProofError(f"receipt {place} of height {height} has another place or other events")
+                raise ProofError(f"receipt {place} of height {height} has the wrong position or the wrong events")
             body = self.bodies.get(receipt.transaction)
             if body is None:
-                raise ProofError(f"receipt {place} of height {height} is of no transaction of its block")
+                raise ProofError(f"receipt {place} of height {height} matches no transaction of its block")
             self.senders.append((body.sender, body.nonce))
         self.decided.update(self.senders[len(self.senders) - len(receipts) :])
         missing = [key.hex() for key, body in self.bodies.items() if (body.sender, body.nonce) not in self.decided]
-        if self.gone:  # a nonce may have been used before; but nothing is a leaf beside receipts and one for the writes
+        # The nonce may have been used in an archived block. But the only leaves are the receipts and one for the
+        # writes, so their count shows whether a receipt is missing.
+        if self.gone:
             missing = missing if len(leaves) > len(receipts) + 1 else []
         if missing:
             raise ProofError(f"block {height} lacks the receipt of transaction {missing[0]}")
@@ -338,9 +349,14 @@ class _Reading:
         first = self.headers[0].height if self.headers else 0
         done = max(self.gone, first) + len(self.outcomes)
         if head is None or head.tip != tip or not self.is_certified or done != head.checkpoint:
-            raise ProofError("the snapshot is not whole: its last block must be certified, its checkpoint below it")
+            raise ProofError(
+                "the snapshot is incomplete: it must end with a certified block and have all receipts up to its "
+                "checkpoint"
+            )
         if self.gone and self.gone + 2 * limits.WINDOW_MAX >= head.checkpoint:
-            raise ProofError("the snapshot lacks what its last blocks came to: a node cannot go on from it")
+            raise ProofError(
+                "the snapshot lacks the receipts of its last blocks, which a node needs in order to continue"
+            )
         for outcome in self.outcomes:
             leaves = [outcome.leaves[i : i + 32] for i in range(0, len(outcome.leaves), 32)]
             if self.effects.get(outcome.height) != effects_root(self.headers[outcome.height - first], leaves):
@@ -359,7 +375,7 @@ class _Reading:
         for (account, nonce), (sender, used) in zip(named, self.senders, strict=True):
             number = self.rows.get(keys.account(sender))
             if (account, nonce) != (0, 0) and (number != encode(account) or nonce != used):
-                raise ProofError(f"a receipt is indexed as nonce {nonce} of account {account}, which it is not")
+                raise ProofError(f"a receipt is wrongly indexed as nonce {nonce} of account {account}")
         effects = [(outcome.height, outcome.leaves) for outcome in self.outcomes]
         return StateFlush(head.checkpoint, dict(self.rows), receipts, named, records, effects)
 
@@ -372,12 +388,13 @@ def _root_key(height: int) -> bytes:
 
 
 def install(home: Home, source: BinaryIO) -> Saved:
-    """Take a snapshot into the home of a stopped node, whose own blocks, votes and sign floor stay.
+    """Install a snapshot in a stopped node's home, keeping the node's own blocks, vote journal and sign floor.
 
-    Blocks that it lacks are appended, its state store is replaced; a halt over a header of the file is lifted. What the
-    members have pruned and this node still holds goes as soon as it runs. Raises ProofError for a file that does not
-    hold, with nothing changed, ConfigError for a node that runs or has signed with another journal, UnusableStore for a
-    ledger of other blocks.
+    Missing blocks are appended and the state store is replaced. A halt is lifted if the snapshot contains the disputed
+    header. Data that the members have pruned but this node still has is removed when the node next runs.
+
+    Raises ProofError for an invalid file, with nothing changed; ConfigError if the node is running or has signed with
+    another journal; and UnusableStore if the ledger has different blocks.
     """
     founding, layout = home.founding, home.layout
     make_folder(home.data)
@@ -386,8 +403,8 @@ def install(home: Home, source: BinaryIO) -> Saved:
         floor = SignFloor(layout.sign_floor)
         if floor.exists and not home.ledger.exists():
             raise ConfigError(
-                f"this key has signed before and its journal {home.ledger} is gone: start once with "
-                "--accept-resign-risk, stop the node, and install then"
+                f"this key has signed before, but its vote journal {home.ledger} is gone: start once with "
+                "--accept-resign-risk, stop the node, and then install the snapshot"
             )
         ledger = open_ledger(home)
         try:
@@ -407,7 +424,10 @@ def install(home: Home, source: BinaryIO) -> Saved:
 
 
 def _note_start(home: Home, ledger: LmdbLedgerStore, floor: SignFloor) -> None:
-    """P20: the blocks of others say nothing of what this key has signed, so this counts as a start without answers."""
+    """Record this as a start at which no peer has answered yet (P20).
+
+    The blocks in a snapshot say nothing about what this key has signed.
+    """
     tip = ledger.tip()
     replica = Replica(charters_of(home.founding, ledger).at(Height(tip + 1)), home.validator)
     replica.restore(ledger.journal(), ledger.block(tip) if tip > 0 else None)
@@ -419,9 +439,9 @@ def _note_start(home: Home, ledger: LmdbLedgerStore, floor: SignFloor) -> None:
 def _append(ledger: LmdbLedgerStore, checked: Checked, source: BinaryIO) -> None:
     common = min(ledger.tip(), checked.saved.tip)
     if ledger.committed_hash(common) != checked.hashes[common]:
-        raise UnusableStore(f"block {common} of this node's ledger is not that of the snapshot: the chain has forked")
+        raise UnusableStore(f"block {common} of this node's ledger differs from the snapshot's: the chain has forked")
     if checked.gone > ledger.gone():
-        ledger.apply([LetGo(checked.gone, range(ledger.tip() + 1))])  # what is here already stays
+        ledger.apply([LetGo(checked.gone, range(ledger.tip() + 1))])  # keep the blocks that are already here
     for digest, (data, part) in zip(checked.parts, parts(source), strict=False):
         if sha256(data) != digest:
             raise ProofError("the snapshot has changed while it was read")
@@ -458,7 +478,7 @@ def _replace_state(home: Home, checked: Checked) -> None:
 
 
 def _lift(ledger: LmdbLedgerStore, checked: Checked) -> None:
-    """Only a halt over a header that the certified chain has: then it was our own execution that was wrong."""
+    """Lift a halt if the certified chain has the disputed header, which shows that our own execution was wrong."""
     for record in ledger.journal():
         if isinstance(record, HaltRecord) and record.disputed is not None:
             height = record.disputed.height
@@ -467,12 +487,12 @@ def _lift(ledger: LmdbLedgerStore, checked: Checked) -> None:
 
 
 def saved_to(home: Home, path: Path) -> Saved:
-    """Write a new file; raises InvalidInput where there is one, and leaves none behind when it fails."""
+    """Save a snapshot to a new file, and remove it on failure. Raises InvalidInput if the file already exists."""
     try:
         with path.open("xb") as target:
             return save(home, target)
     except FileExistsError as error:
-        raise InvalidInput(f"{path} exists") from error
+        raise InvalidInput(f"{path} exists; choose a new file name") from error
     except BaseException:
         path.unlink(missing_ok=True)
         raise

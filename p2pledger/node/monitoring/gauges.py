@@ -1,4 +1,4 @@
-"""What the node shows of itself on the ops port: gauges, counters and the checks behind /readyz."""
+"""Collect what the ops port serves: current values for the metrics, and the checks behind /readyz."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -21,14 +21,16 @@ from p2pledger.node.verifier import Verifier
 from p2pledger.state.view import StateView
 
 ERASURES_EVERY = 60
-"""Takes between two looks at the erasures: they have weeks, and the look takes time of the node's thread."""
+"""Erasures are counted only every this many readings: their deadlines are weeks, and counting uses the
+node's thread.
+"""
 ERASURES_MAX = 1_000
-"""Counted at most, the first due first."""
+"""The most erasures that are counted, earliest deadline first."""
 
 
 @dataclass
 class Readings:
-    """Reads the parts of a node, on the node's own thread; the parts know nothing of it."""
+    """Reads the node's components, on the node's own thread. The components do not know about it."""
 
     home: Home
     engine: Engine
@@ -38,7 +40,7 @@ class Readings:
     watch: Watch
     metrics: Metrics
     driver_cpu_s: Mapping[str, float]
-    """Of the driver, by phase."""
+    """The driver's CPU time by phase."""
     _counted: dict[Counter, float] = field(default_factory=dict)
 
     _takes: int = 0
@@ -47,7 +49,7 @@ class Readings:
         self.metrics.node_info.labels(__version__, str(PROTOCOL_VERSION), self.engine.chain.hex()).set(1)
 
     def take(self) -> Facts:
-        """Bring all metrics up to date; the facts for the board."""
+        """Update all metrics, and return the current health facts for the ops port."""
         self.watch.look()
         self._read_watch()
         self._read_engine()
@@ -121,13 +123,13 @@ class Readings:
         self.metrics.store_used_bytes.set(used_bytes(self.home))
 
     def _count(self, counter: Counter, total: float) -> None:
-        """Carry a plain number that only grows into its metric."""
+        """Advance a Prometheus counter to a running total that is kept elsewhere."""
         counter.inc(total - self._counted.get(counter, 0))
         self._counted[counter] = total
 
 
 def read_erasures(metrics: Metrics, organisation: bytes, time_ms: int, state: StateView) -> None:
-    """What this house owes the patients who asked for erasure."""
+    """Update the gauges for erasure requests that are unfinished, overdue or uncertified."""
     owed = erasure.owed(organisation, time_ms, state, ERASURES_MAX)
     metrics.erasure_unfinished.set(owed.unfinished)
     metrics.erasure_overdue.set(owed.overdue)

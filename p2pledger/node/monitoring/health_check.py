@@ -1,4 +1,6 @@
-"""The node's look at itself: takes the facts, has them judged, and logs what is wrong and when it is over."""
+"""Check the node's own health: gather facts, pass them to `engine/diagnosis.py`, and log problems as they
+come and go.
+"""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
@@ -13,46 +15,50 @@ from p2pledger.observers import is_stale
 from p2pledger.primitives.ids import Height, NodeId
 
 STILL_MS_LEAST = 10_000
-"""For so long the chain may stand although work waits, or for two of the longest timeouts: the primary may change."""
+"""How long the chain may stall with work waiting before that is a problem. It is extended to twice the longest
+consensus timeout, to allow for a view change.
+"""
 SETTLED_MS = 3_000
-"""What is over sooner is not worth a line: a link that is dialled again, a node that has just started."""
+"""Problems that end sooner are not logged, such as a link being dialled again or a node just starting."""
 REPEAT_MS = 600_000
-"""What lasts is said again, so that the end of a log shows it; a clock that was set is worth a word for as long."""
+"""A lasting problem is logged again this often, so that it shows at the end of the log. A clock step is reported for
+the same length of time.
+"""
 LOUD = frozenset({Check.CHAIN_MOVES, Check.QUORUM_LINKED})
-"""What fails for the whole consortium is an error, anything else a warning."""
+"""Checks whose failure affects the whole consortium. They are logged as errors, all others as warnings."""
 
 _Key: TypeAlias = tuple[str, str | None]
-"""Which trouble: its kind, and the member that it is about."""
+"""A problem's identity: its kind, and the member that it concerns."""
 
 log = structlog.get_logger()
 
 
 @dataclass
 class Watch:
-    """Reads the engine on the node's own thread; `condition` and `troubles` are as the last look found them."""
+    """The health check. It runs on the node's thread; `condition` and `troubles` hold the results of the last check."""
 
     engine: Engine
     now: Callable[[], Now]
     scarce_mib: Callable[[], int | None] = lambda: None
-    """What is left on the disk, where that is little."""
+    """Returns the free disk space in MiB if it is low."""
     failures: Mapping[NodeId, str] = field(default_factory=dict)
-    """Why nodes are not linked that this one has dialed."""
+    """Why dialling each unlinked peer failed."""
     promised: int = 1
-    """Which rules this node has promised to vote by."""
+    """The protocol version that this node has promised to vote under."""
     unarchived: Callable[[], str] = lambda: ""
-    """Why old blocks that should go have stayed."""
+    """Returns why archiving failed, if it did."""
     unserved: Callable[[], str] = lambda: ""
-    """Why others do not serve this node, if it is an observer."""
+    """Returns why this observer's sources do not serve it."""
     unsigned: Callable[[], str] = lambda: ""
-    """Why the signer of this node's votes does not answer."""
+    """Returns why the remote signer does not answer."""
     condition: Condition = field(init=False)
     troubles: list[Problem] = field(init=False)
     _clock_ms: int = field(init=False)
-    """The wall clock when the monotonic one said 0, as it was before it was set."""
+    """The wall clock minus the monotonic clock, as it was before any clock step."""
     _set_at_ms: int | None = None
     _since: dict[_Key, int] = field(default_factory=dict)
     _said: dict[_Key, int] = field(default_factory=dict)
-    """Since when each trouble lasts, and when it was logged."""
+    """When each problem was last logged. `_since` has when it began."""
 
     def __post_init__(self) -> None:
         now = self.now()
@@ -61,11 +67,11 @@ class Watch:
 
     @property
     def is_ready(self) -> bool:
-        """The one answer to that question."""
+        """Whether the node is ready. Status, /readyz and the metrics all rely on this one answer."""
         return not failed(self.troubles)
 
     def look(self) -> None:
-        """Judge the present condition, and log what began or ended."""
+        """Evaluate the node's current condition, and log the problems that have begun or ended."""
         now = self.now()
         self.condition = self._facts(now)
         self.troubles = judge(self.condition)
@@ -77,7 +83,7 @@ class Watch:
         recovery, target = replica.recovery, engine.syncer.target
         follows, ahead_ms = engine.syncer.follows, engine.executor.last.time_ms - now.wall_ms
         if follows and target is not None and target.height <= replica.committed + parameters.window:
-            target = None  # it is on its way
+            target = None  # an observer is normally a few blocks behind
         return Condition(
             node=engine.me,
             quorum=replica.validators.q,
@@ -123,7 +129,7 @@ class Watch:
         )
 
     def _clock_set_ms(self, now: Now) -> int:
-        """By how much our clock was set, for a while after that. Slow corrections move both clocks."""
+        """Return the size of a recent step of the wall clock, or 0. Gradual corrections move both clocks alike."""
         set_ms = now.wall_ms - now.monotonic_ms - self._clock_ms
         if abs(set_ms) < 1_000:
             self._set_at_ms = None

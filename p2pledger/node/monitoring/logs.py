@@ -1,7 +1,7 @@
-"""What the node says about itself: one event per line, and never a word about a patient (F-29, T37).
+"""Configure the node's log: one event per line, and never anything about a patient.
 
-Events have snake_case names in the past tense (`block_committed`) and bound fields. Whoever writes a log line may make
-a mistake, or repeat what an attacker sent; so the last processor before the renderer takes out what must not be there.
+Events have snake_case names in the past tense (`block_committed`) and named fields. A log call may include too much by
+mistake, or repeat what an attacker sent, so every event is redacted before it is rendered.
 """
 
 import logging
@@ -22,7 +22,7 @@ ITEMS_MAX = 32
 DEPTH_MAX = 4
 FRAMES_MAX = 20
 REPEATS_MAX = 60
-"""Lines of one event about one node in a minute."""
+"""Lines per minute for one event name and one peer."""
 CAUSES_MAX = 1024
 
 _EVENT = re.compile(r"[a-z][a-z0-9]*(_[a-z0-9]+)+|[a-z][a-z0-9]*")
@@ -44,7 +44,7 @@ _LOUDNESS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WA
 
 
 def configure_logs(level: Level, form: Literal["json", "console"], stream: TextIO | None = None) -> None:
-    """Send every structlog logger of this process through the redaction to `stream` (stderr)."""
+    """Route all of this process's structlog output through redaction to `stream`, by default stderr."""
     set_log_level(level)
     render: Any = (
         structlog.processors.JSONRenderer(sort_keys=False, ensure_ascii=True, default=_unknown)
@@ -68,7 +68,7 @@ def configure_logs(level: Level, form: Literal["json", "console"], stream: TextI
 
 
 class Threshold:
-    """Drops what is quieter than a level that may change at any time; a logger remembers its own. A processor."""
+    """A structlog processor that filters by level. Unlike a logger's cached level, it can be changed at run time."""
 
     def __init__(self, level: Level) -> None:
         self.level = level
@@ -83,23 +83,23 @@ _threshold = Threshold("info")
 
 
 def set_log_level(level: Level) -> None:
-    """From the next line of this process on."""
+    """Change this process's log level, with immediate effect."""
     _threshold.level = level
 
 
 class Repeats:
-    """Leaves out what repeats too often: one member with broken software must not fill everybody's disk.
+    """A structlog processor that rate-limits repeated events, so that one faulty peer cannot fill everybody's disk.
 
-    The next line of the same event in a later minute says how many are missing. A structlog processor.
+    The next line for the same event in a later minute says how many were left out.
     """
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
         self._lines: dict[tuple[object, str], tuple[int, int]] = {}
-        """The minute and its lines so far, by event and node."""
+        """(minute, lines so far) by event and peer."""
 
     def __call__(self, _logger: WrappedLogger, method: str, event: EventDict) -> EventDict:
-        if method in ("debug", "critical"):  # asked for, or the last words
+        if method in ("debug", "critical"):  # debug output was requested, and a critical line explains a shutdown
             return event
         cause, now = (event.get("event"), str(event.get("node"))), int(self._clock() // 60)
         if len(self._lines) >= CAUSES_MAX:
@@ -116,7 +116,7 @@ class Repeats:
 
 
 def redact(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
-    """The event without personal values, secrets, control characters and anything long. A structlog processor."""
+    """Remove personal values, secrets, control characters and long text from an event. A structlog processor."""
     clean: EventDict = {}
     for key, value in event.items():
         if key == "event":
@@ -131,12 +131,12 @@ def redact(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:
 
 
 def is_personal(key: str) -> bool:
-    """Whether a field of this name is taken out whatever it holds: by any word of the name."""
+    """Return whether a field must be redacted whatever its value, because a word in its name suggests personal data."""
     return key in _PERSONAL or any(word in _PERSONAL for word in key.lower().split("_"))
 
 
 def _event_name(value: object) -> str:
-    """Prose in place of a name may carry anything, so it is not repeated."""
+    """Return a well-formed event name unchanged. Replace anything else, because free text could contain anything."""
     if isinstance(value, str) and len(value) <= 64 and _EVENT.fullmatch(value):
         return value
     return "event_without_a_proper_name"
@@ -160,18 +160,18 @@ def _clean(value: object, depth: int) -> Any:
         case list() | tuple() if depth:
             return [_clean(inner, depth - 1) for inner in value[:ITEMS_MAX]]
         case _:
-            return f"[{type(value).__name__}]"  # a repr could show fields of anything
+            return f"[{type(value).__name__}]"  # a repr could reveal any of the object's fields
 
 
 def _text(value: str) -> str:
-    """Printable, one line, short; long hexadecimal is a key, an id or a secret: eight digits tell them apart."""
+    """Make text one short printable line. Long hexadecimal may be a secret, so cut it to eight digits."""
     shortened = _HEX_RUN.sub(lambda run: run[0][:8] + "…", value[: 4 * TEXT_MAX])
     printable = "".join(c if c.isprintable() else c.encode("unicode_escape").decode() for c in shortened)
     return printable if len(printable) <= TEXT_MAX else printable[: TEXT_MAX - 1] + "…"
 
 
 def _error(value: object) -> Any:
-    """Kind and place of an error; its words only where we chose them (others may quote what they were given)."""
+    """Describe an error by type and location. Include the message only for our own errors: others may quote input."""
     if value is True:
         value = sys.exc_info()[1]
     elif isinstance(value, tuple):

@@ -1,7 +1,7 @@
-"""What the node counts. Names are like CometBFT's behind `p2pledger_`, in base units.
+"""Define the node's Prometheus metrics. Names follow CometBFT's, with the prefix `p2pledger_`, and use base units.
 
-No label ever names a peer, a member or a patient: labels are codes and kinds, known in advance and few (T37). Handles
-are made once; nobody looks a label up for each transaction.
+No label ever names a peer, member or patient: labels are a few codes and kinds that are known in advance. Each labelled
+series is created once, so no label is looked up per transaction.
 """
 
 from dataclasses import dataclass
@@ -13,9 +13,9 @@ from p2pledger.primitives.errors import Code
 
 _S = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0)
 SIGNED_KINDS = ("vote", "batch", "transaction", "submission")
-"""Under what a checked signature stood; a transaction's own entry node checks it as a submission as well."""
+"""What a verified signature was on. The node that first receives a transaction verifies it as a `submission`."""
 PHASES = ("verify_vote", "verify_batch", "verify_submission", "engine", "store", "flush", "release")
-"""What processor time is counted for; the rest of the process is TLS, framing, the client port and the event loop."""
+"""The phases whose CPU time is counted. The rest goes to TLS, framing, the client port and the event loop."""
 _COUNTS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000)
 
 
@@ -100,7 +100,7 @@ class Metrics:
 
 
 def make_metrics(registry: CollectorRegistry | None = None) -> Metrics:
-    """All metrics at zero, in a registry of their own, so that several nodes can live in one test process."""
+    """Create all metrics, by default in a new registry, so that several nodes can run in one test process."""
     registry = CollectorRegistry() if registry is None else registry
 
     def gauge(name: str, text: str, labels: tuple[str, ...] = ()) -> Gauge:
@@ -126,79 +126,149 @@ def make_metrics(registry: CollectorRegistry | None = None) -> Metrics:
 
     return Metrics(
         registry=registry,
-        node_info=gauge("node_info", "Always 1; the labels say what runs", ("version", "protocol", "chain")),
-        node_ready=gauge("node_ready", "1 when it takes part, its votes count, a quorum is linked and the chain moves"),
-        node_troubles=troubles("node_troubles", "What is wrong as this node sees it, by kind; 0: nothing"),
-        node_cpu_seconds=by_kind("node_cpu_seconds", "Processor time of the node's parts", "phase", PHASES),
-        consensus_height=gauge("consensus_height", "Last committed height"),
-        consensus_epoch=gauge("consensus_epoch", "Epoch of the next height"),
-        consensus_view=gauge("consensus_view", "View of this replica"),
-        consensus_validators=gauge("consensus_validators", "Validators of this epoch"),
+        node_info=gauge(
+            "node_info",
+            "Always 1. The labels give the software version, the newest protocol version it supports, and the chain id",
+            ("version", "protocol", "chain"),
+        ),
+        node_ready=gauge(
+            "node_ready",
+            "1 if the node is ready: it is in sync, its votes count, it is linked to a quorum and the chain is "
+            "advancing; otherwise 0",
+        ),
+        node_troubles=troubles(
+            "node_troubles", "Number of problems that the node's health check currently finds, by kind"
+        ),
+        node_cpu_seconds=by_kind(
+            "node_cpu_seconds", "CPU time used by the node, in seconds, by phase", "phase", PHASES
+        ),
+        consensus_height=gauge("consensus_height", "Height of the last committed block"),
+        consensus_epoch=gauge("consensus_epoch", "Epoch to which the next block will belong"),
+        consensus_view=gauge("consensus_view", "Current consensus view of this node"),
+        consensus_validators=gauge("consensus_validators", "Number of validators in the current epoch"),
         consensus_missing_validators=gauge(
-            "consensus_missing_validators", "Validators that this node has no live link to"
+            "consensus_missing_validators", "Number of validators to which this node has no live link"
         ),
         consensus_nonvoting_validators=gauge(
-            "consensus_nonvoting_validators", "Validators that cannot be reached or whose votes do not come"
+            "consensus_nonvoting_validators",
+            "Number of validators that are unreachable or whose votes are not arriving",
         ),
         consensus_stalled_seconds=gauge(
-            "consensus_stalled_seconds", "For how long no block has come although work waits"
+            "consensus_stalled_seconds", "Seconds for which no block has been committed although work is waiting"
         ),
         consensus_time_ahead_seconds=gauge(
-            "consensus_time_ahead_seconds", "Time in the last committed header less this machine's"
+            "consensus_time_ahead_seconds",
+            "Time of the last committed block minus this machine's clock, in seconds; normally negative",
         ),
-        consensus_is_primary=gauge("consensus_is_primary", "1 while this validator is primary of its view"),
-        consensus_view_changes=counter("consensus_view_changes", "View changes that this replica started or joined"),
-        consensus_equivocations=counter("consensus_equivocations", "Contradicting signed messages seen (P14)"),
-        consensus_dropped=counter("consensus_dropped", "Consensus messages beyond the bounds of P23"),
-        consensus_block_time_seconds=gauge("consensus_block_time_seconds", "Time in the last committed header"),
+        consensus_is_primary=gauge(
+            "consensus_is_primary", "1 if this validator is the primary of the current view, otherwise 0"
+        ),
+        consensus_view_changes=counter(
+            "consensus_view_changes", "View changes that this validator has started or joined"
+        ),
+        consensus_equivocations=counter(
+            "consensus_equivocations", "Equivocations seen: pairs of conflicting messages signed by one validator"
+        ),
+        consensus_dropped=counter(
+            "consensus_dropped", "Messages from peers that were rejected as invalid or over a limit"
+        ),
+        consensus_block_time_seconds=gauge(
+            "consensus_block_time_seconds", "Time of the last committed block, in Unix seconds"
+        ),
         consensus_block_interval_seconds=histogram(
-            "consensus_block_interval_seconds", "Time between two commits at this node", _S
+            "consensus_block_interval_seconds", "Seconds between consecutive blocks at this node", _S
         ),
-        consensus_block_transactions=histogram("consensus_block_transactions", "Transactions of a block", _COUNTS),
-        consensus_diverged=gauge("consensus_diverged", "1 when this node halted because its state differs (P22)"),
-        clock_offset_seconds=gauge("clock_offset_seconds", "This machine's clock less that of most validators"),
-        mempool_transactions=gauge("mempool_transactions", "Transactions not yet ordered"),
-        mempool_bytes=gauge("mempool_bytes", "Bytes of transactions not yet ordered"),
-        mempool_batches=gauge("mempool_batches", "Batches held and not yet ordered"),
-        admission_accepted=counter("admission_accepted", "Transactions taken in from clients"),
-        admission_rejected=by_code("admission_rejected", "Transactions turned away before ordering"),
-        p2p_links=gauge("p2p_links", "Live links to other nodes"),
-        p2p_observers=gauge("p2p_observers", "Nodes without a vote that this one serves"),
+        consensus_block_transactions=histogram(
+            "consensus_block_transactions", "Number of transactions per block", _COUNTS
+        ),
+        consensus_diverged=gauge(
+            "consensus_diverged",
+            "1 if this node has halted because its execution result differs from the chain's, otherwise 0",
+        ),
+        clock_offset_seconds=gauge(
+            "clock_offset_seconds", "This machine's clock minus the clock of most validators, in seconds"
+        ),
+        mempool_transactions=gauge("mempool_transactions", "Number of transactions waiting in this node's mempool"),
+        mempool_bytes=gauge("mempool_bytes", "Bytes of transactions waiting in this node's mempool"),
+        mempool_batches=gauge(
+            "mempool_batches", "Number of transaction batches that this node holds and that are not in a block yet"
+        ),
+        admission_accepted=counter("admission_accepted", "Transactions accepted from clients"),
+        admission_rejected=by_code(
+            "admission_rejected", "Transactions from clients that were rejected before ordering, by error code"
+        ),
+        p2p_links=gauge("p2p_links", "Number of live links to other nodes"),
+        p2p_observers=gauge("p2p_observers", "Number of observers that this node is serving"),
         p2p_received_bytes=counter("p2p_received_bytes", "Bytes received from other nodes"),
         p2p_sent_bytes=counter("p2p_sent_bytes", "Bytes sent to other nodes"),
-        p2p_relayed=counter("p2p_relayed", "Messages carried on for others"),
-        p2p_dropped=counter("p2p_dropped", "Messages for peers dropped because their queue was full"),
-        p2p_faults=counter("p2p_faults", "Sessions ended because the peer broke the protocol"),
-        p2p_handshakes_refused=counter("p2p_handshakes_refused", "Connections that were no member's"),
-        client_connections=gauge("client_connections", "Clients connected"),
-        client_requests=counter("client_requests", "Requests of clients"),
-        client_malformed=counter("client_malformed", "Sessions ended because a client sent what is no request"),
-        client_refused=counter("client_refused", "Connections to the client port that became no session"),
-        client_throttled=counter("client_throttled", "Times a client that sends too fast was read more slowly"),
-        execution_height=gauge("execution_height", "Last executed height"),
+        p2p_relayed=counter(
+            "p2p_relayed", "Reserved for messages relayed on behalf of other nodes; not counted yet, so always 0"
+        ),
+        p2p_dropped=counter("p2p_dropped", "Messages to peers that were dropped because the send queue was full"),
+        p2p_faults=counter("p2p_faults", "Peer links closed because the peer violated the protocol"),
+        p2p_handshakes_refused=counter(
+            "p2p_handshakes_refused",
+            "Incoming peer connections that were refused during the handshake, for example for not having a member's "
+            "certificate",
+        ),
+        client_connections=gauge("client_connections", "Number of open client connections"),
+        client_requests=counter("client_requests", "Requests received from clients"),
+        client_malformed=counter(
+            "client_malformed", "Client sessions closed because the client sent a malformed request"
+        ),
+        client_refused=counter(
+            "client_refused", "Connections to the client port that were refused or closed before a session began"
+        ),
+        client_throttled=counter("client_throttled", "Times a client was throttled for sending too fast"),
+        execution_height=gauge("execution_height", "Height of the last executed block"),
         execution_transactions=counter("execution_transactions", "Transactions executed"),
         execution_unflushed_transactions=gauge(
-            "execution_unflushed_transactions", "Executed, but not in the state store: executed again by a restart"
+            "execution_unflushed_transactions",
+            "Number of executed transactions not yet written to the state store; a restart executes them again",
         ),
-        execution_refused=by_code("execution_refused", "Transactions that a rule of the application refused"),
-        execution_internal_errors=counter("execution_internal_errors", "Errors inside contracts; alarm on any"),
-        verify_signatures=by_kind("verify_signatures", "Signatures checked", "kind", SIGNED_KINDS),
-        verify_bad_signatures=counter("verify_bad_signatures", "Signatures found wrong"),
-        store_commits=counter("store_commits", "Durable writes of the ledger store"),
-        store_commit_seconds=histogram("store_commit_seconds", "Duration of a durable write", _S),
-        store_free_bytes=gauge("store_free_bytes", "Free bytes on the disk of the stores"),
-        store_used_bytes=gauge("store_used_bytes", "Bytes that the stores take on disk"),
-        sync_blocks=counter("sync_blocks", "Blocks fetched from others instead of voted on"),
-        release_shares=counter("release_shares", "Shares of record keys that have left this validator"),
-        release_refused=by_code("release_refused", "Requests for shares that were refused"),
-        release_unreported=gauge("release_unreported", "Accesses whose released shares the chain does not know of yet"),
-        sharing_phase=gauge("sharing_phase", "Phase of the key ceremony that runs, 1 to 5; 0: none runs"),
-        sharing_key_epoch=gauge("sharing_key_epoch", "Newest key epoch with an active joint key; 0: none yet"),
-        sharing_share_epoch=gauge("sharing_share_epoch", "Sharing of the newest joint key"),
-        sharing_holds_share=gauge("sharing_holds_share", "1 while this validator holds its share of the newest key"),
-        erasure_unfinished=gauge("erasure_unfinished", "Requests for erasure that are not finished; of all custodians"),
-        erasure_overdue=gauge("erasure_overdue", "Requests for erasure that this house should have decided by now"),
+        execution_refused=by_code("execution_refused", "Executed transactions that a contract refused, by error code"),
+        execution_internal_errors=counter(
+            "execution_internal_errors",
+            "Unexpected errors inside contracts. Each one is a bug, so alert on any increase",
+        ),
+        verify_signatures=by_kind("verify_signatures", "Signatures verified, by what was signed", "kind", SIGNED_KINDS),
+        verify_bad_signatures=counter(
+            "verify_bad_signatures", "Messages and submitted transactions that failed verification"
+        ),
+        store_commits=counter("store_commits", "Durable writes to the ledger store"),
+        store_commit_seconds=histogram(
+            "store_commit_seconds", "Duration of a durable write to the ledger store, in seconds", _S
+        ),
+        store_free_bytes=gauge("store_free_bytes", "Free bytes on the disk that holds the stores"),
+        store_used_bytes=gauge("store_used_bytes", "Bytes of disk space used by the ledger and state stores"),
+        sync_blocks=counter(
+            "sync_blocks", "Reserved for blocks fetched from peers while catching up; not counted yet, so always 0"
+        ),
+        release_shares=counter("release_shares", "Decryption shares that this validator has released to readers"),
+        release_refused=by_code("release_refused", "Requests for decryption shares that were refused, by error code"),
+        release_unreported=gauge(
+            "release_unreported",
+            "Number of accesses for which this validator has released shares that are not yet reported on the chain",
+        ),
+        sharing_phase=gauge(
+            "sharing_phase",
+            "Phase (1 to 5) of the running distributed key generation or resharing; 0 if none is running",
+        ),
+        sharing_key_epoch=gauge(
+            "sharing_key_epoch", "Key epoch of the newest active threshold key; 0 if there is none yet"
+        ),
+        sharing_share_epoch=gauge(
+            "sharing_share_epoch", "Share epoch of the newest threshold key, which increases with each resharing"
+        ),
+        sharing_holds_share=gauge(
+            "sharing_holds_share", "1 if this validator holds its share of the newest threshold key, otherwise 0"
+        ),
+        erasure_unfinished=gauge("erasure_unfinished", "Number of unfinished erasure requests, across all custodians"),
+        erasure_overdue=gauge(
+            "erasure_overdue", "Number of erasure requests that this organisation has not decided by their deadline"
+        ),
         erasure_uncertified=gauge(
-            "erasure_uncertified", "Decided erasures for which this house has not certified that all is deleted"
+            "erasure_uncertified",
+            "Number of decided erasures for which this organisation has not yet certified that everything is deleted",
         ),
     )

@@ -1,4 +1,4 @@
-"""Why the node of a home does not answer, as far as its own machine shows it. Nothing is changed or signalled."""
+"""Diagnose from its own machine why a node does not answer, without changing anything or sending signals."""
 
 import socket
 from pathlib import Path
@@ -11,23 +11,24 @@ from p2pledger.storage.home_lock import holder_of
 
 
 def why_absent(home: Home, failure: str) -> tuple[str, str]:
-    """(what is wrong, what to do); `failure`: what came of asking the node."""
+    """Return (what is wrong, what to do) for a node that does not answer. `failure` is the error from asking it."""
     process = holder_of(home.layout.lock)
     if process is not None and _is_stopped(process):
-        return f"its process {process} was stopped by a signal", f"let it go on: kill -CONT {process}"
+        return f"its process {process} was stopped by a signal", f"resume it with 'kill -CONT {process}'"
     try:
         check_stores(home)
         if process is None:
             _check_ports(home)
     except (ConfigError, StoreError) as error:
-        verb = "cannot start" if process is None else "cannot go on"
+        verb = "cannot start" if process is None else "cannot continue"
         return f"its node {verb}: {error}", "repair that, then run 'p2pledger start'"
     if process is not None:
         return (
             f"its node runs as process {process}, but does not answer: {failure}",
-            f"read the end of its log; 'kill -USR1 {process}' adds what it is busy with. Start it again if it hangs",
+            f"read the end of its log; 'kill -USR1 {process}' makes it log its tasks and queues. Restart it if it "
+            "hangs",
         )
-    return "its node does not run, though its home passes all checks", "run 'p2pledger start'"
+    return "its node is not running, although its home passes all checks", "run 'p2pledger start'"
 
 
 def _is_stopped(process: int) -> bool:
@@ -38,7 +39,7 @@ def _is_stopped(process: int) -> bool:
 
 
 def _check_ports(home: Home) -> None:
-    """Raises ConfigError for an address on which the node could not listen now."""
+    """Raise ConfigError if the node could not listen on one of its addresses now."""
     config = home.config
     addresses = {
         "p2p.listen": config.p2p_listen,

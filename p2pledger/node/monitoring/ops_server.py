@@ -1,7 +1,7 @@
-"""The ops port: is it alive, is it ready, what runs, and the metrics. Plain HTTP on loopback, in threads of its own.
+"""Serve liveness, readiness, version and metrics over plain HTTP on loopback (the ops port).
 
-It shares nothing with the node but a board of facts, so it answers also when the node's loop is stuck, and then says
-so: a node whose last sign of life is too old is not alive.
+The server runs in its own threads and reads only the facts that the node last posted. It therefore still answers when
+the node's event loop is stuck, and reports the node as not alive once those facts are too old.
 """
 
 import json
@@ -21,28 +21,28 @@ from p2pledger.node.config import Address
 from p2pledger.primitives.errors import ConfigError
 
 STALE_S = 30.0
-"""Without a sign of life for so long the node is stuck; heartbeats come every few seconds."""
+"""The node counts as stuck if it has posted no facts for this long."""
 REQUEST_S_MAX = 5.0
 THREADS_MAX = 8
 
 
 @dataclass(frozen=True, slots=True)
 class Facts:
-    """What the node says about itself at one moment. Each check is a name and whether it holds."""
+    """The node's health at one moment. `checks` says for each named check whether it passes."""
 
     checks: Mapping[str, bool] = field(default_factory=dict)
     version: Mapping[str, str | int] = field(default_factory=dict)
     troubles: Sequence[str] = ()
-    """What is wrong and what to do about it, each on a line."""
+    """One line for each problem, saying what is wrong and what to do."""
 
     @property
     def is_ready(self) -> bool:
-        """All checks hold, and there are some."""
+        """Whether there are checks and all of them pass."""
         return bool(self.checks) and all(self.checks.values())
 
 
 class Board:
-    """The latest facts: written by the node, read by the ops port. Facts are immutable, so a swap is enough."""
+    """The latest facts, written by the node and read by the ops port. Facts are immutable, so a swap is enough."""
 
     def __init__(self, now: Callable[[], float] = monotonic) -> None:
         self._now = now
@@ -51,19 +51,19 @@ class Board:
         self._posted = now()
 
     def post(self, facts: Facts) -> None:
-        """Replace the facts; also the sign of life."""
+        """Replace the facts. This also serves as the node's heartbeat."""
         with self._lock:
             self._facts, self._posted = facts, self._now()
 
     def read(self) -> tuple[Facts, float]:
-        """The facts and their age in seconds."""
+        """Return the facts and their age in seconds."""
         with self._lock:
             return self._facts, self._now() - self._posted
 
 
 @dataclass(frozen=True, slots=True)
 class HttpAnswer:
-    """An HTTP answer."""
+    """An HTTP response."""
 
     status: int
     body: bytes
@@ -71,7 +71,7 @@ class HttpAnswer:
 
 
 def answer(target: str, board: Board, registry: CollectorRegistry) -> HttpAnswer:
-    """What a GET of `target` gets."""
+    """Return the response to a GET of `target`."""
     path, _, query = target.partition("?")
     facts, age_s = board.read()
     is_alive = age_s < STALE_S
@@ -90,7 +90,7 @@ def answer(target: str, board: Board, registry: CollectorRegistry) -> HttpAnswer
         case "/metrics":
             return HttpAnswer(200, generate_latest(registry), CONTENT_TYPE_LATEST)
         case _:
-            return _line(404, "not found; there are /livez, /readyz?verbose, /version and /metrics")
+            return _line(404, "not found; the paths are /livez, /readyz?verbose, /version and /metrics")
 
 
 def _line(status: int, text: str) -> HttpAnswer:
@@ -98,7 +98,7 @@ def _line(status: int, text: str) -> HttpAnswer:
 
 
 class OpsServer:
-    """Listens while it is entered as a context; `port` is the bound one. Raises ConfigError if it cannot listen."""
+    """The ops port's HTTP server, which serves while its context is open. Raises ConfigError if it cannot listen."""
 
     def __init__(self, address: Address, board: Board, registry: CollectorRegistry) -> None:
         if not address.is_loopback:
@@ -145,7 +145,7 @@ class _Server(ThreadingHTTPServer):
 
     def process_request(self, request: Any, client_address: Any) -> None:
         if not self._places.acquire(blocking=False):
-            self.shutdown_request(request)  # full: whoever asks so often can ask again
+            self.shutdown_request(request)  # all threads are busy; the client can try again
             return
         super().process_request(request, client_address)
 
@@ -156,7 +156,7 @@ class _Server(ThreadingHTTPServer):
             self._places.release()
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        """A visitor that hangs up is no event."""
+        """Ignore errors such as a client that hangs up."""
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -183,4 +183,4 @@ class _Handler(BaseHTTPRequestHandler):
             self.wfile.write(reply.body)
 
     def log_message(self, format: str, *args: Any) -> None:
-        """The node's log is for the node."""
+        """Keep HTTP requests out of the node's log."""

@@ -1,7 +1,7 @@
-"""How the members' nodes are, each in its own words: this one's, and the others' over the links.
+"""Report this node's status, and fetch other members' status reports over the peer links.
 
-An operator who reaches one node so hears all of them, whichever client ports are open. Nothing here is proven, and a
-member can only lie about itself.
+An operator who can reach one node can thus see all of them, whichever client ports are open. Reports are not proven,
+but a member can only give false information about itself.
 """
 
 from collections.abc import Callable
@@ -36,26 +36,26 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Height, NodeId
 
 ANSWER_S_MAX = 2.0
-"""For another node to say how it is. One that stands still has its link for half a minute more."""
+"""How long to wait for a peer's report. A frozen peer keeps its link for another half minute."""
 KNOWN_S = 0.5
-"""For so long an answer is good for all who ask, so that clients cannot make their node flood the others."""
+"""How long a peer's report is cached, so that clients cannot make this node flood its peers."""
 ANSWER_EVERY_S = 0.1
-"""To one node; who asks more often gets nothing."""
+"""The shortest interval between two reports to one peer. More frequent requests are ignored."""
 
 
 @dataclass
 class OwnReport:
-    """What this node says of itself to whoever asks."""
+    """Builds this node's own status reports."""
 
     engine: Engine
     ledger: LedgerStore
     watch: Watch
     home: Home | None = None
-    """None: of a node without one, as in tests of its port."""
+    """None for a node without a home, as in tests of the client port."""
     observing: Callable[[], ObservingFacts] | None = None
 
     def status(self, number: int = 0) -> StatusReply:
-        """Where it is on the chain, and whom it is linked with."""
+        """Return the node's position in the chain and its links. `number` is the id of the request."""
         engine = self.engine
         replica, charters = engine.replica, engine.charters
         validators = replica.validators
@@ -95,7 +95,7 @@ class OwnReport:
         )
 
     def condition(self, number: int = 0) -> ConditionReply:
-        """What is wrong as it sees it, and what it runs on."""
+        """Return the problems that the node's health check sees, and facts about its machine."""
         machine = None if self.home is None else _machine(self.home)
         observing = None if self.observing is None else self.observing()
         return ConditionReply(number, self.watch.condition.seen, tuple(self.watch.troubles), machine, observing)
@@ -108,7 +108,7 @@ def _machine(home: Home) -> MachineFacts:
 
 @dataclass
 class _Question:
-    """To one node, for all who want to know the same."""
+    """A pending request to one peer, shared by all clients that want its report."""
 
     serial: int
     asked_s: float
@@ -118,21 +118,21 @@ class _Question:
 
 @dataclass
 class Reports:
-    """Asks the others, and answers them."""
+    """Requests reports from peers and answers their requests."""
 
     own: OwnReport
     links: PeerLinks
     _asked: dict[NodeId, _Question] = field(default_factory=dict)
     _known: dict[NodeId, tuple[float, Report]] = field(default_factory=dict)
-    """The last answer of each node, and when it came."""
+    """When each peer's last report arrived, and the report."""
     _answered_s: dict[NodeId, float] = field(default_factory=dict)
-    """When each node last got an answer."""
+    """When we last sent a report to each peer."""
     _serial: int = 0
 
-    # For others
+    # For peers
 
     def take(self, event: HandOver) -> None:
-        """What another node asks or answers about its condition."""
+        """Handle a peer's request for our report, or its reply to ours."""
         match event.message:
             case ConditionRequest():
                 self._answer(event.node, event.message.serial)
@@ -154,7 +154,7 @@ class Reports:
             return
         try:
             report = decode(Report, answer.data, limits.CLIENT_FRAME_BYTES_MAX // 2)
-        except InvalidInput:  # of a later version, perhaps
+        except InvalidInput:  # perhaps from a later version
             report = None
         if report is not None and report.status.node == node:
             question.report = report
@@ -164,20 +164,20 @@ class Reports:
     # For clients
 
     async def member(self, request: GetMember) -> MemberReply:
-        """What another node says, or why it says nothing."""
+        """Return a member's report, or the reason why there is none."""
         node, signs = NodeId(request.node), self.own.engine.pulse.members.get(NodeId(request.node))
         if node == self.own.engine.me:
             return MemberReply(request.id, Report(self.own.status(), self.own.condition()))
         if node not in self.own.engine.router.links:
             return MemberReply(request.id, None, self.links.failures.get(node, "there is no link to it"))
         if signs is None or signs.promised is None:
-            return MemberReply(request.id, None, "its program does not tell other nodes how it is")
+            return MemberReply(request.id, None, "its software version does not send status reports")
         since_s, known = self._known.get(node, (0.0, None))
         if known is not None and trio.current_time() - since_s < KNOWN_S:
             return MemberReply(request.id, known)
         question = await self._ask(node)
         if not question.answered.is_set():
-            return MemberReply(request.id, None, f"it has a link, and says nothing for {ANSWER_S_MAX:g} s", True)
+            return MemberReply(request.id, None, f"it is linked, but did not answer within {ANSWER_S_MAX:g} s", True)
         failure = "" if question.report else "its answer cannot be read"
         return MemberReply(request.id, question.report, failure)
 

@@ -1,8 +1,8 @@
-"""What each organisation has used of the ledger in a month: the members can share its cost by that (F-71).
+"""Count each organisation's monthly use of the ledger, so that the members can share its cost.
 
-Counted from the blocks alone, so that every member comes to the same figures. An organisation uses what its nodes bring
-in; who is behind a transaction does not matter and is not told. Released accesses are those for which its validators
-have given out shares of keys.
+Usage is counted from the blocks alone, so every member gets the same figures. A transaction counts for the organisation
+whose node brought it in; who sent it is neither considered nor revealed. `released` counts the accesses for which the
+organisation's validators released key shares.
 """
 
 import json
@@ -24,7 +24,7 @@ FORMAT = "p2pledger/usage/1"
 
 @dataclass(slots=True)
 class Usage:
-    """Of one organisation."""
+    """One organisation's usage in a month."""
 
     transactions: int = 0
     bytes: int = 0
@@ -32,24 +32,30 @@ class Usage:
 
 
 def month_of(text: str) -> tuple[int, int]:
-    """The milliseconds at which a month like 2026-11 begins and ends, in UTC; raises InvalidInput."""
+    """Return the start and end of a UTC month such as 2026-11, in Unix milliseconds. Raises InvalidInput."""
     try:
         start = datetime.strptime(text, "%Y-%m").replace(tzinfo=UTC)
         after = start.replace(year=start.year + start.month // 12, month=start.month % 12 + 1)
     except ValueError as error:
-        raise InvalidInput(f"{text!r} is no month like 2026-11") from error
+        raise InvalidInput(f"{text!r} is not a month such as 2026-11") from error
     return round(start.timestamp() * 1000), round(after.timestamp() * 1000)
 
 
 def counted(reader: BlockReader, month: str, nodes: Mapping[bytes, str]) -> dict[str, Usage]:
-    """Usage by organisation; `nodes`: whose each node's key is. Raises InvalidInput for pruned blocks, other nodes."""
+    """Return a month's usage by organisation. `nodes` maps each node key to its organisation's name.
+
+    Raises InvalidInput if blocks of that month were pruned or a batch comes from an unknown node.
+    """
     found = {name: Usage() for name in sorted(set(nodes.values()))}
     for header in reader.headers(*month_of(month)):
         for batch in reader.batches(header):
             if batch is None:
-                raise InvalidInput(f"operations of {month} were pruned here: ask a member that has kept them")
+                raise InvalidInput(f"operations of {month} were pruned on this node: ask a member that has kept them")
             if batch.origin not in nodes:
-                raise InvalidInput(f"node {batch.origin.hex()} joined later than this home knows: start its node")
+                raise InvalidInput(
+                    f"node {batch.origin.hex()} joined after this home was last in sync: start this home's node and "
+                    "let it catch up"
+                )
             used = found[nodes[batch.origin]]
             used.transactions += len(batch.transactions)
             used.bytes += sum(map(len, batch.transactions))
@@ -61,12 +67,12 @@ def _released(data: bytes) -> int:
     try:
         operations = parse(data).operations_by(decode_operations)
     except (InvalidInput, Rejected):
-        return 0  # its receipt says so
+        return 0  # a malformed transaction releases nothing
     return sum(len(one.releases) for one in operations if isinstance(one, ReleaseReceipt))
 
 
 def statement(chain: ChainId, month: str, usage: Mapping[str, Usage], signer: str, key: SigningKey) -> str:
-    """A month's usage, signed by one organisation."""
+    """Return a month's usage as a JSON statement signed by one organisation."""
     content = _content(chain, month, {name: asdict(one) for name, one in usage.items()})
     parts = {**json.loads(content), "by": signer, "signature": key.sign(_signed(chain, content)).hex()}
     return json.dumps(parts, indent=1, ensure_ascii=False) + "\n"
@@ -75,20 +81,25 @@ def statement(chain: ChainId, month: str, usage: Mapping[str, Usage], signer: st
 def check_statement(
     text: str, chain: ChainId, month: str, usage: Mapping[str, Usage], accounts: Mapping[str, bytes]
 ) -> str:
-    """Who has signed a statement that says what we have counted; raises InvalidInput; ProofError says what differs."""
+    """Check a signed usage statement against our own count, and return the signer's name.
+
+    Raises InvalidInput for a malformed statement or another month, and ProofError that says what differs.
+    """
     parts = read_json(text, "a statement of usage")
     if not isinstance(parts, dict) or parts.get("format") != FORMAT:
-        raise InvalidInput(f"not a statement of usage of format {FORMAT}")
+        raise InvalidInput(f"this is not a usage statement in the format {FORMAT}")
     if month_of(str(parts.get("month"))) != month_of(month):
-        raise InvalidInput(f"the statement is of {parts.get('month')}, not of {month}")
+        raise InvalidInput(f"the statement is for {parts.get('month')}, not for {month}")
     signer, content = str(parts.get("by")), _content(chain, str(parts["month"]), parts.get("usage"))
     signature = str(parts.get("signature"))
     if signer not in accounts or not verify(accounts[signer], _signed(chain, content), _hex(signature)):
-        raise ProofError(f"signature: it is not that of {signer}")
+        raise ProofError(f"signature: the statement was not signed by {signer}")
     counted_here = {name: asdict(one) for name, one in usage.items()}
     if parts["usage"] != counted_here:
         differing = [name for name, one in counted_here.items() if parts["usage"].get(name) != one]
-        raise ProofError(f"usage: this home's blocks say something else of {', '.join(differing) or 'others'}")
+        raise ProofError(
+            f"usage: this home's blocks give different figures for {', '.join(differing) or 'other organisations'}"
+        )
     return signer
 
 

@@ -1,7 +1,7 @@
-"""This node's part of a key that it shares with its copies (P25): it stands by, speaks, and notices when another does.
+"""Vote through a remote signer that several copies of this node share, and fail over between the copies (P25).
 
-Only the signer's word counts for who speaks. While it cannot be reached the node follows the chain and serves its
-clients, but its votes are missing; what it wanted to say is said again by P16.
+The signer alone decides which copy is active. While the signer is unreachable, the node follows the chain and serves
+its clients, but does not vote. Votes that could not be signed are requested again by retransmission (P16).
 """
 
 from dataclasses import dataclass, field
@@ -29,7 +29,7 @@ from p2pledger.signer.port import SILENCE_S
 from p2pledger.signer.wire import MESSAGES_MAX, SignedReply, SpeakFor, VoiceGiven
 
 BEAT_S = 1.0
-"""Without anything to sign the signer hears of us so often."""
+"""How often the active copy contacts the signer when it has nothing to sign."""
 RETRY_S = 0.2
 
 log = structlog.get_logger()
@@ -37,7 +37,7 @@ log = structlog.get_logger()
 
 @dataclass
 class Voice:
-    """Of one life of one node."""
+    """The client of the remote signer, for one run of the node."""
 
     at: Address
     node_key: SigningKey
@@ -46,34 +46,37 @@ class Voice:
     links: PeerLinks
     life: Bytes16
     waits_elsewhere: bool = False
-    """Whether this node follows the chain while another copy speaks, and so begins anew for that
+    """Whether this node follows the chain as an observer while on standby, and so must restart to go on standby
     (`node/standby/follower.py`).
     """
     driver: Driver = field(init=False)
     is_speaking: bool = False
-    """Whether this node has been let speak, and no other since, as far as it knows."""
+    """Whether the signer has made this copy the active one and, as far as we know, has not replaced it."""
     is_heard: bool = False
     """Whether the signer answers."""
     _wanted: list[Message] = field(default_factory=list)
     _wake: trio.Event = field(default_factory=trio.Event)
     _news: JournalNews = field(init=False)
     _lost_s: float = 0.0
-    """When the signer was heard no longer."""
+    """When contact with the signer was lost."""
     _asked: int = 0
     _reason: str = ""
 
     def failure(self) -> str:
-        """Why the signer does not answer; empty while it does."""
+        """Return why the signer does not answer, or an empty string if it does."""
         return "" if self.is_heard else self._reason or "it has not answered yet"
 
     def sign(self, message: Message) -> None:
-        """Have it signed; the driver gets it back as an event."""
+        """Ask the signer to sign a message. The driver receives the signature later, as an event."""
         if self.is_heard:
             self._wanted.append(message)
             self._wake.set()
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Stand by until this node may speak, then report that, and speak. Raises Superseded once another copy does."""
+        """Wait until this copy is the active one, report the task as started, and then have its votes signed.
+
+        Raises Superseded when another copy takes over.
+        """
         while True:
             try:
                 async with open_signer(self.at.host, self.at.port, self.node_key, self.engine.chain) as signer:
@@ -88,7 +91,7 @@ class Voice:
                 self._lost_s = trio.current_time()
             self.is_heard = self.links.is_calling = False
             if self.waits_elsewhere and self.is_speaking and trio.current_time() - self._lost_s > SILENCE_S:
-                # Members who dialed us would keep those links, and never hear the copy that may speak now
+                # Peers that dialled us would keep those links and never hear the copy that may be active by now.
                 raise Superseded("the signer cannot be reached: this copy makes way for another")
             await trio.sleep(RETRY_S)
 
@@ -124,10 +127,12 @@ class Voice:
             await self._inherit(given.journal)
 
     async def _inherit(self, journal: KeyJournal) -> None:
-        """Go on where the key has stopped, as after a crash; the engine has not started yet."""
+        """Take over the key's vote journal from the signer, as if recovering from a crash. The engine has
+        not started.
+        """
         await trio.to_thread.run_sync(partial(self.ledger.apply, [TakeJournal(journal.records)]))
         self.engine.replica.recovery.settled = journal.settled
-        if journal.certificate is not None:  # perhaps nobody else has it
+        if journal.certificate is not None:  # no other node may have this certificate
             self.driver.post(FromPeer(self.engine.me, encode(Certified(journal.certificate))))
 
     async def _have_signed(self, signer: SignerConnection) -> None:
@@ -146,4 +151,4 @@ class Voice:
 
 def _superseded() -> Superseded:
     log.warning("another_copy_speaks")
-    return Superseded("another copy of this node speaks for its key now")
+    return Superseded("another copy of this node is now the active one")

@@ -1,7 +1,7 @@
-"""A spare that stands by follows the chain meanwhile, as an observer with a key of its own (P25).
+"""Let a standby node follow the chain as an observer, so that it is up to date when it takes over (P25).
 
-So it is where the others are when its signer lets it speak. Its key follows from the node's, whose word lets it in
-everywhere: nobody has to list it.
+Its observer key is derived from the node key, and a pass signed by the node key admits it everywhere, so no other
+member has to list it.
 """
 
 from dataclasses import dataclass, replace
@@ -23,7 +23,9 @@ RETRY_S = 0.2
 
 
 def role_of(home: Home) -> Home:
-    """The home as its node is to run now: a spare's is that of an observer while another copy speaks."""
+    """Return the home adapted to the node's current role: a standby runs as an observer while another copy
+    is active.
+    """
     if not (home.config.signer.at and home.config.observers.sources):
         return home
     return _as_member(home) if trio.run(_is_free, home) else _as_observer(home)
@@ -43,7 +45,7 @@ def _as_observer(home: Home) -> Home:
 
 
 def own_pass(home: Home, observer: NodeId, now_ms: int) -> ObserverPass:
-    """The member's word that its spare may follow the chain."""
+    """Return the pass with which a member admits its own standby node as an observer."""
     return issue_pass(home.founding.chain, home.keys.node, observer, now_ms)
 
 
@@ -64,14 +66,14 @@ async def _is_free(home: Home) -> bool:
 
 @dataclass
 class StandingBy:
-    """What a copy waits for that stands by."""
+    """The task of a standby node that waits for its turn to become active."""
 
     home: Home
     failure: str = ""
     """Why the signer does not answer; empty while it does."""
 
     async def wait(self) -> None:
-        """Raise Superseded as soon as no copy speaks, so that this one begins anew, and does."""
+        """Raise Superseded as soon as no copy is active, so that this one restarts as the active copy."""
         while True:
             try:
                 await _await_turn(self.home)
@@ -80,5 +82,5 @@ class StandingBy:
             except (Unavailable, PeerFault) as error:
                 self.failure = str(error)
             else:
-                raise Superseded("no copy of this node speaks for its key: this one begins to")
+                raise Superseded("no copy of this node is active, so this one takes over")
             await trio.sleep(RETRY_S)

@@ -1,4 +1,4 @@
-"""The process that has a validator's key and signs for the copies of its node, one at a time (P25)."""
+"""The remote signer's process: it holds a validator's key and signs for one copy of the node at a time (P25)."""
 
 import signal
 from collections.abc import Iterator
@@ -21,7 +21,7 @@ log = structlog.get_logger()
 
 @contextmanager
 def opened_register(home: Home, accept_resign_risk: bool) -> Iterator[KeyRegister]:
-    """What the key has said, under the home's lock. Raises ConfigError, UnusableStore."""
+    """Open the signer's vote journal under the home's lock. Raises ConfigError or UnusableStore."""
     with exclusive_lock(home.layout.lock):
         check_data_folder(home.data)
         path, floor, chain = home.data / "register", home.layout.sign_floor, home.founding.chain
@@ -30,10 +30,12 @@ def opened_register(home: Home, accept_resign_risk: bool) -> Iterator[KeyRegiste
 
 
 async def serve_signer(home: Home, register: KeyRegister) -> None:
-    """Sign until SIGTERM or SIGINT. Raises ConfigError, StoreError."""
+    """Serve signing requests until SIGTERM or SIGINT. Raises ConfigError or StoreError."""
     listen = home.config.signer_listen
     if listen is None:
-        raise ConfigError("signer.listen is not set: say where the copies of the node find their signer")
+        raise ConfigError(
+            "signer.listen is not set; set it in config.toml to the address at which the node's copies reach the signer"
+        )
     port = SignerPort(home.keys.node, home.card.certificate, home.keys.consensus, register)
     with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         async with trio.open_nursery() as nursery:

@@ -85,12 +85,12 @@ def _set(home, text):
 
 
 def _nothing(home):
-    return "does not run, though its home passes all checks"
+    return "is not running, although its home passes all checks"
 
 
 def _disk_full(home):
     _set(home, "[node]\nfree_mib_min = 1048576")
-    return "free_mib_min asks for 1048576"
+    return "free_mib_min requires 1048576"
 
 
 def _journal_lost(home):
@@ -156,7 +156,7 @@ def _open_to_others(home):
 
 def _without_key(home):
     home.layout.key("node").unlink()
-    return "restore it from the backup"
+    return "restore it from a backup"
 
 
 def _unknown_setting(home):

@@ -132,7 +132,7 @@ def test_a_member_with_another_machine_keeps_copies_as_before(roots: list[Path])
     ("setting", "value", "words"),
     [
         ("REPLICAS", "Nobody=10.0.0.2:7423", "no organisation is called 'Nobody'"),
-        ("REPLICAS", "Nobody=10.0.0.2:0", "others cannot dial port 0"),
+        ("REPLICAS", "Nobody=10.0.0.2:0", "port 0 cannot be dialled"),
         ("COPIES", "2", "with 0 replicas there are at most 1"),
         ("OPS_LISTEN", "0.0.0.0:7424", "must be a loopback"),
         ("LISTEN", "somewhere", "is not host:port"),

@@ -42,7 +42,7 @@ def test_a_certificate_of_another_node_is_refused() -> None:
 
 def test_a_member_cannot_register_a_ca() -> None:
     """With CA:TRUE a member could mint certificates that the others' trust stores accept."""
-    with pytest.raises(InvalidInput, match="must say CA:FALSE"):
+    with pytest.raises(InvalidInput, match="must have the critical basic constraint CA:FALSE"):
         check_certificate(self_signed_ca(KEY), NODE)
 
 

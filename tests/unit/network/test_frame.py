@@ -50,7 +50,7 @@ def test_an_oversized_frame_is_taken_where_the_limit_allows_it() -> None:
 )
 def test_a_frame_that_has_no_place_is_refused(frame: bytes) -> None:
     """Empty messages, pings with a body, a second hello and unknown tags are errors, not silence."""
-    with pytest.raises(InvalidInput, match="has no place here"):
+    with pytest.raises(InvalidInput, match="is not allowed here"):
         FrameDecoder(LIMIT).feed(frame)
 
 

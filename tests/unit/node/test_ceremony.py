@@ -88,7 +88,7 @@ def test_a_stranger_does_not_install(members, tmp_path):
     init_member(tmp_path / "stranger", "Stranger", "agency")
     genesis = genesis_of(members)
     signed = combine_signatures(genesis, [sign_as_member(home, genesis) for home, _ in members])
-    with pytest.raises(InvalidInput, match="foreign"):
+    with pytest.raises(InvalidInput, match="does not list this node"):
         install_genesis(tmp_path / "stranger", signed)
 
 

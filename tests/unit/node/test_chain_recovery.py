@@ -193,7 +193,7 @@ def test_a_data_folder_that_cannot_be_renamed_is_named(lost: Lost) -> None:
     """As where it is a volume's mount point. With another folder the same command goes on."""
     layout, signed = lost.home.layout, lost.signed()
     (layout.root / f"data.former-{lost.home.founding.chain[:4].hex()}" / "something").mkdir(parents=True)
-    with pytest.raises(ConfigError, match=r"name a new folder as node\.data"):
+    with pytest.raises(ConfigError, match=r"set node\.data in config\.toml to a new folder"):
         new_chain.install(layout.root, signed, lost.file, BEGINS_MS)
     layout.config.write_text(layout.config.read_text() + '\n[node]\ndata = "data-2"\n')
     new_chain.install(layout.root, signed, lost.file, BEGINS_MS)
@@ -205,7 +205,7 @@ def test_a_false_claim_is_named(lost: Lost) -> None:
     claim = replace(lost.paper.certificate, height=Height(99))
     false = dataclasses.replace(lost.paper, certificate=claim)
     card = new_chain.member_card(lost.home)
-    with pytest.raises(InvalidInput, match="the closing of 'City Hospital' is false"):
+    with pytest.raises(InvalidInput, match="the closing statement of 'City Hospital' is invalid"):
         new_chain.prepare(lost.home, [false], [card], "Alone again", BEGINS_MS)
 
 
@@ -225,7 +225,7 @@ def test_a_closed_validator_that_votes_on_is_found_out(lost: Lost, old_copy: Pat
     assert again.genesis.continues.tip.height == later.height
     again.write_inheritance(old_copy / "again")
     assert new_chain.sign(old_copy, again.genesis, old_copy / "again", START_MS).chain == again.genesis.chain
-    with pytest.raises(InvalidInput, match="this member has closed with block"):
+    with pytest.raises(InvalidInput, match="this member closed the old chain at block"):
         new_chain.sign(old_copy, lost.prepared.genesis, lost.file, START_MS)
     with pytest.raises(InvalidInput, match="this member lacks block"):
         new_chain.prepare(lost.home, [lost.paper], [card], "Alone again", BEGINS_MS, shown=[later])
@@ -236,7 +236,7 @@ def test_nobody_signs_less_than_a_week_before_it_begins(lost: Lost) -> None:
     late = BEGINS_MS - limits.PUBLICITY_MS + 1
     with pytest.raises(InvalidInput, match="less than 7 days from now"):
         new_chain.sign(lost.home.layout.root, lost.prepared.genesis, lost.file, late)
-    with pytest.raises(InvalidInput, match="this chain begins at"):
+    with pytest.raises(InvalidInput, match="the new chain begins at"):
         new_chain.install(lost.home.layout.root, lost.signed(), lost.file, BEGINS_MS - 1)
 
 

@@ -52,10 +52,10 @@ def test_a_node_that_has_closed_does_not_start(home: Home) -> None:
     """Not even where its journal was lost, and whoever starts it accepts every risk."""
     close(home)
     for _ in range(2):
-        with pytest.raises(ConfigError, match="has closed its part in this chain for good"):
+        with pytest.raises(ConfigError, match="has permanently closed this chain"):
             check_stores(home)
         for accepts_risk in (False, True):
-            with pytest.raises(ConfigError, match="has closed"), opened_stores(home, accepts_risk):
+            with pytest.raises(ConfigError, match="has permanently closed"), opened_stores(home, accepts_risk):
                 pass
         shutil.rmtree(home.data)
 
@@ -66,11 +66,11 @@ def test_its_journal_takes_no_vote_any_more(home: Home) -> None:
     ledger = reopened(home)
     block = bytes(32)
     for write in (vote(prepare(99, block)), vote(commit(99, block)), vote(view_change(7)), standing(7)):
-        with pytest.raises(StoreError, match="never votes on this chain again"):
+        with pytest.raises(StoreError, match="never vote on this chain again"):
             ledger.apply([write])
     (closed,) = ledger.journal()[:1]
     higher = replace(closed, certificate=replace(closed.certificate, view=View(9)))  # type: ignore[union-attr]
-    with pytest.raises(StoreError, match="closed already"):
+    with pytest.raises(StoreError, match="already closed"):
         ledger.apply([PutJournal(higher)])
     ledger.close()
 
@@ -80,7 +80,7 @@ def test_who_does_not_know_what_it_has_signed_cannot_close(home: Home) -> None:
     shutil.rmtree(home.ledger)
     with opened_stores(home, accept_resign_risk=True):
         pass
-    with pytest.raises(ConfigError, match="signed more than its journal knows"):
+    with pytest.raises(ConfigError, match="signed more than its vote journal records"):
         close(home)
 
 

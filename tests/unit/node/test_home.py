@@ -157,7 +157,7 @@ def test_a_key_that_is_no_file_is_refused_without_waiting(homes):
     path = Layout(homes[0]).key("account")
     path.unlink()
     os.mkfifo(path, 0o600)
-    assert "not a plain file" in refusal(homes[0])
+    assert "not a regular file" in refusal(homes[0])
 
 
 def test_a_foreign_genesis_is_refused(homes, tmp_path):
@@ -166,7 +166,7 @@ def test_a_foreign_genesis_is_refused(homes, tmp_path):
     Home.load(other[0], {})
     shutil.copy(Layout(other[0]).genesis, Layout(homes[0]).genesis)
     message = refusal(homes[0])
-    assert "foreign" in message
+    assert "does not list this node" in message
     assert "City Hospital" in message
 
 

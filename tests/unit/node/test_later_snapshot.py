@@ -215,10 +215,10 @@ def signed_by_who_has_left(parts: list[Part]) -> None:
 @pytest.mark.parametrize(
     ("misdeed", "why"),
     [
-        (without_a_charter, "is not of epoch 1"),
+        (without_a_charter, "does not belong to epoch 1"),
         (with_another_charter, "does not name this charter"),
         (without_the_certificate, "ends epoch 0 without a certificate"),
-        (signed_by_who_has_left, "is not of epoch 3"),
+        (signed_by_who_has_left, "does not belong to epoch 3"),
     ],
 )
 def test_a_false_way_through_the_epochs_changes_nothing(
@@ -238,5 +238,5 @@ def test_the_end_of_an_epoch_is_saved_with_its_certificate(tmp_path: Path) -> No
     ledger = opened(home)
     move(ledger, first_charter(home.founding), home.keys.consensus, is_ending_certified=False)
     ledger.close()
-    with pytest.raises(Unavailable, match="ends an epoch, and its certificate is not here yet"):
+    with pytest.raises(Unavailable, match="ends an epoch, and this node does not have its certificate yet"):
         file_of(home)

@@ -75,7 +75,7 @@ async def test_who_says_nothing_stands_still(
     """After two seconds. Who has no link, or runs release 0.1.0, is not even asked."""
     assert (await told(node, other)).is_still
     node.engine.pulse.members[other].promised = None
-    assert "does not tell" in (await told(node, other)).failure
+    assert "does not send status reports" in (await told(node, other)).failure
     node.engine.router.link_down(other)
     assert (await told(node, other)) == MemberReply(7, None, "there is no link to it")
 

@@ -149,7 +149,10 @@ def test_resync_rebuilds_the_state_and_the_node_takes_part_again(home: Home) -> 
 
 def test_a_start_from_a_damaged_store_says_what_to_do(home: Home) -> None:
     """Status 78: starting again does not help."""
-    for store, remedy in ((home.state, "p2pledger node resync --home"), (home.ledger, "Restore the newest journal")):
+    for store, remedy in (
+        (home.state, "p2pledger node resync --home"),
+        (home.ledger, "Restore this node's newest vote journal"),
+    ):
         whole = (store / "data.mdb").read_bytes()
         (store / "data.mdb").write_bytes(b"not a database at all" * 400)
         assert remedy in str(run("start", "--home", home.layout.root, expect=78).exception)

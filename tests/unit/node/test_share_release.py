@@ -157,13 +157,13 @@ async def test_no_share_before_its_entry_is_durable(node: Node, chart: Chart, mo
     """I-9: nothing is even computed before."""
     request = chart.allow(0, 1)
     computed: list[int] = []
-    share_of = share_release.release.share_of
+    share_of = share_release.policy.share_of
 
     def seen(*arguments: Any) -> bytes:
         computed.append(len(node.durable))
         return share_of(*arguments)
 
-    monkeypatch.setattr(share_release.release, "share_of", seen)
+    monkeypatch.setattr(share_release.policy, "share_of", seen)
     await node.shares(request)
     assert computed == [2, 2]
 

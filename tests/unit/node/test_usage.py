@@ -53,7 +53,7 @@ def test_a_month_is_counted_by_who_brought_it_in(tmp_path: Path) -> None:
             "Tal": (1, 2),
         }
         assert all(one.bytes > 100 for one in found.values())
-        with pytest.raises(InvalidInput, match="joined later"):
+        with pytest.raises(InvalidInput, match="joined after"):
             counted(reader, "2026-11", {bytes(key("Berg").public): "Berg"})
         assert counted(reader, "2027-01", NODES) == {"Berg": Usage(), "Tal": Usage()}
 
@@ -75,7 +75,7 @@ def test_a_statement_says_who_has_signed_what() -> None:
     accounts = {name: key(name).public for name in usage}
     text = statement(CHAIN, "2026-11", usage, "Berg", key("Berg"))
     assert check_statement(text, CHAIN, "2026-11", usage, accounts) == "Berg"
-    with pytest.raises(ProofError, match="something else of Tal"):
+    with pytest.raises(ProofError, match="different figures for Tal"):
         check_statement(text, CHAIN, "2026-11", {**usage, "Tal": Usage(1, 1, 1)}, accounts)
     for month, old, new in (
         ("2026-11", '"transactions": 5', '"transactions": 4'),
@@ -84,7 +84,7 @@ def test_a_statement_says_who_has_signed_what() -> None:
     ):
         with pytest.raises(ProofError, match="signature"):
             check_statement(text.replace(old, new), CHAIN, month, usage, accounts)
-    with pytest.raises(InvalidInput, match="of 2026-11, not of 2026-12"):
+    with pytest.raises(InvalidInput, match="for 2026-11, not for 2026-12"):
         check_statement(text, CHAIN, "2026-12", usage, accounts)
 
 

@@ -72,7 +72,7 @@ def test_who_follows_gets_all_that_was_said_and_its_predecessor_is_silent(notary
 def test_a_notary_hears_of_its_own_key_alone(notary: Notary) -> None:
     """Neither votes of others nor what a node keeps for itself."""
     stranger = replace(prepare(1, ONE), author=ValidatorId(b"w" * 32))
-    with pytest.raises(Rejected, match="another key"):
+    with pytest.raises(Rejected, match="does not hold the key"):
         hears(notary, FIRST, stranger)
     with pytest.raises(Rejected, match="HaltRecord"):
         notary.take(FIRST, GENESIS_ON, None, [HaltRecord("")])

@@ -99,7 +99,7 @@ def test_a_foreign_database_is_left_alone(tmp_path: Path) -> None:
     with lmdb.open(str(tmp_path)) as env, env.begin(write=True) as txn:
         txn.put(b"somebody", b"else")
     before = (tmp_path / "data.mdb").read_bytes()
-    with pytest.raises(ConfigError, match="not one of this program's stores"):
+    with pytest.raises(ConfigError, match="not a p2pledger store"):
         opened(tmp_path)
     assert (tmp_path / "data.mdb").read_bytes() == before
 
@@ -238,7 +238,7 @@ def test_a_full_map_stops_the_store_for_good(tmp_path: Path) -> None:
     assert 0 < store.room() < 1 << 18
     with pytest.raises(StoreError, match="MDB_MAP_FULL"):
         store.apply([vote(prepare(4, b"x" * 32)), body(bytes(1 << 18))])
-    with pytest.raises(StoreError, match="takes no more writes"):
+    with pytest.raises(StoreError, match="accepts no more writes"):
         store.apply([vote(prepare(4, b"x" * 32))])
     assert (store.tip(), store.journal()) == (3, [])
     store.close()
@@ -276,7 +276,7 @@ def test_a_disk_that_takes_no_more_stops_the_store_for_good(tmp_path: Path) -> N
     fill(store, 3)
     with files_of_at_most((tmp_path / "data.mdb").stat().st_size), pytest.raises(StoreError, match="failed"):
         store.apply([vote(prepare(4, b"x" * 32)), body(bytes(1 << 18))])
-    with pytest.raises(StoreError, match="takes no more writes"):
+    with pytest.raises(StoreError, match="accepts no more writes"):
         store.apply([vote(prepare(4, b"y" * 32))])
     store.close()
     again = opened(tmp_path)

@@ -33,7 +33,7 @@ def test_a_first_start_has_no_floor(tmp_path: Path) -> None:
     floor = SignFloor(tmp_path / "floor")
     assert (floor.exists, floor.ever) == (False, None)
     floor.check(MINE, Height(0))
-    with pytest.raises(ConfigError, match="is missing, but the journal stands at height 4"):
+    with pytest.raises(ConfigError, match="is missing, but the journal is at height 4"):
         floor.check(MINE, Height(4))
 
 
@@ -50,8 +50,8 @@ def test_its_own_journal_passes_at_and_above_the_floor(tmp_path: Path) -> None:
     ("identity", "tip", "view", "why"),
     [
         (OTHER, 10, 3, "is not the one that this key signs with"),
-        (MINE, 9, 3, "stands at height 9, but had reached 10"),
-        (MINE, 10, 2, "stands in epoch 0 view 2, but had reached epoch 0 view 3"),
+        (MINE, 9, 3, "is at height 9, but had reached 10"),
+        (MINE, 10, 2, "is at epoch 0 view 2, but had reached epoch 0 view 3"),
     ],
 )
 def test_a_journal_that_forgot_is_refused(tmp_path: Path, identity: bytes, tip: int, view: int, why: str) -> None:
@@ -88,7 +88,7 @@ def test_a_restored_backup_is_refused(tmp_path: Path) -> None:
     store.apply(commit_of(second, more))
     floor = floor_at(tmp_path / "floor", store.tip())
     backup.apply([vote(prepare(2, b"y" * 32))])  # the attack: another vote for a height that is long committed
-    with pytest.raises(ConfigError, match="stands at height 1, but had reached 2: an old copy"):
+    with pytest.raises(ConfigError, match="is at height 1, but had reached 2, so it is an old copy"):
         floor.check(backup.identity, backup.tip())
     floor.check(store.identity, store.tip())
 

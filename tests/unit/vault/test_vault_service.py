@@ -44,10 +44,10 @@ async def works(connection: VaultConnection) -> None:
 async def test_only_the_pinned_key_is_talked_to(tal: Holder) -> None:
     async with tal.up() as address:
         false = VaultAddress("Tal", HOST, address.port, NodeId(member("See").key.public))
-        with pytest.raises(PeerFault, match="is not who was expected"):
+        with pytest.raises(PeerFault, match="is not the expected node"):
             async with open_vault(false, OWNER.key, CHAIN):
                 pass
-        with pytest.raises(PeerFault, match="is of chain"):
+        with pytest.raises(PeerFault, match="belongs to chain"):
             async with open_vault(address, OWNER.key, OTHER_CHAIN):
                 pass
 
@@ -132,11 +132,11 @@ async def test_seats_are_shared(tal: Holder) -> None:
     async with tal.up() as address:
         readers = [SigningKey(sha256(b"reader %d" % number)) for number in range(3)]
         async with open_vault(address, readers[0], CHAIN), open_vault(address, readers[1], CHAIN):
-            with pytest.raises(Unavailable, match="2 readers already"):
+            with pytest.raises(Unavailable, match="limit of 2 readers"):
                 async with open_vault(address, readers[2], CHAIN):
                     pass
             async with open_vault(address, OWNER.key, CHAIN) as first, open_vault(address, OWNER.key, CHAIN):
-                with pytest.raises(Unavailable, match="already"):
+                with pytest.raises(Unavailable, match="already has 2 sessions open"):
                     async with open_vault(address, OWNER.key, CHAIN):
                         pass
                 await works(first)

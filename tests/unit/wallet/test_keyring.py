@@ -78,7 +78,7 @@ def test_links_pipes_folders_and_strangers_files_are_no_keys(tmp_path: Path, mon
         read_key(link)
     pipe = path.with_name("pipe.key")
     os.mkfifo(pipe, 0o600)
-    with pytest.raises(ConfigError, match="not a plain file"):
+    with pytest.raises(ConfigError, match="not a regular file"):
         read_key(pipe)
     with pytest.raises(ConfigError, match="is missing"):
         read_key(path.with_name("none.key"))
