@@ -136,7 +136,7 @@ async def test_seats_are_shared(tal: Holder) -> None:
                 async with open_vault(address, readers[2], CHAIN):
                     pass
             async with open_vault(address, OWNER.key, CHAIN) as first, open_vault(address, OWNER.key, CHAIN):
-                with pytest.raises(Unavailable, match="already has 2 sessions open"):
+                with pytest.raises(Unavailable, match="has reached its limit of 4 sessions"):
                     async with open_vault(address, OWNER.key, CHAIN):
                         pass
                 await works(first)
