@@ -19,7 +19,7 @@ from p2pledger.primitives.errors import InvalidInput
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient, Receipt
     from p2pledger.health.access.break_glass import BrokenGlass
-    from p2pledger.wallet.consents import Compartment, Scope
+    from p2pledger.wallet.consents import Compartment, ConsentCard, Scope
 
 DENIED = 4
 VERDICTS = ("justified", "unjustified", "unclear")
@@ -123,12 +123,7 @@ def request(
     from p2pledger.wallet.consents import request_access
 
     card = None if card_file is None else read_card(card_file)
-    patient = pid if pid is not None else card.pid if card is not None else None
-    if patient is None:
-        raise InvalidInput("specify the patient with --card FILE or --pid HEX")
-    asked = [one.handle for one in compartments] or list(card.handles if card is not None else ())
-    if not asked:
-        raise InvalidInput("--compartment is required, because there is no consent card that lists compartments")
+    patient, asked = _patient_and_compartments(card, pid, compartments)
     reader = connection.persona()
     records = [ref_of(text) for text in refs]
     handles = [record_handle(ref.batch_id, ref.index) for ref in records] if name_records else []
@@ -161,6 +156,19 @@ def request(
         return await ledger.submit(operation)
 
     _show_answer(connection, connection.ask(reader.signing, work))
+
+
+def _patient_and_compartments(
+    card: "ConsentCard | None", pid: bytes | None, compartments: "tuple[Compartment, ...]"
+) -> tuple[bytes, list[bytes]]:
+    """Return the patient and the compartment handles to request: from the options if given, else from the card."""
+    patient = pid if pid is not None else card.pid if card is not None else None
+    if patient is None:
+        raise InvalidInput("specify the patient with --card FILE or --pid HEX")
+    handles = [one.handle for one in compartments] or list(card.handles if card is not None else ())
+    if not handles:
+        raise InvalidInput("--compartment is required, because there is no consent card that lists compartments")
+    return patient, handles
 
 
 def _show_answer(connection: Connection, receipt: "Receipt") -> None:
