@@ -128,7 +128,7 @@ def outcome_handle(study: bytes, name: str) -> Handle:
 
 def read_design(folder: Path, text: str, salt: bytes) -> DesignPaper:
     """Parse study.json and hash the documents that it names in `folder`. Raises InvalidInput."""
-    parts = read_object(text, "study.json")
+    parts = read_object(text, "a valid study.json")
     return DesignPaper(
         title=_text(parts, "title"),
         protocol=document_hash(folder / _text(parts, "protocol")),

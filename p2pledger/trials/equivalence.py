@@ -6,13 +6,14 @@ Anything that could alter the meaning still counts as a difference: case within 
 
 import re
 import unicodedata
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import Any
 
 _TYPOGRAPHY = str.maketrans(
     {
         **dict.fromkeys("\u00ad\u200b\u2060\ufeff", ""),  # Soft hyphens and spaces without width.
         **dict.fromkeys("\u2010\u2011\u2012\u2013\u2014\u2212", "-"),
+        **{chr(code + 0xFEE0): chr(code) for code in range(ord("!"), ord("~") + 1)},  # Full-width forms of ASCII.
         **dict.fromkeys("\u2018\u2019", "'"),
         **dict.fromkeys("\u201c\u201d\u201e", '"'),
         **{one: unicodedata.normalize("NFKC", one) for one in "\ufb00\ufb01\ufb02\ufb03\ufb04\u00b5\u2026"},
@@ -24,17 +25,22 @@ _NUMBER = re.compile(r"[-+]?[0-9]{1,30}(\.[0-9]+)?([eE][-+]?[0-9]+)?")
 
 
 def plain_text(text: str) -> str:
-    """Normalise Unicode composition, white space, dashes, quotes, ligatures and a capital at the start."""
+    """Normalise Unicode composition, white space, dashes, quotes, ligatures, a leading capital and a final stop."""
     words = unicodedata.normalize("NFC", text).translate(_TYPOGRAPHY).split()
-    return _CAPITALISED_WORD.sub(lambda word: word[0].lower(), " ".join(words))
+    return _CAPITALISED_WORD.sub(lambda word: word[0].lower(), " ".join(words)).removesuffix(".")
 
 
-def matching_name(name: str, names: Collection[str]) -> str:
+def matching_id(name: str, names: Collection[str]) -> str:
+    """Return the spelling of an outcome id that is in `names`, ignoring case too, or the id itself if there is none."""
+    return _matching(name, names, lambda one: plain_text(one).casefold())
+
+
+def _matching(name: str, names: Collection[str], normalise: Callable[[str], str]) -> str:
     """Return the spelling of `name` that is in `names`, or `name` itself unless exactly one matches."""
     if name in names:
         return name
-    wanted = plain_text(name)
-    matches = [one for one in names if plain_text(one) == wanted]
+    wanted = normalise(name)
+    matches = [one for one in names if normalise(one) == wanted]
     return matches[0] if len(matches) == 1 else name
 
 
@@ -46,7 +52,7 @@ def means_the_same(first: Any, second: Any) -> bool:
         if isinstance(one, dict) and isinstance(other, dict):
             if len(one) != len(other):
                 return False
-            matched = {matching_name(name, one): value for name, value in other.items()}
+            matched = {_matching(name, one, plain_text): value for name, value in other.items()}
             if matched.keys() != one.keys():
                 return False
             pending += ((one[name], value) for name, value in matched.items())

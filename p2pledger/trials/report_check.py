@@ -12,7 +12,7 @@ from typing import Any, Literal
 from p2pledger.health.trials import Phase
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.trials.design import DesignPaper, Measured, read_object, read_outcome
-from p2pledger.trials.equivalence import matching_name, means_the_same, plain_text
+from p2pledger.trials.equivalence import matching_id, means_the_same
 
 Switch = Literal["missing", "undeclared", "other role", "other time", "other measure", "other population", "too late"]
 BLIND: frozenset[Phase] = frozenset({"registered", "enrolling", "locked"})
@@ -58,7 +58,7 @@ def read_report(text: str) -> tuple[ReportedOutcome, ...]:
             "analysis and result"
         )
     found = [_reported(number, row) for number, row in enumerate(rows, start=1)]
-    if len({plain_text(one.outcome.name) for one in found}) != len(found):
+    if len({one.outcome.name for one in found}) != len(found):
         raise InvalidInput("outcomes: two have the same id")
     return tuple(found)
 
@@ -84,7 +84,11 @@ def switches(designs: Sequence[tuple[Phase, DesignPaper]], report: Sequence[Repo
     blind = [_by_name(paper) for phase, paper in designs if phase in BLIND]
     late = [_by_name(paper) for phase, paper in designs if phase not in BLIND]
     names, promised = {name for version in (*blind, *late) for name in version}, blind[-1]
-    reported = {matching_name(one.outcome.name, names): one.outcome for one in report}
+    reported = {one.outcome.name: one.outcome for one in report}
+    for name in list(reported):
+        # A second spelling of the same id stays as it is, and is reported as undeclared.
+        if (registered := matching_id(name, names)) not in reported:
+            reported[registered] = reported.pop(name)
     found = [*_amended(blind), *_missing(promised, reported), *_changed_documents(designs)]
     for name, outcome in reported.items():
         before = promised.get(name)

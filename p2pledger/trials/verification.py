@@ -7,7 +7,7 @@ from pathlib import Path
 from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import InvalidInput, ProofError
 from p2pledger.trials.design import DesignPaper, check_design, document_hash
-from p2pledger.trials.equivalence import matching_name, means_the_same
+from p2pledger.trials.equivalence import matching_id, means_the_same
 from p2pledger.trials.exports.legacy import ODM_GAPS, is_legacy_odm_row
 from p2pledger.trials.history import HISTORY_BYTES_MAX, StudyHistory, read_history
 from p2pledger.trials.report_check import ReportedOutcome, ReportFinding, read_report, switches, unchecked_members
@@ -151,7 +151,7 @@ def _run(folder: StudyFolder, history: StudyHistory, number: int) -> RunPaper:
 
 def _check_result(one: ReportedOutcome, runs: Mapping[int, RunPaper]) -> None:
     output = runs[one.analysis].output
-    name = matching_name(one.outcome.name, output if isinstance(output, dict) else ())
+    name = matching_id(one.outcome.name, output if isinstance(output, dict) else ())
     if not isinstance(output, dict) or name not in output:
         raise ProofError(f"outcome {name!r}: analysis {one.analysis} has no result for it")
     if not means_the_same(output[name], one.result):

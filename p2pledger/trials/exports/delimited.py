@@ -27,7 +27,11 @@ def read_csv(lines: Iterator[str], source: str, participant: str | None) -> Iter
     rows = _parse(chain(sample, lines), separator, source)
     where, header = next(rows, (source, []))
     header = [cell.strip() for cell in header]
-    index = participant_column(header, participant, where)
+    try:
+        index = participant_column(header, participant, where)
+    except InvalidInput:
+        _refuse_title(sample, source, participant)
+        raise
     names = numbered(header, where)  # An export with labels has a column "Complete?" for every form.
     for where, cells in rows:
         if len(cells) != len(names):
@@ -38,6 +42,13 @@ def read_csv(lines: Iterator[str], source: str, participant: str | None) -> Iter
         # Spreadsheets pad rows with cells that have neither a header nor a value.
         values = {name: cell for name, title, cell in zip(names, header, cells, strict=True) if title or cell}
         yield ExportEntry(where, require_participant(cells, index, header[index], where), values)
+
+
+def _refuse_title(sample: Sequence[str], source: str, participant: str | None) -> None:
+    """Raise InvalidInput if the header is further down. The lines above it may hold information, so are not skipped."""
+    for number, line in enumerate(sample, start=1):
+        if any(_fit([line], one, participant)[0] for one in _SEPARATORS):
+            raise InvalidInput(f"{source}, line {number}: this looks like the header; remove the lines above it")
 
 
 def _fit(sample: Sequence[str], separator: str, participant: str | None) -> tuple[bool, int]:

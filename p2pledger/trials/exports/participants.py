@@ -41,7 +41,7 @@ def participant_column(columns: Sequence[str], wanted: str | None, where: str) -
         return 0  # A REDCap project can rename its record id field, but it is always the first field.
     raise InvalidInput(
         f"{where}: found {counted(len(columns), 'column')}, but no participant column such as record_id or USUBJID. "
-        "Name it with --participant, and remove any title above the header"
+        "Check that the file is a supported export, and name the column with --participant"
     )
 
 

@@ -184,6 +184,7 @@ def test_dataset_json_that_is_cut_off_anywhere_is_refused(tmp_path: Path, text: 
     ("text", "words"),
     [
         ("name,pain\nP1,40\n", "--participant"),
+        ("Walking study\n\nrecord_id;pain\nP1;40\n", "line 3: this looks like the header"),
         ("record_id,pain\nP1,40,5\n", "line 2: 3 values for 2 columns"),
         ("record_id,pain\n,40\n", "line 2: the participant id is empty"),
         ("record_id,pain,pain,pain#2\nP1,1,2,3\n", "same name"),

@@ -1,4 +1,4 @@
-"""F-52 and F-53: a study's papers check its report offline, and each way to switch outcomes is named."""
+"""F-52 and F-53: a report is verified offline with its study's folder, and each kind of outcome switch is named."""
 
 import json
 from dataclasses import replace
@@ -109,8 +109,9 @@ def test_nothing_can_be_changed_afterwards(sponsor: Sponsor) -> None:
 
 def test_a_report_is_compared_by_meaning(sponsor: Sponsor) -> None:
     finished(sponsor)
-    typeset = {"id": "pain ", "role": "Primary", "time": "12\u00a0weeks", "result": {"p": 3e-2, "difference": "-11.20"}}
+    typeset = {"id": "PAIN ", "role": "Primary", "time": "12\u00a0weeks", "result": {"p": 3e-2, "difference": "-11.20"}}
     assert verify_study(sponsor.files, report({**PAIN, **typeset}, SLEEP)).findings == ()
+    assert kinds(verify_study(sponsor.files, report({**PAIN, **typeset}, PAIN, SLEEP))) == [("undeclared", "PAIN ")]
 
 
 def test_additional_members_are_compared_or_said_to_be_unchecked(sponsor: Sponsor) -> None:
