@@ -61,7 +61,7 @@ class Mempool:
                 Code.E_NONCE, f"nonce {body.nonce} is taken by transaction {known.hex()}, which is not decided yet"
             )
         if len(self._waiting) >= self._transactions_max or self._bytes + len(transaction.data) > self._bytes_max:
-            raise Rejected(Code.E_BUSY, f"{len(self._waiting)} transactions wait already; try again later")
+            raise Rejected(Code.E_BUSY, f"{len(self._waiting)} transactions are already waiting; try again later")
         if len(self._taken) >= self._undecided_max:
             raise Rejected(Code.E_BUSY, f"{len(self._taken)} transactions are undecided; try again later")
         if not self._waiting:

@@ -130,10 +130,10 @@ class Guests:
     ) -> tuple[Reception, NodeId | None]:
         """Decide whether to serve a connecting observer. Return the reply, and any observer evicted to make room."""
         if node in voters:
-            return Reception("members have links of their own", None, ()), None
+            return Reception("a validator's node cannot connect as an observer", None, ()), None
         is_listed = node in self.listed
         if not is_listed and not is_good_pass(shown, self._chain, node, voters, now_ms):
-            return Reception("no member lets this node follow the chain", None, ()), None
+            return Reception("no member has admitted this node as an observer", None, ()), None
         fresh = issue_pass(self._chain, self._key, node, now_ms) if is_listed and self._me in voters else None
         hosts = self._hosts(node)
         member = self._me if is_listed or shown is None else shown.member

@@ -62,7 +62,7 @@ def check_range(
         parent = header
     for header in reply.tail:
         if header.height != parent.height + 1 or header.parent != parent.hash:
-            raise InvalidInput(f"header {header.height} behind a synced range does not follow header {parent.height}")
+            raise InvalidInput(f"header {header.height} after a synced range does not follow header {parent.height}")
         parent = header
     epoch = reply.blocks[0].header.epoch
     if any(header.epoch != epoch for header in (*(block.header for block in reply.blocks), *reply.tail)):
@@ -95,8 +95,9 @@ def _why_not(block: SyncBlock) -> InvalidInput:
         except InvalidInput:
             continue
         return PrunedRange(
-            f"block {block.header.height} was pruned by its sender, so nobody can execute it: the node takes the state "
-            "from newer members, or from a file ('p2pledger node snapshot install')"
+            f"block {block.header.height} was pruned by its sender, so it cannot be executed: this node will "
+            "download the state "
+            "from members that support state sync, or you can install a snapshot ('p2pledger node snapshot install')"
         )
     return InvalidInput(f"bodies of synced block {block.header.height} do not hash to its batches")
 

@@ -64,7 +64,8 @@ def parse_batch(data: bytes) -> Batch:
     batch = decode(Batch, data, limits.BATCH_BYTES_MAX)
     if not 0 < len(batch.transactions) <= limits.BATCH_TRANSACTIONS_MAX:
         raise InvalidInput(
-            f"batch of {len(batch.transactions)} transactions, allowed are 1 to {limits.BATCH_TRANSACTIONS_MAX}"
+            f"batch of {len(batch.transactions)} transactions; the allowed range is 1 to "
+            f"{limits.BATCH_TRANSACTIONS_MAX}"
         )
     return batch
 

@@ -41,4 +41,6 @@ def check_closing(closing: Closing, chain: ChainId) -> None:
     """Raise InvalidInput unless the statement's validator signed it for this chain."""
     said = _signing_bytes(chain, closing.validator, closing.epoch, closing.claim)
     if not verify(closing.validator, said, closing.signature):
-        raise InvalidInput(f"the closing of validator {closing.validator.hex()} is not signed by it for this chain")
+        raise InvalidInput(
+            f"the closing statement of validator {closing.validator.hex()} is not signed by it for this chain"
+        )

@@ -96,7 +96,7 @@ class NextGenesis(Genesis, frozen=True):
         """Check the genesis, including its proof of where the old chain ended. Raise InvalidInput if it is invalid."""
         super().check()
         if self.version < RULES_FIRST:
-            raise InvalidInput(f"a chain of rules {self.version} cannot go on from another")
+            raise InvalidInput(f"a chain with protocol version {self.version} cannot continue another chain")
         if self.created_ms <= self.continues.tip.time_ms:
             raise InvalidInput("the new chain begins before the last block of the old one")
         check_continuation(self.continues)
@@ -117,16 +117,16 @@ def check_continuation(continued: Continuation) -> None:
     """Raise InvalidInput unless the old chain's validators attest that it ended with this block."""
     tip, voters = continued.tip, ValidatorSet.of(continued.voters)
     if (tip.chain, tip.validators_hash) != (continued.chain, voters.hash):
-        raise InvalidInput(f"block {tip.height} is of another chain, or has other validators")
+        raise InvalidInput(f"block {tip.height} belongs to another chain, or has different validators")
     if (tip.next_validators_hash is None) != (continued.following is None):
-        raise InvalidInput(f"block {tip.height} ends its epoch without a charter, or the other way round")
+        raise InvalidInput(f"block {tip.height} and the genesis disagree on whether that block ends its epoch")
     if continued.following is not None:
         continued.following.after(tip)
     _check_tip(continued, voters)
     _check_closings(continued, voters)
     seated = sorted({seat.organisation for seat in continued.last_set.members})
     if [member.organisation for member in continued.members] != seated:
-        raise InvalidInput("the former members are not those who had a seat")
+        raise InvalidInput("the listed former members are not the owners of the old chain's last validators")
 
 
 def _check_tip(continued: Continuation, voters: ValidatorSet) -> None:
@@ -145,13 +145,13 @@ def _check_closings(continued: Continuation, voters: ValidatorSet) -> None:
     tip, closings = continued.tip, continued.closings
     reached = (tip.epoch, continued.proof.view, tip.height)
     if any(a.validator >= b.validator for a, b in pairwise(closings)):
-        raise InvalidInput("closings must be of distinct validators, in their order")
+        raise InvalidInput("closing statements must be from distinct validators, in ascending order")
     for closing in closings:
         check_closing(closing, continued.chain)
         if closing.rank > reached or (closing.rank == reached and closing.claim.block_hash != tip.hash):
             raise InvalidInput(
                 f"validator {closing.validator.hex()} has held a certificate of block {closing.claim.height}, which is "
-                f"not behind block {tip.height}"
+                f"not covered by the claimed last block {tip.height}"
             )
     for needed in (voters, continued.last_set):
         check_enough(needed, closings)
@@ -163,5 +163,5 @@ def check_enough(validators: ValidatorSet, closings: Sequence[Closing]) -> None:
     if closed < closings_needed(validators):
         raise InvalidInput(
             f"{closed} of {validators.n} validators have closed, {closings_needed(validators)} are needed: the others "
-            "could still go on with the old chain"
+            "could still continue the old chain. Collect more closing statements"
         )

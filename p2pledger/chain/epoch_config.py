@@ -51,7 +51,7 @@ class NextCharter(Record, frozen=True):
     def after(self, last: Header) -> Charter:
         """Complete the configuration with the previous epoch's last block. Raise InvalidInput if they do not match."""
         if last.next_validators_hash != self.hash:
-            raise InvalidInput(f"block {last.height} does not name this charter")
+            raise InvalidInput(f"block {last.height} does not name this epoch configuration")
         if (self.epoch, self.first) != (last.epoch + 1, last.height + 1):
             raise InvalidInput(f"epoch {self.epoch} from height {self.first} does not follow block {last.height}")
         return Charter(self.epoch, last, self.rules, ValidatorSet.of(self.validators), self.parameters)

@@ -208,7 +208,10 @@ def check_genesis(signed: SignedGenesis) -> None:
     """Raise InvalidInput unless the genesis is valid and every founding member signed exactly this genesis."""
     genesis = signed.genesis
     if not 1 <= genesis.version <= PROTOCOL_VERSION:
-        raise InvalidInput(f"genesis of rules {genesis.version}; this program knows rules up to {PROTOCOL_VERSION}")
+        raise InvalidInput(
+            f"the genesis has protocol version {genesis.version}, but this release supports only versions 1 to "
+            f"{PROTOCOL_VERSION}"
+        )
     genesis.check()
     if len(signed.signatures) != len(genesis.cards):
         raise InvalidInput(f"{len(signed.signatures)} signatures for {len(genesis.cards)} members")

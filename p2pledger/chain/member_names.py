@@ -61,7 +61,9 @@ def check_names_differ(names: Sequence[str]) -> None:
     for name in names:
         other = seen.setdefault(_look(name), name)
         if other != name:
-            raise InvalidInput(f"members {other!r} and {name!r} have names that look alike: one must take another")
+            raise InvalidInput(
+                f"members {other!r} and {name!r} have names that look alike: one of them must choose a different name"
+            )
 
 
 def _spelled(name: str) -> str:

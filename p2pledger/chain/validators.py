@@ -48,7 +48,7 @@ class ValidatorSet:
         """
         n = len(members)
         if not 1 <= n <= limits.VALIDATORS_MAX:
-            raise InvalidInput(f"{n} validators, allowed are 1 to {limits.VALIDATORS_MAX}")
+            raise InvalidInput(f"{n} validators; the allowed range is 1 to {limits.VALIDATORS_MAX}")
         if len({member.id for member in members}) != n or len({member.node for member in members}) != n:
             raise InvalidInput("two validators share a consensus key or a node key")
         seats: dict[bytes, int] = {}
@@ -58,8 +58,8 @@ class ValidatorSet:
         for organisation, held in seats.items():
             if held > seats_max:
                 raise InvalidInput(
-                    f"organisation {organisation.hex()} holds {held} of {n} seats, allowed are {seats_max}: "
-                    "more than f could stop or fork the chain"
+                    f"organisation {organisation.hex()} owns {held} of {n} validators, but the limit is {seats_max}: "
+                    "with more, one organisation could stall or fork the chain"
                 )
         return ValidatorSet(tuple(sorted(members, key=lambda member: member.id)))
 

@@ -65,7 +65,7 @@ def check_signed(anchor: Anchor, charters: Charters) -> Header:
             raise ProofError(f"header {child.height} does not follow header {parent.height} of the proof")
     last = headers[-1]
     if any(header.chain != chain for header in headers):
-        raise ProofError(f"a header of the proof is of another chain than {chain.hex()}")
+        raise ProofError(f"a header of the proof belongs to another chain, not to {chain.hex()}")
     charter = charters.upto(last.epoch)
     if last.validators_hash != charter.validators.hash:
         known = f"epoch {charter.epoch}" if charter.epoch else "the genesis"
@@ -108,7 +108,7 @@ def check_receipt(evidence: ReceiptEvidence, charters: Charters, is_anchored: bo
     header = evidence.anchor.headers[0] if is_anchored else check_anchor(evidence.anchor, charters)
     executed = evidence.executed
     if not executed.is_whole:
-        raise ProofError("the receipt's events do not hash to what the receipt says")
+        raise ProofError("the receipt's events do not match the hash in the receipt")
     first = Height(header.executed_height - len(header.effects_roots))
     wanted = effects_root_in(header, first, executed.receipt.height)
     if effects_root_of(executed.receipt, evidence.proof) != wanted:

@@ -23,7 +23,7 @@ def build_certificate(
         assert seat is not None, "tallies hold validators only"
         seats.append(Vote(seat, signature))
     seats.sort(key=lambda vote: vote.seat)
-    assert len(seats) >= validators.q, f"{len(seats)} votes are no quorum of {validators.q}"
+    assert len(seats) >= validators.q, f"{len(seats)} votes are not a quorum of {validators.q}"
     epoch, view, height = place
     return Certificate(kind, epoch, view, height, block_hash, tuple(seats[: validators.q]))
 
@@ -42,10 +42,12 @@ def check_certificate(
     last = -1
     for vote in votes:
         if vote.seat <= last:
-            raise InvalidInput(f"certificate counts seat {vote.seat} twice or out of order")
+            raise InvalidInput(f"certificate counts validator {vote.seat} twice or out of order")
         if vote.seat >= validators.n:
-            raise InvalidInput(f"certificate names seat {vote.seat} of {validators.n}")
+            raise InvalidInput(f"certificate names validator {vote.seat}, but there are only {validators.n}")
         last = vote.seat
         author = validators.members[vote.seat].id
         if not is_signed(author, ballot_statement(chain, certificate, author), vote.signature):
-            raise InvalidInput(f"certificate at height {certificate.height}: signature of seat {vote.seat} is wrong")
+            raise InvalidInput(
+                f"certificate at height {certificate.height}: signature of validator {vote.seat} is wrong"
+            )

@@ -34,15 +34,17 @@ def check_history(continued: Continuation, old: Charters) -> None:
     """
     tip = continued.tip
     if old.newest.epoch > tip.epoch + (continued.following is not None):
-        raise ProofError(f"the old chain has reached epoch {old.newest.epoch}, this goes on from epoch {tip.epoch}")
+        raise ProofError(
+            f"the old chain has reached epoch {old.newest.epoch}, but the new genesis continues from epoch {tip.epoch}"
+        )
     try:
         history = decode(tuple[Passage, ...], continued.history, GENESIS_BYTES_MAX)
         follow(history, old)
         voters = old.of(tip.epoch).validators.members
     except InvalidInput as error:
-        raise ProofError(f"nothing shows who the old chain's last members were: {error}") from error
+        raise ProofError(f"cannot verify who the old chain's last members were: {error}") from error
     if voters != continued.voters:
-        raise ProofError(f"the validators of epoch {tip.epoch} were others than the new genesis says")
+        raise ProofError(f"the validators of epoch {tip.epoch} were not those that the new genesis names")
 
 
 def history_of(passages: Iterable[Passage]) -> bytes:
@@ -77,7 +79,9 @@ def voters_of(continued: Continuation, epoch: Epoch) -> ValidatorSet:
         return ValidatorSet.of(continued.voters)
     if continued.following is not None and epoch == continued.following.epoch:
         return continued.last_set
-    raise InvalidInput(f"nothing here says who voted in epoch {epoch}: bring an exported log")
+    raise InvalidInput(
+        f"the new genesis does not name the validators of epoch {epoch}; provide an exported log instead"
+    )
 
 
 def _rank(certificate: Certificate) -> tuple[int, int, int]:

@@ -33,7 +33,7 @@ def check_passage(passage: Passage, charters: Charters) -> Charter:
         check_signed(Anchor((passage.last,), passage.certificate), charters)
         return passage.charter.after(passage.last)
     except InvalidInput as error:
-        raise ProofError(f"no passage: {error}") from error
+        raise ProofError(f"invalid epoch change proof: {error}") from error
 
 
 def follow(passages: Iterable[Passage], charters: Charters) -> None:

@@ -62,10 +62,15 @@ class Admission:
         """Check everything except the signatures and the room in the mempool. Raise Rejected if a check fails."""
         body = transaction.body
         if body.chain != self._chain:
-            raise Rejected(Code.E_CHAIN, f"transaction is for chain {body.chain.hex()}, this is {self._chain.hex()}")
+            raise Rejected(
+                Code.E_CHAIN,
+                f"transaction is for chain {body.chain.hex()}, but this node is on chain {self._chain.hex()}",
+            )
         time_ms = Millis(max(now.wall_ms, self._executor.last.time_ms))  # as in the next block (P3)
         if body.expires_ms < time_ms:
-            raise Rejected(Code.E_TX_EXPIRED, f"transaction expired at {body.expires_ms}, it is {time_ms}")
+            raise Rejected(
+                Code.E_TX_EXPIRED, f"transaction expired at {body.expires_ms}, and the time is now {time_ms}"
+            )
         if body.expires_ms > time_ms + limits.EXPIRY_AHEAD_MS_MAX:
             raise Rejected(Code.E_TX_EXPIRED, f"expiry {body.expires_ms} is more than a day ahead of {time_ms}")
         operations = transaction.operations_by(self._executor.application.decode)
@@ -79,7 +84,7 @@ class Admission:
         self._check_nonce(body, sender)
         self._check_sender(body.sender, operations, sender)
         if not self._executor.application.has_quota(operations, body.sender, time_ms, state):
-            raise Rejected(Code.E_QUOTA, f"key {body.sender.hex()} has drawn too many refusals lately; try again later")
+            raise Rejected(Code.E_QUOTA, f"key {body.sender.hex()} has had too many refusals recently; try again later")
 
     def _sender(self, account: AccountKey) -> "_Sender | None":
         """Look up a sender's account, or return None if it has none. The result is cached until the next block."""
@@ -106,7 +111,9 @@ class Admission:
         try:
             is_let_in = self._executor.application.opens_account(operations, call, state)
         except Refused as refusal:
-            raise Rejected(refusal.code, f"the chain would not let key {call.author.hex()} in by this") from refusal
+            raise Rejected(
+                refusal.code, f"the chain would refuse to register key {call.author.hex()} with this transaction"
+            ) from refusal
         if not is_let_in:
             raise Rejected(Code.E_UNKNOWN_SENDER, f"key {call.author.hex()} has no account on this chain")
 
@@ -116,7 +123,7 @@ class Admission:
             raise Rejected(
                 Code.E_ROLE,
                 f"{duties} of {len(operations)} operations are a validator's duties; key {account.hex()} may send "
-                + ("only such" if sender.is_validator else "none of them"),
+                + ("only duties" if sender.is_validator else "none of them"),
             )
         if not sender.may_send:
             raise Rejected(Code.E_SUSPENDED, f"the identity of key {account.hex()} is suspended")
@@ -134,7 +141,10 @@ class Admission:
     def answer(self, event: Submitted, now: Now) -> Answer:
         """Try to admit each submitted transaction, and return the results."""
         if not self.has_seat:
-            refusal = Rejected(Code.E_UNAVAILABLE, "this node has no seat among the validators now; ask another")
+            refusal = Rejected(
+                Code.E_UNAVAILABLE,
+                "this node is not a validator at present, so it cannot accept transactions; use another node",
+            )
             return Answer(event.ticket, [refusal] * len(event.transactions))
         refusals: list[Rejected | None] = []
         for transaction in event.transactions:

@@ -111,13 +111,13 @@ class ArchiveReader:
         self._parts = iter(parts)
         head = next(self._parts, None)
         if not isinstance(head, ArchiveHead) or head.format != FORMAT:
-            raise ProofError("this is no archive of blocks, or one of a later version")
+            raise ProofError("this is not an archive of blocks, or it was written by a newer release")
         try:
             self.founding = Founding(parse_genesis(head.genesis))
             self._charters = Charters(self.founding)
             follow(head.passages, self._charters)
         except InvalidInput as error:
-            raise ProofError(f"the archive does not hold: {error}") from error
+            raise ProofError(f"the archive is invalid: {error}") from error
         self.first = Height(head.before.height + 1)
         self._before = head.before
 
@@ -125,11 +125,11 @@ class ArchiveReader:
         """Verify and yield each part."""
         for part in self._parts:
             if not isinstance(part, PastReply):
-                raise ProofError("the archive does not hold: it has a second head")
+                raise ProofError("the archive is invalid: it has a second head")
             try:
                 check_past(part, self._before, self._charters)
             except InvalidInput as error:
-                raise ProofError(f"the archive does not hold: {error}") from error
+                raise ProofError(f"the archive is invalid: {error}") from error
             self._before = part.blocks[-1].header
             yield part
 

@@ -14,8 +14,11 @@ from p2pledger.primitives.ids import U64, Height, NodeId, View
 
 MISSED_MS_MAX = 10_000
 """A validator counts as not voting once its votes have been missing from all blocks for longer than this."""
-AWAY = "is its node running? 'p2pledger doctor' at its home says why not; are the links up?"
-MISSING = "bring the missing nodes back with 'p2pledger start', or their links"
+AWAY = (
+    "ask that member to check that its node is running ('p2pledger doctor' there shows why not), and check the "
+    "network between you"
+)
+MISSING = "start the missing nodes with 'p2pledger start', or restore the network connections to them"
 """Remedies that are also used by commands that combine several nodes' reports."""
 
 
@@ -204,16 +207,17 @@ def _follows(condition: Condition) -> Iterator[Problem]:
         yield Problem(
             ProblemKind.NO_SOURCE,
             "no node serves this observer" + (f": {condition.unserved}" if condition.unserved else ""),
-            "correct 'observers.sources' here, and have a member there list this node's key under 'observers.admitted' "
-            "or raise 'observers.places'",
+            "check 'observers.sources' in this node's settings, and ask one of those members to add this node's key to "
+            "'observers.admitted' or to raise 'observers.places'",
             Check.CHAIN_MOVES,
         )
     elif condition.is_stale:
         yield Problem(
             ProblemKind.KEPT_BEHIND,
-            f"the last block is {_apart(condition.ahead_ms)} this machine's clock: the chain stands, or this node's "
-            "sources keep it behind; it looks for others",
-            "ask a member whether the chain moves; if so, name that member under 'observers.sources', too",
+            f"the last block is {_apart(condition.ahead_ms)} this machine's clock: either the chain has stalled, "
+            "or this node's "
+            "sources are withholding blocks; the node is looking for other sources",
+            "ask a member whether the chain is advancing; if it is, add that member to 'observers.sources'",
             Check.CHAIN_MOVES,
         )
 
@@ -222,40 +226,41 @@ def _votes(condition: Condition) -> Iterator[Problem]:
     if all(one.node != condition.node for one in condition.seen):
         yield Problem(
             ProblemKind.NO_SEAT,
-            "this node has no seat: it follows the chain, and does not vote",
-            "nothing if the members have decided so; 'p2pledger proposal list' shows what they decide next",
+            "this node is not a validator: it follows the chain, but does not vote",
+            "no action is needed if the members intended this; 'p2pledger proposal list' shows any pending changes",
             Check.VOTING,
         )
     elif condition.unsigned:
         yield Problem(
             ProblemKind.SIGNER_AWAY,
             f"nobody signs this node's votes: {condition.unsigned}",
-            "start 'p2pledger node signer' at the home that has the key, or mend the way to it",
+            "start 'p2pledger node signer' in the home directory that has the key, or fix the connection to it",
             Check.VOTING,
         )
     elif condition.is_asking:
         yield Problem(
             ProblemKind.ASKING,
-            f"this node asks the others what it signed before; it votes once {condition.quorum - 1} have answered "
-            "and it has caught up with them",
-            "nothing if they run; else start them",
+            f"this node is asking the other validators what it signed before it started; it will vote once "
+            f"{condition.quorum - 1} have answered and it has caught up with them",
+            "wait if the other validators are running; otherwise, start them",
             Check.VOTING,
         )
     elif condition.silent_up_to is not None:
         height, view = condition.silent_up_to
         yield Problem(
             ProblemKind.JOURNAL_OLD,
-            f"this node's journal is older than what its key has signed; it does not vote up to height {height}, "
-            f"view {view}",
-            "make sure that no second machine runs with this key; the node votes again by itself",
+            "this node's key may have signed votes that are missing from its journal; to avoid double "
+            "signing, it will "
+            f"not vote up to height {height}, view {view}",
+            "make sure that no other machine is running with this key; the node will then resume voting by itself",
             Check.VOTING,
         )
     elif any(one.node == condition.node and not one.votes for one in condition.seen):
         place = f"view {condition.view}" + ("" if condition.is_active else ", which has not begun")
         yield Problem(
             ProblemKind.VOTES_MISSING,
-            f"blocks are committed without this node's votes; it is in {place}",
-            "set the clock if it is off; the others take the node back in with the next change of view",
+            f"blocks are being committed without this node's votes; it is in {place}",
+            "correct this machine's clock if it is wrong; the node will rejoin the others at the next view change",
             Check.VOTING,
         )
 
@@ -264,24 +269,25 @@ def _stores(condition: Condition) -> Iterator[Problem]:
     if condition.fetching is not None:
         yield Problem(
             ProblemKind.BEHIND,
-            f"this node is at height {condition.height} and fetches blocks up to {condition.fetching}"
-            + (f", but cannot take what it gets: {condition.refused}" if condition.refused else ""),
-            "wait if they were pruned: it takes the state from the others, or from a 'p2pledger node snapshot'"
+            f"this node is at height {condition.height} and is fetching blocks up to {condition.fetching}"
+            + (f", but cannot use the blocks that it receives: {condition.refused}" if condition.refused else ""),
+            "if the blocks were pruned, wait for state sync, or install a state with 'p2pledger node snapshot'"
             if condition.refused
-            else "wait; if the height does not rise, read the log lines 'sync_refused'",
+            else "wait for it to catch up; if the height does not rise, look for 'sync_refused' in the log",
             Check.CAUGHT_UP,
         )
     if condition.scarce_mib is not None:
         yield Problem(
             ProblemKind.DISK_FULL,
-            f"this machine's disk has {condition.scarce_mib} MiB left; the node stops when it cannot write",
-            "make room, or move the data to a larger disk",
+            f"this machine's disk has {condition.scarce_mib} MiB left; the node will stop when it can no longer write",
+            "free up disk space, or move the data to a larger disk",
         )
     if condition.unarchived:
         yield Problem(
             ProblemKind.ARCHIVE_FAILED,
-            f"old blocks stay in the stores, since they cannot be archived: {condition.unarchived}",
-            "make the folder 'retention.archives' writable, or name another one and run 'p2pledger node reload'",
+            f"old blocks are not being dropped, because they cannot be archived: {condition.unarchived}",
+            "make the directory in 'retention.archives' writable, or choose another one and run 'p2pledger "
+            "node reload'",
         )
 
 
@@ -290,7 +296,7 @@ def _own_clock(condition: Condition) -> Iterator[Problem]:
         yield Problem(
             ProblemKind.CLOCK_OFF,
             f"this machine's clock is {_apart(-condition.common_ms)} that of the other members",
-            "set it and keep it synchronised (timedatectl, chronyc makestep)",
+            "correct the clock and keep it synchronised (timedatectl, chronyc makestep)",
             Check.VOTING if abs(condition.common_ms) > condition.drift_ms else None,
         )
     if abs(condition.set_ms) > condition.clock_limit_ms:
@@ -298,7 +304,7 @@ def _own_clock(condition: Condition) -> Iterator[Problem]:
             ProblemKind.CLOCK_SET,
             f"this machine's clock was set {'forward' if condition.set_ms > 0 else 'back'} by {_long(condition.set_ms)}"
             + (", or the machine slept" if condition.set_ms > 0 else ""),
-            "nothing if it is right now; else set it, and look at the time server",
+            "no action is needed if the clock is now correct; otherwise, correct it and check the time server",
         )
 
 
@@ -321,14 +327,15 @@ def _common(condition: Condition) -> Iterator[Problem]:
             ProblemKind.CHAIN_TIME_AHEAD,
             f"the last block's time is {_apart(condition.ahead_ms)} this machine's clock: "
             "the members' clocks were ahead when it was made",
-            "keep the clocks right; until they have caught up, what ends at a time ends early, and drafts made offline "
-            "need --ledger-time",
+            "keep the clocks correct; until real time catches up with the chain, anything with an end time "
+            "expires early, "
+            "and drafts made offline need --ledger-time",
         )
     if condition.still_ms > condition.patience_ms:
         yield Problem(
             ProblemKind.CHAIN_STANDS,
-            f"no block for {_long(condition.still_ms)} although work waits: {_why(condition)}",
-            "mend what it waits for; 'p2pledger doctor' asks all members how they see it",
+            f"no block for {_long(condition.still_ms)} although work is waiting: {_why(condition)}",
+            "fix the cause given here; 'p2pledger doctor' shows how every member sees the problem",
             Check.CHAIN_MOVES,
         )
 
@@ -344,7 +351,7 @@ def _why(condition: Condition) -> str:
     if len(heard) < condition.quorum:
         return f"{len(heard)} validators can be reached, {condition.quorum} are needed"
     if condition.fetching is not None:
-        return f"this node has not got the blocks up to {condition.fetching} yet"
+        return f"this node has not received the blocks up to {condition.fetching} yet"
     clocks = _why_clocks(condition, heard)
     if clocks is not None:
         return clocks
@@ -352,7 +359,7 @@ def _why(condition: Condition) -> str:
     if len(silent) == len(heard):
         return f"nobody has voted for height {height}; the primary is {condition.primary}"
     if len(heard) - len(silent) < condition.quorum:
-        return f"votes are missing of {', '.join(silent)}"
+        return f"votes are missing from {', '.join(silent)}"
     if not condition.is_active:
         return f"view {condition.view} has not begun; its primary is {condition.primary}"
     return f"votes for height {height} do not make a quorum; the primary is {condition.primary}"
@@ -364,10 +371,13 @@ def _why_clocks(condition: Condition, heard: Sequence[Seen]) -> str | None:
     most = max(sum(abs(clock - primary) <= condition.drift_ms for clock in clocks) for primary in clocks)
     if most < condition.quorum:
         apart = [one.organisation for one in heard if abs(condition.clock_off_ms(one)) > condition.drift_ms]
-        return f"too few validators have the same time; clocks that are off: {', '.join(apart)}"
+        return f"too few validators agree on the time; clocks that are off: {', '.join(apart)}"
     waiting = [one.organisation for one in heard if one.clock_ms is None]  # nodes of release 0.1.0
     if _is_time_ahead(condition) and len(heard) - len(waiting) < condition.quorum:
-        return f"the chain's time is ahead of the clocks, and release 0.1.0 waits for them: {', '.join(waiting)}"
+        return (
+            "the chain's time is ahead of the clocks, and these members run release 0.1.0, "
+            f"which waits until its clock has caught up: {', '.join(waiting)}"
+        )
     return None
 
 
@@ -383,13 +393,13 @@ def _others(condition: Condition) -> Iterator[Problem]:
             reason = f"{name} cannot be reached" + (f": {one.failure}" if one.failure else "")
             yield Problem(ProblemKind.MEMBER_AWAY, reason, AWAY, member=name)
         elif not one.votes:
-            last = f"last for height {one.voted}" if one.voted else "and not since this node started"
+            last = f"last at height {one.voted}" if one.voted else "and not once since this node started"
             reason = f"{name} has not voted for {_long(one.missed_ms)}, {last}"
-            remedy = f"ask {name} what 'p2pledger doctor' says there"
+            remedy = f"ask {name} to run 'p2pledger doctor' on its node"
             yield Problem(ProblemKind.MEMBER_SILENT, reason, remedy, member=name)
         if abs(off_ms) > condition.clock_limit_ms:
             reason = f"the clock of {name} is {_apart(off_ms)} that of the other members"
-            yield Problem(ProblemKind.MEMBER_CLOCK_OFF, reason, f"tell {name} to set it", member=name)
+            yield Problem(ProblemKind.MEMBER_CLOCK_OFF, reason, f"ask {name} to correct its clock", member=name)
 
 
 # Formatting

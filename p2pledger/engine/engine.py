@@ -137,7 +137,10 @@ class Engine:
             if isinstance(record, EvidenceRecord):
                 self.evidence.recall(record)
             if isinstance(record, HaltRecord):
-                raise Divergence(f"this node halted itself: {record.reason}; resynchronise it before starting again")
+                raise Divergence(
+                    f"this node halted itself: {record.reason}; resynchronise it with 'p2pledger node resync' "
+                    "before starting again"
+                )
         try:
             self.executor.recover(tip)
         except RootMismatch as error:

@@ -24,11 +24,13 @@ def charters_of(founding: Founding, ledger: LedgerStore) -> Charters:
     for following in ledger.charters():
         last = ledger.block(Height(following.first - 1))
         if last is None:
-            raise UnusableStore(f"ledger has a charter from height {following.first} on, but not the block before it")
+            raise UnusableStore(
+                f"ledger has an epoch configuration from height {following.first} on, but not the block before it"
+            )
         try:
             later.append(following.after(last.header))
         except InvalidInput as error:
-            raise UnusableStore(f"ledger has a charter that is not the chain's: {error}") from error
+            raise UnusableStore(f"ledger has an epoch configuration that does not match the chain: {error}") from error
     return Charters(founding, later)
 
 

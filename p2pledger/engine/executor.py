@@ -441,7 +441,7 @@ def genesis_flush(rules: Rulebook, founding: Founding, inherited: StateRows = ()
     if isinstance(genesis, NextGenesis):
         root, _ = tree.update(lambda key: None, dict(inherited))
         if root != genesis.continues.state_root:
-            raise InvalidInput(f"this state has root {root.hex()}, the genesis names another one")
+            raise InvalidInput(f"this state has root {root.hex()}, but the genesis names a different root")
         writes = take_over(application, founding, genesis.continues, inherited)
     else:
         writes = validator_set.genesis_writes(application, founding)

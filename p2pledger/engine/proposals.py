@@ -82,7 +82,10 @@ def judge(
         return Judgement(Verdict.BAD, bad)
     drift = charter.parameters.drift_ms
     if header.time_ms < max(parent.time_ms + 1, wall_ms - drift):
-        return Judgement(Verdict.BAD, f"block time {header.time_ms} is behind its parent's or our clock by the drift")
+        return Judgement(
+            Verdict.BAD,
+            f"block time {header.time_ms} is not after its parent's, or is behind our clock by more than the drift",
+        )
     if header.time_ms > wall_ms + drift and header.time_ms != parent.time_ms + 1:  # all clocks may have been ahead
         return Judgement(Verdict.WAIT, f"block time {header.time_ms} is ahead of our clock by more than the drift")
     return _roots(header, parent, executor, charter)
@@ -117,9 +120,7 @@ def _contents(
     size = 0
     for batch, transactions in bodies:
         if not seen.use(batch):
-            return (
-                f"batch {batch.sequence} of {batch.origin.hex()} stands in the chain already, or is outside its window"
-            )
+            return f"batch {batch.sequence} of {batch.origin.hex()} is already in the chain, or is outside its window"
         ids += [transaction.id for transaction in transactions]
         size += sum(len(data) for data in batch.transactions)
     if len(ids) > limits.BLOCK_TRANSACTIONS_MAX or size > limits.BLOCK_BYTES_MAX:
@@ -137,7 +138,7 @@ def _roots(header: Header, parent: Header, executor: Executor, charter: Charter)
     if not max(parent.executed_height, header.height - charter.parameters.window) <= executed < header.height:
         return Judgement(Verdict.BAD, f"executed height {executed} is not allowed at height {header.height}")
     if parent.next_validators_hash is not None and executed != parent.height:
-        return Judgement(Verdict.BAD, "an epoch's first block says what the one before it came to")
+        return Judgement(Verdict.BAD, "an epoch's first block must list the roots of the block before it")
     if executed > executor.executed:
         return Judgement(Verdict.WAIT, f"height {executed} is not executed here yet")
     effects, states = executor.roots_between(parent.executed_height, executed)
@@ -146,9 +147,11 @@ def _roots(header: Header, parent: Header, executor: Executor, charter: Charter)
     following = ended_by(header.height, executor)  # Known by now, because the block W below has been executed.
     named = None if following is None else following.hash
     if header.next_validators_hash != named:
-        return Judgement(Verdict.BAD, "it does not say which charter follows the epoch that ends here, or none ends")
+        return Judgement(
+            Verdict.BAD, "it names the wrong next epoch configuration, or names one although no epoch ends here"
+        )
     if following is not None and header.batches:
-        return Judgement(Verdict.BAD, "an epoch's last block is empty")
+        return Judgement(Verdict.BAD, "an epoch's last block must be empty")
     return GOOD
 
 

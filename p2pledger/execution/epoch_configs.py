@@ -71,7 +71,7 @@ def present(height: Height, state: StateView) -> NextCharter:
     if last is not None and last.first <= height:
         return last
     charter = _charter(keys.CHARTER, state)
-    assert charter is not None, "whatever has these contracts has written its charter first"
+    assert charter is not None, "a chain with these contracts always has its epoch configuration in the state"
     return charter
 
 
@@ -82,7 +82,7 @@ def adoption_writes(charter: NextCharter, before: NextCharter, state: StateView)
     for seat in before.validators:
         if seat not in stays:
             known = sat(seat.id, state)
-            assert known is not None, "who has a seat has sat"
+            assert known is not None, "every current validator has a tenure record"
             writes[keys.sat(seat.id)] = encode(Sat(known.organisation, known.since, charter.epoch))
     for seat in charter.validators:
         if seat not in was:

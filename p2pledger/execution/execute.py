@@ -92,7 +92,7 @@ class _Run:
         """Mark a batch's sequence number as used. Validators refuse to prepare a block that would reuse one."""
         key = keys.origin(batch.origin)
         window = keys.window_at(key, self.state).use(batch.sequence)
-        assert window is not None, f"batch {batch.sequence} of {batch.origin.hex()} stands in the chain twice"
+        assert window is not None, f"batch {batch.sequence} of {batch.origin.hex()} is in the chain twice"
         self.state.apply({key: window.encode()})
 
     def execute(self, transaction: Transaction) -> None:

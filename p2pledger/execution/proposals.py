@@ -113,7 +113,7 @@ def following(change: Change, present: NextCharter, first: Height) -> NextCharte
         case SeatsChange():
             gone = {seat.id for seat in validators}.intersection(change.leaving)
             if len(gone) != len(change.leaving):
-                raise InvalidInput("a seat that is to end has ended already")
+                raise InvalidInput("a validator to be removed has already left the validator set")
             stay = [seat for seat in validators if seat.id not in gone]
             validators = ValidatorSet.of([*stay, *(newcomer.seat for newcomer in change.coming)]).members
         case ParametersChange():
@@ -124,7 +124,9 @@ def following(change: Change, present: NextCharter, first: Height) -> NextCharte
                 )
         case RulesChange():
             if change.rules != rules + 1:
-                raise InvalidInput(f"rules {change.rules} do not follow rules {rules}")
+                raise InvalidInput(
+                    f"protocol version {change.rules} does not directly follow the current version {rules}"
+                )
             rules = change.rules
     return NextCharter(rules, Epoch(present.epoch + 1), first, validators, parameters)
 

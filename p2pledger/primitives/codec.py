@@ -82,7 +82,7 @@ def decode(kind: type[T] | Shape[T], data: bytes, bytes_max: int) -> T:
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:
         raise InvalidInput(f"not a {_name(kind)}: {error}") from error
     if _encoder.encode(value) != data:
-        raise InvalidInput(f"{_name(kind)} of {len(data)} bytes is not in its canonical spelling")
+        raise InvalidInput(f"{_name(kind)} of {len(data)} bytes is not in its canonical encoding")
     return value
 
 

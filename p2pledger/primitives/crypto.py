@@ -173,5 +173,7 @@ class BoxKey:
         try:
             opened: bytes = crypto_box_seal_open(sealed, self.public, self.seed)
         except (CryptoError, ValueError, TypeError) as error:
-            raise InvalidInput(f"{len(sealed)} bytes are not sealed to key {self.public.hex()}") from error
+            raise InvalidInput(
+                f"cannot decrypt {len(sealed)} bytes: they are damaged, or not encrypted to key {self.public.hex()}"
+            ) from error
         return opened

@@ -24,8 +24,9 @@ class UnknownRules(ConfigError):
     def __init__(self, number: int, known: int, first: int | None = None) -> None:
         since = "" if first is None else f" from height {first}"
         super().__init__(
-            f"the members have adopted rules {number}{since}; this program knows rules up to {known}. "
-            "Install a newer one"
+            f"the members have adopted protocol version {number}{since}, but this release supports only versions "
+            f"up to {known}. "
+            "Install a newer release"
         )
 
 
@@ -92,82 +93,168 @@ class Code(IntEnum):
         code.advice = advice
         return code
 
-    OK = 0, "Done."
+    OK = 0, "The request succeeded."
     # Envelope and admission
-    E_FORMAT = 1, "Malformed, or a value that breaks a rule. Correct the request."
-    E_TOO_LARGE = 2, "Over a size limit. Split it into smaller parts."
-    E_SIG = 3, "A signature does not verify. Sign again with the current key."
-    E_CHAIN = 4, "Made for another chain. Check that the genesis is this consortium's."
-    E_NONCE = 5, "The transaction's number is used already. Make the transaction again."
-    E_TX_EXPIRED = 6, "Expired, or dated over a day ahead. Check this machine's clock and make it again."
-    E_UNKNOWN_SENDER = 7, "This key has no account. Its organisation registers it: `identity register`."
-    E_UNKNOWN_KIND = 8, "The node does not know this operation. Run the version that the members run."
-    E_COSIGNERS = 9, "A second signature is missing or wrong. Have the draft signed: `tx sign`."
-    E_BUSY = 10, "The node is busy, or has no answer yet. Try again in a few seconds."
-    E_ALONE = 11, "An access request cannot share a transaction. Send it on its own."
-    E_INTERNAL = 12, "A defect, or a code that is newer than this program. Report it with the transaction's id."
+    E_FORMAT = 1, "The request is malformed, or one of its values breaks a rule. Correct it and send it again."
+    E_TOO_LARGE = 2, "The request exceeds a size limit. Split it into smaller requests."
+    E_SIG = 3, "A signature is invalid. Sign again with the current key."
+    E_CHAIN = 4, "The request was made for a different chain. Check that you are using this consortium's genesis."
+    E_NONCE = (
+        5,
+        "The transaction's nonce is already used or out of range. Create the transaction again to get a new nonce.",
+    )
+    E_TX_EXPIRED = (
+        6,
+        "The transaction has expired, or expires more than a day from now. Check this machine's clock, then "
+        "create the transaction again.",
+    )
+    E_UNKNOWN_SENDER = 7, "This key has no account on the chain. Ask its organisation to run `identity register`."
+    E_UNKNOWN_KIND = 8, "The node does not support this operation. Use the same p2pledger release as the members."
+    E_COSIGNERS = 9, "A required cosignature is missing or wrong. Have each cosigner sign the draft with `tx sign`."
+    E_BUSY = 10, "The node is overloaded, or has no result yet. Try again in a few seconds."
+    E_ALONE = 11, "An access request must be the only operation in its transaction. Send it separately."
+    E_INTERNAL = 12, "This is a bug, or an error code from a newer release. Report it, and include the transaction id."
     # Directory
-    E_DUP = 20, "The chain has this already. If you sent it before, you are done. To change a role, withdraw it first."
-    E_ROLE = 21, "This key may not do that. Act as the person or organisation that may."
-    E_NOT_FOUND = 22, "Not known here. Check the id, the organisation and the chain."
-    E_STATE = 23, "Not possible at this stage: already decided, ended or not begun. Look at its status."
-    E_NOT_OWNER = 24, "Only the owner's current key may do this. Use the current wallet."
-    E_UNKNOWN_ACTOR = 25, "That organisation has not registered this reader: `identity register`."
-    E_CREDENTIAL = 26, "No valid credential. The reader's organisation issues one: `identity credential`."
-    E_SUSPENDED = 27, "The person or organisation is suspended. Ask its organisation, or the other members."
+    E_DUP = (
+        20,
+        "This is already on the chain. If you sent it earlier, there is nothing more to do. To change a role, "
+        "withdraw it first.",
+    )
+    E_ROLE = (
+        21,
+        "This key does not have permission for the operation. Use the key of a person or organisation that does.",
+    )
+    E_NOT_FOUND = 22, "The item was not found. Check the id, the organisation and the chain."
+    E_STATE = (
+        23,
+        "The item is at the wrong stage for this: it is already decided, has ended or has not started. "
+        "Check its status.",
+    )
+    E_NOT_OWNER = 24, "Only the owner's current key can do this. Use the owner's current wallet."
+    E_UNKNOWN_ACTOR = 25, "The reader is not registered with that organisation. Ask it to run `identity register`."
+    E_CREDENTIAL = (
+        26,
+        "The reader has no valid credential. Ask the reader's organisation to issue one with `identity credential`.",
+    )
+    E_SUSPENDED = (
+        27,
+        "The person or organisation is suspended. For a person, contact their organisation; for an organisation, "
+        "contact the other members.",
+    )
     # Consent and access, in the order in which a denial names its reason (docs/consents.md)
-    E_NO_CONSENT = 40, "No consent covers this. Ask the patient for one."
-    E_REVOKED = 41, "The consent was revoked. Ask the patient for a new one."
+    E_NO_CONSENT = 40, "No consent covers this request. Ask the patient to grant one."
+    E_REVOKED = 41, "The consent has been revoked. Ask the patient for a new one."
     E_EXPIRED = 42, "The consent, credential or request has expired. Ask for a new one."
-    E_NOT_YET = 43, "Not in force yet. Wait until it starts."
-    E_ACTOR = 44, "The consent is for somebody else. Ask the patient for one that includes you."
-    E_PURPOSE = 45, "Not allowed for this purpose. Ask for a consent that names it."
-    E_SCOPE = 46, "More than the consent or request covers. Ask for fewer records, or for a wider consent."
-    E_LABEL = 47, "Includes sensitive records that are not covered. Ask without them, or for consent to them."
-    E_CONSENT_INCOMPLETE = 48, "A document, reason or element is missing. Add it."
-    E_USES = 49, "The consent is used up. Ask the patient for a new one."
-    E_BTG_FORBIDDEN = 50, "No emergency access for this reader. Ask a colleague who may break the glass."
-    E_POP = 51, "The proof of the reader's key does not fit. Make the request again with the reader's wallet."
-    E_QUOTA = 52, "A limit is reached. After many refusals wait an hour; else end what is not needed."
-    E_CAPACITY = 53, "This proxy may not do that for the patient. Check its powers and its end."
-    E_UNENFORCEABLE = 54, "The chain cannot enforce an element of this FHIR Consent. Change the element that is named."
-    E_DECEASED = 55, "The patient is marked as deceased. Two organisations can take back a mistake."
-    E_OFFLINE_UNANCHORED = 58, "An offline opening is not on the chain yet. Run `access emergency anchor`."
+    E_NOT_YET = 43, "This has not taken effect yet. Try again after its start time."
+    E_ACTOR = 44, "The consent does not cover this reader. Ask the patient for one that does."
+    E_PURPOSE = 45, "Access is not allowed for this purpose. Ask the patient for a consent that includes the purpose."
+    E_SCOPE = (
+        46,
+        "You asked for more than the consent or access request covers. Ask for fewer records, or for a "
+        "broader consent.",
+    )
+    E_LABEL = (
+        47,
+        "The request includes sensitive records that the consent does not cover. Leave them out, or ask the "
+        "patient to consent to them.",
+    )
+    E_CONSENT_INCOMPLETE = 48, "A required document, reason or element is missing. Add it and try again."
+    E_USES = 49, "The consent has been used the maximum number of times. Ask the patient for a new one."
+    E_BTG_FORBIDDEN = (
+        50,
+        "This reader is not allowed emergency access. Ask a colleague who is allowed to break the glass.",
+    )
+    E_POP = 51, "The request does not prove possession of the reader's key. Create it again with the reader's wallet."
+    E_QUOTA = (
+        52,
+        "A limit has been reached. If many of your requests were refused, wait an hour. Otherwise, end the items "
+        "that you no longer need.",
+    )
+    E_CAPACITY = 53, "This proxy is not authorised to do that for the patient. Check the proxy's powers and end date."
+    E_UNENFORCEABLE = (
+        54,
+        "The FHIR Consent has an element that the chain cannot enforce. Change the element named in the error.",
+    )
+    E_DECEASED = (
+        55,
+        "The patient is recorded as deceased. If that is a mistake, two organisations can reverse it together.",
+    )
+    E_OFFLINE_UNANCHORED = (
+        58,
+        "An offline emergency access has not been recorded on the chain yet. Run `access emergency anchor`.",
+    )
     # Records
-    E_FHIR_INVALID = 60, "The FHIR file breaks a rule. Correct the entry that is named."
-    E_COMMIT_MISMATCH = 61, "These bytes were changed. Do not use them; the custodian runs `vault repair`."
-    E_ERASED = 62, "The record is erased, or about to be. Nobody can open it."
-    E_FROZEN = 63, "Guardians have frozen the patient's key. Wait for the end, or recover with a new wallet."
+    E_FHIR_INVALID = 60, "The FHIR file is invalid. Correct the entry named in the error."
+    E_COMMIT_MISMATCH = (
+        61,
+        "The data does not match its commitment on the chain, so it has been altered. Do not use it, and ask the "
+        "custodian to run `vault repair`.",
+    )
+    E_ERASED = 62, "The record has been erased, or is about to be. Nobody can read it."
+    E_FROZEN = (
+        63,
+        "The patient's guardians have frozen the patient's key. Wait until the freeze ends, or recover to "
+        "a new wallet.",
+    )
     E_SUPERSEDED = 64, "The record has a newer version. Ask the custodian for a new index."
-    E_UNAVAILABLE = 67, "Too few validators or copies answered. Try again; the message names who is missing."
+    E_UNAVAILABLE = 67, "Too few validators or replicas answered. Check the ones named in the error, then try again."
     # Threshold keys and key shares
-    E_DEAL = 85, "Too few validators hold good shares of this key. The custodian runs `record deposit`."
-    E_STALE = 86, "This node is behind. Try again in a few seconds."
-    E_KEY_EPOCH = 87, "No joint key, or another one than the request needs. See `chain threshold-key status`."
-    E_CAPSULE = 88, "The sealed key does not belong to this record. Ask the custodian for a new index."
-    E_NO_SHARE = 89, "This validator has no share of the key. If too few have one, run `chain threshold-key refresh`."
+    E_DEAL = 85, "Too few validators hold valid shares of this record's key. Ask the custodian to run `record deposit`."
+    E_STALE = 86, "This node has not caught up with the chain. Try again in a few seconds."
+    E_KEY_EPOCH = (
+        87,
+        "There is no threshold key yet, or the request needs a different one. Check `chain threshold-key status`.",
+    )
+    E_CAPSULE = 88, "The encrypted key (capsule) does not belong to this record. Ask the custodian for a new index."
+    E_NO_SHARE = (
+        89,
+        "This validator has no share of the threshold key. If too few validators have one, run `chain "
+        "threshold-key refresh`.",
+    )
     # Guardians and recovery
     E_THRESHOLD = 96, "Too few guardians have approved. Collect more approvals."
-    E_TIMELOCK = 97, "A delay is not over, or outside of its limits. See `wallet recovery status`."
-    E_GUARDIANS = 98, "The patient has no guardians, or these terms are impossible. See `wallet guardian status`."
-    E_APPROVAL = 99, "An approval is not a guardian's, or is for something else. Have it made again."
-    E_VETO = 100, "`--beyond-veto` needs two vetoes first, and cannot be vetoed itself."
+    E_TIMELOCK = (
+        97,
+        "The waiting period is not over, or the requested period is outside the allowed range. Check `wallet "
+        "recovery status`.",
+    )
+    E_GUARDIANS = (
+        98,
+        "The patient has no guardians, or the guardian settings are invalid. Check `wallet guardian status`.",
+    )
+    E_APPROVAL = (
+        99,
+        "An approval is not from one of the guardians, or is for a different request. Ask the guardian to "
+        "approve again.",
+    )
+    E_VETO = 100, "A recovery with `--beyond-veto` is possible only after two vetoes, and cannot itself be vetoed."
     # Erasure
-    E_HOLDER = 101, "This organisation holds no copy of the records, so it has nothing to certify."
-    E_BASIS = 102, "Keeping records needs a legal basis, erasing all of them none. Correct `--basis`."
+    E_HOLDER = 101, "This organisation holds no copy of the records, so it has no erasure to certify."
+    E_BASIS = 102, "Give a legal basis with `--basis` if any records are kept, and omit it if all are erased."
     # Medicines
-    E_UNKNOWN_UNIT = 110, "No maker has put this unit on the chain. Keep it apart: it may be counterfeit."
-    E_UNIT_GONE = 111, "Dispensed, destroyed or voided before. Keep it apart and report it: `medicine suspect`."
-    E_RECALLED = 112, "The lot is recalled. Send it back, or have it destroyed."
-    E_HELD_BACK = 113, "The unit is under suspicion. Its holder, its maker or an agency can clear it."
-    E_OUT_OF_DATE = 114, "The medicine is past its date. Have it destroyed."
-    E_QUANTITY = 115, "The chain has another number of units in this pack. Have the sender correct and send it again."
+    E_UNKNOWN_UNIT = 110, "No manufacturer has registered this unit. Quarantine it, because it may be counterfeit."
+    E_UNIT_GONE = (
+        111,
+        "This unit has already been dispensed, destroyed or voided. Quarantine it, and report it with "
+        "`medicine suspect`.",
+    )
+    E_RECALLED = 112, "This lot has been recalled. Return the unit, or have it destroyed."
+    E_HELD_BACK = (
+        113,
+        "This unit has been reported as suspect. Its holder, its manufacturer or a regulator can clear it.",
+    )
+    E_OUT_OF_DATE = 114, "The medicine has expired. Have it destroyed."
+    E_QUANTITY = (
+        115,
+        "The number of units in this pack differs from the number on the chain. Ask the sender to correct it and "
+        "send it again.",
+    )
     # Trials
-    E_WINDOW = 120, "The study takes no data now. Enter its enrolling phase first: `trial advance`."
+    E_WINDOW = 120, "The study is not accepting data now. Move it to its enrolling phase with `trial advance`."
     # The ledger's own operations
-    E_EVIDENCE = 70, "This does not prove that a validator contradicted itself. Nothing to do."
+    E_EVIDENCE = 70, "The evidence does not prove that the validator signed conflicting messages. No action is needed."
     # Pruning
-    E_HORIZON = 80, "Too near to the newest block. Choose a lower `--horizon`."
+    E_HORIZON = 80, "The pruning horizon is too close to the newest block. Choose a lower `--horizon`."
 
 
 class Refused(P2PLedgerError):

@@ -28,7 +28,7 @@ def read_json(text: str, what: str) -> Any:
     except (ValueError, RecursionError) as error:
         raise InvalidInput(f"not {what}: {error}") from error
     if HALF_CHARACTER.search(text) and not is_unicode(value):
-        raise InvalidInput(f"not {what}: an escape stands for half a character")
+        raise InvalidInput(f"not {what}: it contains an unpaired Unicode surrogate escape")
     return value
 
 
@@ -47,7 +47,7 @@ def _whole(digits: str) -> int:
     """Parse a JSON integer. Raise ValueError if it is too large for any of our formats."""
     number = int(digits)
     if not -(2**63) <= number < 2**64:
-        raise ValueError(f"a number of {len(digits)} digits")
+        raise ValueError(f"a number of {len(digits)} digits is too large")
     return number
 
 
@@ -68,7 +68,7 @@ def members_once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
             if key in seen:
                 # A key that could be personal data is described, never quoted.
                 shown = repr(key) if _ELEMENT.fullmatch(key) else f"of {len(key)} characters"
-                raise ValueError(f"key {shown} stands twice in one object")
+                raise ValueError(f"key {shown} appears twice in one object")
             seen.add(key)
     return members
 

@@ -31,7 +31,9 @@ def read_rows(text: str, source: str, columns: Sequence[str]) -> list[tuple[int,
     if heading is not None:
         for line, cells in rows[:heading]:
             if sum(map(bool, cells)) >= len(columns):  # A row with fewer values is a title.
-                raise InvalidInput(f"{source}, line {line}: it stands above the heading in line {rows[heading][0]}")
+                raise InvalidInput(
+                    f"{source}, line {line}: this row is above the header row in line {rows[heading][0]}; move it below"
+                )
         del rows[: heading + 1]
     found = []
     for line, cells in rows:
@@ -107,4 +109,4 @@ def _cells(text: Iterator[str], source: str, columns: Sequence[str]) -> Iterator
             if any(cells := [cell.strip() for cell in row]):
                 yield reader.line_num, cells
     except csv.Error as error:
-        raise InvalidInput(f"{source}, line {reader.line_num}: {error}, so this is no CSV table") from error
+        raise InvalidInput(f"{source}, line {reader.line_num}: {error}, so this is not a valid CSV table") from error

@@ -22,9 +22,9 @@ _MARKS = {
 _NO_TEXT = {
     b"PK\x03\x04": "a ZIP archive or an office document: unpack it, or save it as text",
     b"%PDF-": "a PDF",
-    b"BZh": "packed with bzip2: unpack it",
-    b"\xfd7zXZ\x00": "packed with xz: unpack it",
-    b"\x28\xb5\x2f\xfd": "packed with zstd: unpack it",
+    b"BZh": "compressed with bzip2: unpack it",
+    b"\xfd7zXZ\x00": "compressed with xz: unpack it",
+    b"\x28\xb5\x2f\xfd": "compressed with zstd: unpack it",
 }
 
 
@@ -38,7 +38,7 @@ def text_of(data: bytes, source: str, bytes_max: int) -> str:
         pieces.append(piece)
         characters += len(piece)
         if characters > bytes_max:
-            raise InvalidInput(f"{source} is packed with gzip and longer than {bytes_max} bytes when unpacked")
+            raise InvalidInput(f"{source} is compressed with gzip and longer than {bytes_max} bytes when unpacked")
     return "".join(pieces)
 
 
@@ -53,7 +53,7 @@ def pieces_of(file: IO[bytes], source: str) -> Iterator[str]:
         with gzip.GzipFile(fileobj=file) as unpacked:
             yield from _decoded(unpacked, source)
     except (EOFError, gzip.BadGzipFile, zlib.error) as error:
-        raise InvalidInput(f"{source} is packed with gzip and damaged or cut off: copy it again") from error
+        raise InvalidInput(f"{source} is a damaged or truncated gzip file: copy it again") from error
 
 
 def lines_of(file: IO[bytes], source: str, characters_max: int) -> Iterator[str]:

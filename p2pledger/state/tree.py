@@ -369,7 +369,7 @@ def check_state_proof(proof: StateProof, key: bytes, value: bytes | None, root: 
         raise ProofError("the leaves of the state proof are not in strictly ascending order")
     for leaf in proof.leaves:
         if len(leaf[0]) != 32 or len(leaf[1]) != 32 or bucket_of(leaf[0]) != index:
-            raise ProofError(f"a leaf of the state proof does not belong into bucket {index}")
+            raise ProofError(f"a leaf of the state proof does not belong in bucket {index}")
     if proof_root(proof, index) != root:
         raise ProofError(f"the state proof does not lead to root {root.hex()}")
     found = dict(proof.leaves).get(hashed)

@@ -175,7 +175,7 @@ class Machines(Cluster):
     async def _are_back(self) -> bool:
         """Whether each takes part, or only follows because it has no seat."""
         told = [await self._tell(self.member(name), "/readyz?verbose") or "" for name in self.running]
-        return all(each.endswith("\nready\n") or "has no seat" in each for each in told)
+        return all(each.endswith("\nready\n") or "this node is not a validator" in each for each in told)
 
     async def restart(
         self, name: str, environ: Mapping[str, str], between: Callable[[], object] = lambda: None

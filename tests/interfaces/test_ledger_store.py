@@ -158,7 +158,7 @@ def test_a_charter_comes_with_the_block_that_names_it(store: Store, reopen: Reop
     after = replace(header(2, ending.hash), epoch=Epoch(1), next_validators_hash=second.hash)
     for writes, why in (
         ([KeepCharter(first)], "without the block that names it"),
-        ([*commit_of(ending, ()), KeepCharter(second)], "does not name this charter"),
+        ([*commit_of(ending, ()), KeepCharter(second)], "does not name this epoch configuration"),
     ):
         with pytest.raises(StoreError, match=why):
             store.apply(writes)

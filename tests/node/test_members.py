@@ -80,7 +80,7 @@ async def test_a_fifth_member_joins_and_a_founder_is_removed(
     async def reports_its_removal() -> bool:
         if "ops" not in cluster.member(founders[0]).ports():
             return False
-        return "this node has no seat" in await cluster.ops(founders[0], "/readyz?verbose")
+        return "this node is not a validator" in await cluster.ops(founders[0], "/readyz?verbose")
 
     await until(reports_its_removal, "the removed founder's start without its key")
 

@@ -31,6 +31,7 @@ async def test_a_node_left_behind_by_new_rules_ends_with_78(consortium, nursery)
         nursery.start_soon(partial(links.serve, "127.0.0.1", 0))
     assert await cluster.wait_end(left) == 78
     told = (
-        f"adopted rules {PROTOCOL_VERSION + 1}; this program knows rules up to {PROTOCOL_VERSION}. Install a newer one"
+        f"adopted protocol version {PROTOCOL_VERSION + 1}, "
+        f"but this release supports only versions up to {PROTOCOL_VERSION}. Install a newer release"
     )
     assert told in cluster.member(left).last_words()

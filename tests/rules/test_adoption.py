@@ -134,8 +134,8 @@ def test_a_program_that_knows_rules_1_only_ends_with_their_last_block(tmp_path: 
         node.perform(node.engine.start())
         last = adopt(node)
         assert (node.ledger.tip(), len(node.stops)) == (last, 1)
-        assert f"adopted rules 2 from height {last + 1}" in node.stops[0].reason
-    with pytest.raises(UnknownRules, match="knows rules up to 1"), lone_node(home, 20_000_000, rules={1: one.RULES}):
+        assert f"adopted protocol version 2 from height {last + 1}" in node.stops[0].reason
+    with pytest.raises(UnknownRules, match="versions up to 1"), lone_node(home, 20_000_000, rules={1: one.RULES}):
         pass
 
 

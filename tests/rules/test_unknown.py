@@ -21,7 +21,7 @@ MEMBERS = [member.node for member in FOUNDING.validators.members]
 def test_a_genesis_of_later_rules_is_no_damaged_one() -> None:
     """Whatever shape the rest has."""
     with pytest.raises(
-        UnknownRules, match=r"rules 7 from height 1; this program knows rules up to 2\. Install"
+        UnknownRules, match=r"version 7 from height 1, but this release supports only versions up to 2\. Install"
     ) as told:
         parse_genesis(encode(((7, "another shape"), ("of all of it",))))
     assert exit_status(told.value) == 78
@@ -36,7 +36,7 @@ def test_no_block_is_executed_by_other_rules_than_its_own() -> None:
     state.flush(genesis_flush(rules, FOUNDING))
     executor = Executor(Charters(FOUNDING), rules, MemoryLedgerStore(FOUNDING.chain, FOUNDING.header.hash), state)
     header = build(executor.last, Selection(), executor, first_charter(FOUNDING), WALL_START_MS)
-    with pytest.raises(UnknownRules, match="rules 2 from height 1; this program knows rules up to 1"):
+    with pytest.raises(UnknownRules, match="version 2 from height 1, but this release supports only versions up to 1"):
         executor.apply(replace(header, version=2), [])
     executor.apply(header, [])
 

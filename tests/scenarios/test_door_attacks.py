@@ -401,7 +401,7 @@ def test_a_seat_that_does_not_exist_would_stop_the_verifier(seven: Stage, withou
     forged = replace(good, votes=(*good.votes[:4], replace(good.votes[4], seat=49)))
     with without(certificates.check_certificate, "if vote.seat >="), pytest.raises(IndexError):
         certificates.check_certificate(forged, seven.chain, seven.founding.validators)
-    with pytest.raises(InvalidInput, match="names seat 49 of 7"):
+    with pytest.raises(InvalidInput, match="names validator 49, but there are only 7"):
         certificates.check_certificate(forged, seven.chain, seven.founding.validators)
 
 

@@ -76,7 +76,7 @@ async def _disk_renewed(ward: Ward, sick: Machine) -> None:
         (_frozen, "its node does not say how it is: it is linked, but did not answer within 2 s"),
         (_cut_off, "cannot be reached"),
         (_disk_full, "its disk has 9 MiB left"),
-        (_disk_renewed, "its journal is older than what its key has signed"),
+        (_disk_renewed, "its key may have signed votes that are missing from its journal"),
     ],
 )
 def test_each_fault_of_one_member_is_named(

@@ -232,7 +232,7 @@ class StateTaker:
             if peer.shown is None or peer.shown.checkpoint != goal:
                 continue
             if root is None or root_of_parts(peer.shown.parts) != root:
-                yield from self._refuse(node, f"it shows a state of height {goal} that no header lists")
+                yield from self._refuse(node, f"it offers a state at height {goal} that no header lists")
             elif self._wanted is None:
                 own = part_hashes(next(self._executor.checkpoints()).tree)
                 self._wanted = WantedState.beyond(peer.shown, own, self._held)

@@ -100,7 +100,7 @@ def _blocks(shelf: Shelf, first: int, last: int) -> Iterator[PastBlock]:
     for height in range(first, last + 1):
         data = shelf.get(at(BLOCK, height))
         if data is None:
-            raise UnusableStore(f"block {height} of the state that was taken from other members is damaged")
+            raise UnusableStore(f"block {height} of the state that was downloaded from other members is damaged")
         yield decode(PastBlock, data, limits.FRAME_BYTES_MAX)
 
 

@@ -123,7 +123,7 @@ class WantedState:
         goes_on = reply.upto is None or (reply.upto > after and reply.upto >= order[-1])
         if not goes_on or any(before >= following for before, following in pairwise(order)):
             self.release(reply.request)
-            raise InvalidInput("rows of the state that do not go on from where they were asked for")
+            raise InvalidInput("the state rows are out of order, or do not continue from the requested key")
 
 
 def _checked_part(data: bytes, part: int, digest: bytes) -> dict[int, bytes]:

@@ -208,7 +208,7 @@ def check_past(reply: PastReply, parent: Header, charters: Charters) -> list[Hea
         if block.is_whole:
             _check_outcome(block, roots.get(block.header.height))
         elif block.receipts or block.leaves:
-            raise InvalidInput(f"a part of what height {block.header.height} came to")
+            raise InvalidInput(f"block {block.header.height} is marked as having no results, but includes some")
     return headers
 
 
@@ -233,6 +233,6 @@ def _check_outcome(block: PastBlock, root: bytes | None) -> None:
         raise InvalidInput(f"no header lists these effects of height {height}")
     for place, executed in enumerate(block.receipts):
         if (executed.receipt.height, executed.receipt.index) != (height, place) or not executed.is_whole:
-            raise InvalidInput(f"receipt {place} of height {height} has another place or other events")
+            raise InvalidInput(f"receipt {place} of height {height} has the wrong position or the wrong events")
     if any(place >= len(receipts) or not receipts[place].code for place in block.unindexed):
         raise InvalidInput(f"height {height} is said to have successful transactions without a nonce")

@@ -57,7 +57,7 @@ def test_where_the_last_block_ends_an_epoch_both_sets_must_have_closed() -> None
     assert parsed(ended).header.height == last.height + 1
     with pytest.raises(InvalidInput, match="1 of 4 validators have closed"):
         parsed(replace(ended, closings=tuple(one for one in ended.closings if one != closings[2])))
-    with pytest.raises(InvalidInput, match="ends its epoch without a charter"):
+    with pytest.raises(InvalidInput, match="disagree on whether that block ends its epoch"):
         parsed(replace(ended, following=None))
 
 
@@ -81,7 +81,7 @@ def test_a_block_that_somebody_has_held_is_not_left_out(without: Without) -> Non
     with without(_check_closings, "if closing.rank > reached"):
         parsed(LOST.continuation([LOST.closing("North"), LOST.closing("East", higher)]))
     for claimed, view in ((higher, 0), (rival, 0), (LOST.tip, 1)):
-        with pytest.raises(InvalidInput, match="is not behind block 7"):
+        with pytest.raises(InvalidInput, match="is not covered by the claimed last block 7"):
             parsed(LOST.continuation([LOST.closing("North"), LOST.closing("East", claimed, view)]))
 
 
@@ -93,12 +93,12 @@ def test_a_tip_needs_a_quorum_of_its_time() -> None:
     other = replace(LOST.tip, time_ms=LOST.tip.time_ms + 1)
     with pytest.raises(InvalidInput, match="is not signed by validator"):
         parsed(replace(GOOD, proof=LOST.proof(other)))
-    with pytest.raises(InvalidInput, match="has other validators"):
+    with pytest.raises(InvalidInput, match="has different validators"):
         parsed(replace(GOOD, voters=GOOD.voters[:1]))
 
 
 def test_a_program_without_these_rules_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
     """Such a genesis is unknown to the released program, which names the reason."""
     monkeypatch.setattr(geneses, "PROTOCOL_VERSION", 1)
-    with pytest.raises(UnknownRules, match="have adopted rules 2"):
+    with pytest.raises(UnknownRules, match="have adopted protocol version 2"):
         parsed(GOOD)

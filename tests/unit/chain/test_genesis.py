@@ -114,5 +114,5 @@ def test_no_organisation_holds_more_than_f_seats() -> None:
     greedy = [
         msgspec.structs.replace(seat, organisation=bytes([9]) * 16) if i < 3 else seat for i, seat in enumerate(seats)
     ]
-    with pytest.raises(InvalidInput, match="holds 3 of 7 seats, allowed are 2"):
+    with pytest.raises(InvalidInput, match="owns 3 of 7 validators, but the limit is 2"):
         ValidatorSet.of(greedy)

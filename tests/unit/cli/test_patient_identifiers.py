@@ -31,7 +31,7 @@ def test_a_wrong_row_is_named_and_nothing_is_kept(town: Town) -> None:
         ("urn:mrn,1,abc,", "line 3: 'abc' is no pid"),
         (f"urn:mrn,1,{PID},Nobody", "line 3: no member is called 'Nobody'"),
         (f"urn:mrn,0,{PID},", "line 3: each line needs a value of its own"),
-        (f'urn:mrn,1,{PID},"', "no CSV table"),
+        (f'urn:mrn,1,{PID},"', "not a valid CSV table"),
     ):
         file = town.file("people.csv", f"system,value,pid,custodian\nurn:mrn,0,{PID},\n{row}\n")
         assert words in said(run("people", "import", file, *town.as_organisation(NAMES[2]), expect=2))

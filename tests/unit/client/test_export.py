@@ -163,7 +163,7 @@ def test_other_keys_cannot_certify_for_the_real_chain(chain: Chain, file: bytes)
     forgery = without_accesses(chain.founding, chain.headers[-1], votes)
     root = state_root_at(forgery.anchor.headers[0], forgery.height)
     check_value(forgery.proof, keys.log_head(PID), None, root)
-    with pytest.raises(ProofError, match=r"^anchor: .*signature of seat \d is wrong"):
+    with pytest.raises(ProofError, match=r"^anchor: .*signature of validator \d is wrong"):
         verify_export(forged(file, forgery), chain.chain)
 
 
@@ -186,9 +186,9 @@ def _votes(export: Export, change: Callable[[tuple[Vote, ...]], tuple[Vote, ...]
     ("change", "words"),
     [
         (lambda votes: votes[:-1], "certificate with 2 votes, the quorum is 3"),
-        (lambda votes: (votes[0], votes[1], votes[1]), "counts seat 1 twice"),
-        (lambda votes: (*votes[:2], replace(votes[1], seat=2)), "signature of seat 2 is wrong"),
-        (lambda votes: (*votes[:2], replace(votes[2], seat=7)), "names seat 7 of 4"),
+        (lambda votes: (votes[0], votes[1], votes[1]), "counts validator 1 twice"),
+        (lambda votes: (*votes[:2], replace(votes[1], seat=2)), "signature of validator 2 is wrong"),
+        (lambda votes: (*votes[:2], replace(votes[2], seat=7)), "names validator 7, but there are only 4"),
         (lambda votes: (*votes, replace(votes[2], seat=3)), "certificate with 4 votes"),
     ],
 )

@@ -57,9 +57,9 @@ def test_headers_are_linked_by_hash_and_rise_by_one(stage: Stage) -> None:
 def test_every_header_is_of_this_chain(stage: Stage) -> None:
     """And the validators are those that the genesis names."""
     elsewhere = replace(stage.block(), chain=ChainId(bytes(32)))
-    refused(stage, anchor_of(stage, elsewhere), "of another chain")
+    refused(stage, anchor_of(stage, elsewhere), "belongs to another chain")
     ours = replace(stage.block(elsewhere), chain=stage.chain)
-    refused(stage, anchor_of(stage, elsewhere, ours), "of another chain")
+    refused(stage, anchor_of(stage, elsewhere, ours), "belongs to another chain")
     refused(stage, anchor_of(stage, replace(stage.block(), validators_hash=bytes(32))), "validators")
 
 

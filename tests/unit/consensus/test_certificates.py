@@ -98,7 +98,7 @@ def test_votes_for_something_else_do_not_mix(stage: Stage, good: Certificate, fi
 
 
 def test_a_certificate_of_another_chain_is_refused(stage: Stage, good: Certificate) -> None:
-    with pytest.raises(InvalidInput, match="signature of seat"):
+    with pytest.raises(InvalidInput, match="signature of validator"):
         check_certificate(good, ChainId(bytes(32)), stage.founding.validators)
 
 

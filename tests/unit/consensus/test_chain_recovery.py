@@ -59,7 +59,7 @@ def test_nobody_shows_a_chain_void_with_too_few_signatures() -> None:
         with pytest.raises(InvalidInput):
             rival_tip(CONTINUED, false, VOTERS)
     assert voters_of(CONTINUED, Epoch(0)) == VOTERS
-    with pytest.raises(InvalidInput, match="nothing here says who voted in epoch 1"):
+    with pytest.raises(InvalidInput, match="does not name the validators of epoch 1"):
         voters_of(CONTINUED, Epoch(1))
 
 
@@ -70,7 +70,7 @@ def test_signatures_of_one_chain_mean_nothing_on_the_other() -> None:
     certificate = committed(NEXT, names=("North", "South", "West"))
     as_of_three = replace(certificate, votes=tuple(replace(vote, seat=at) for at, vote in enumerate(certificate.votes)))
     check_certificate(replace(as_of_three, votes=as_of_three.votes[: both.q]), LOST.founding.chain, both)
-    with pytest.raises(InvalidInput, match="signature of seat 0 is wrong"):
+    with pytest.raises(InvalidInput, match="signature of validator 0 is wrong"):
         check_certificate(replace(as_of_three, votes=as_of_three.votes[: both.q]), new.chain, both)
 
 
@@ -81,5 +81,5 @@ def test_clients_know_the_last_members_by_the_old_chain_itself(without: Without)
     strangers = Charters(founding_of(("Mallory", "Mallet", "Malice", "Malware"), rules=2))
     with without(check_history, "if voters != continued.voters"):
         check_history(CONTINUED, strangers)
-    with pytest.raises(ProofError, match="were others than the new genesis says"):
+    with pytest.raises(ProofError, match="were not those that the new genesis names"):
         check_history(CONTINUED, strangers)

@@ -62,9 +62,9 @@ def test_the_last_block_is_committed_and_names_the_charter() -> None:
     """P18: a prepared one may still lose, and each word of the charter counts."""
     refused(replace(GOOD, certificate=certificate(GOOD.last, FOUNDERS, "prepare")), "not a commit certificate")
     for change in ({"rules": 2}, {"validators": FOUNDERS.members}, {"parameters": replace(FIRST.parameters, window=8)}):
-        refused(replace(GOOD, charter=replace(GOOD.charter, **change)), "does not name this charter")
+        refused(replace(GOOD, charter=replace(GOOD.charter, **change)), "does not name this epoch configuration")
     ordinary = last_block(FIRST, None)
-    refused(Passage(ordinary, certificate(ordinary, FOUNDERS), GOOD.charter), "does not name this charter")
+    refused(Passage(ordinary, certificate(ordinary, FOUNDERS), GOOD.charter), "does not name this epoch configuration")
 
 
 @pytest.mark.parametrize("change", [{"epoch": Epoch(2)}, {"first": Height(3)}])
@@ -82,7 +82,7 @@ def test_nobody_admits_himself(voters: ValidatorSet, without: Without) -> None:
     usurped = replace(GOOD, certificate=certificate(GOOD.last, voters))
     with without(check_certificate, "if not is_signed(author"):
         assert check_passage(usurped, Charters(FOUNDING)).validators == NEWCOMERS
-    refused(usurped, "signature of seat . is wrong")
+    refused(usurped, "signature of validator . is wrong")
 
 
 def test_old_keys_rewrite_nothing_that_is_known() -> None:

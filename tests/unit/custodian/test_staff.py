@@ -225,7 +225,7 @@ async def test_an_export_that_calls_roles_otherwise_suspends_nobody(house: House
         ("subject,role,until\na,nurse,soon\n", "'soon' is no date"),
         ("subject,role,until\na,nurse,\na,nurse,\n", "a name of its own"),
         ("subject,role,until,emergancy\nanna,nurse,,ward\n", "may also have emergency"),
-        ('subject,role,until,emergency\na,nurse,,"ward\nb,nurse,,\n', "no CSV table"),
+        ('subject,role,until,emergency\na,nurse,,"ward\nb,nurse,,\n', "not a valid CSV table"),
         ('{"schemas": []}', "no answer of a SCIM server"),
         ('{"totalResults": 2, "Resources": [{"userName": "a", "roles": [{"value": "nurse"}]}]}', "1 of 2 people"),
         ('{"Resources": [{"userName": "a", "active": "False", "roles": [{"value": "nurse"}]}]}', "resource 1: active"),

@@ -276,9 +276,9 @@ def test_a_tail_must_be_linked_to_its_range(without: Without) -> None:
     stage = Stage("a")
     reply = with_a_tail_that_is_not_linked(stage)
     charters = Charters(stage.founding)
-    with without(sync.check_range, "raise InvalidInput(f'header {header.height} behind"):
+    with without(sync.check_range, "raise InvalidInput(f'header {header.height} after"):
         assert len(sync.check_range(reply, stage.genesis, charters)) == 1
-    with pytest.raises(InvalidInput, match="behind a synced range does not follow"):
+    with pytest.raises(InvalidInput, match="after a synced range does not follow"):
         sync.check_range(reply, stage.genesis, charters)
 
 

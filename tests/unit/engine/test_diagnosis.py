@@ -82,7 +82,9 @@ def test_a_disk_that_fills_up_is_named_while_the_node_is_ready() -> None:
 def test_a_node_that_cannot_take_the_blocks_it_gets_says_why() -> None:
     """As behind a pruning, where waiting does not help."""
     trouble = only(replace(WELL, fetching=Height(500), refused="block 10 was pruned by its sender"))
-    assert "cannot take what it gets: block 10 was pruned" in trouble.reason and "snapshot" in trouble.remedy
+    assert (
+        "cannot use the blocks that it receives: block 10 was pruned" in trouble.reason and "snapshot" in trouble.remedy
+    )
 
 
 def test_a_member_that_cannot_be_reached_is_named_with_the_reason() -> None:
@@ -104,7 +106,7 @@ def test_without_a_quorum_the_missing_are_named() -> None:
 def test_a_member_that_does_not_vote_is_named_though_it_is_linked() -> None:
     trouble = only(but(WELL, "Mutual", missed_ms=90_000, voted=Height(4)))
     assert (trouble.kind, trouble.member, trouble.breaks) == (ProblemKind.MEMBER_SILENT, "Mutual", None)
-    assert trouble.reason == "Mutual has not voted for 1 min 30 s, last for height 4"
+    assert trouble.reason == "Mutual has not voted for 1 min 30 s, last at height 4"
 
 
 @pytest.mark.parametrize(("hour_ms", "how"), [(HOUR_MS, "ahead of"), (-HOUR_MS, "behind")])
@@ -139,10 +141,14 @@ def test_clocks_that_were_all_ahead_are_told_by_the_last_block() -> None:
         (but(but(WELL, "City", clock_ms=HOUR_MS), "Mutual", clock_ms=-HOUR_MS), "clocks that are off: City, Mutual"),
         (
             replace(but(but(WELL, "City", clock_ms=None), "Mutual", clock_ms=None), ahead_ms=HOUR_MS),
-            "the chain's time is ahead of the clocks, and release 0.1.0 waits for them: City, Mutual",
+            "the chain's time is ahead of the clocks, and these members run release 0.1.0, which waits until its "
+            "clock has caught up: City, Mutual",
         ),
-        (replace(WELL, fetching=Height(500)), "this node has not got the blocks up to 500 yet"),
-        (but(but(WELL, "City", voted=Height(10)), "Agency", voted=Height(10)), "votes are missing of Lakeside, Mutual"),
+        (replace(WELL, fetching=Height(500)), "this node has not received the blocks up to 500 yet"),
+        (
+            but(but(WELL, "City", voted=Height(10)), "Agency", voted=Height(10)),
+            "votes are missing from Lakeside, Mutual",
+        ),
         (WELL, "nobody has voted for height 10; the primary is Lakeside"),
         (VOTING, "votes for height 10 do not make a quorum; the primary is Lakeside"),
         (replace(VOTING, is_active=False), "view 2 has not begun; its primary is Lakeside"),
@@ -151,7 +157,7 @@ def test_clocks_that_were_all_ahead_are_told_by_the_last_block() -> None:
 def test_a_chain_that_stands_says_what_it_waits_for(condition: Condition, words: str) -> None:
     standing = replace(condition, still_ms=3 * HOUR_MS)
     (trouble,) = [one for one in judge(standing) if one.kind == ProblemKind.CHAIN_STANDS]
-    assert trouble.reason.startswith("no block for 3 h 0 min although work waits") and words in trouble.reason
+    assert trouble.reason.startswith("no block for 3 h 0 min although work is waiting") and words in trouble.reason
 
 
 @pytest.mark.parametrize(

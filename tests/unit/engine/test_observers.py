@@ -63,7 +63,7 @@ def test_who_is_listed_gets_a_pass_that_others_take() -> None:
     other = Guests(CHAIN, MEMBERS[1])
     other.places = 1
     assert come(other, 0, reception.observer_pass)[0].refusal == ""
-    assert come(other, 1)[0] == Reception("no member lets this node follow the chain", None, ())
+    assert come(other, 1)[0] == Reception("no member has admitted this node as an observer", None, ())
 
 
 @pytest.mark.attack("T107")

@@ -179,7 +179,7 @@ def test_titles_and_remarks_above_a_table_are_no_part_of_it() -> None:
         ("a,b,PSY\na,c\n", "own.csv, line 2: the columns are system, code, label, and none may be empty"),
         ("a,b,SECRET\n", "own.csv, line 1: 'SECRET' is no sensitivity code of HL7"),
         ("# nothing\n", "own.csv has no rows"),
-        ("a,b,PSY\nsystem,code,label\na,c,HIV\n", "own.csv, line 1: it stands above the heading in line 2"),
+        ("a,b,PSY\nsystem,code,label\na,c,HIV\n", "own.csv, line 1: this row is above the header row in line 2"),
     ],
 )
 def test_a_table_with_a_mistake_is_refused_with_its_line(text: str, reason: str) -> None:

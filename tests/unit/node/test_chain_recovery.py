@@ -246,7 +246,7 @@ def test_a_state_that_somebody_has_changed_is_not_signed(lost: Lost) -> None:
     lost.file.unlink()
     prepared.end.rows.append((b"\x7f", b"more"))  # type: ignore[attr-defined]
     prepared.write_inheritance(lost.file)
-    with pytest.raises(InvalidInput, match="the genesis names another one"):
+    with pytest.raises(InvalidInput, match="the genesis names a different root"):
         lost.signed()
 
 

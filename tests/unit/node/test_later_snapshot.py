@@ -216,7 +216,7 @@ def signed_by_who_has_left(parts: list[Part]) -> None:
     ("misdeed", "why"),
     [
         (without_a_charter, "does not belong to epoch 1"),
-        (with_another_charter, "does not name this charter"),
+        (with_another_charter, "does not name this epoch configuration"),
         (without_the_certificate, "ends epoch 0 without a certificate"),
         (signed_by_who_has_left, "does not belong to epoch 3"),
     ],

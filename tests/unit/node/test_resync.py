@@ -269,7 +269,7 @@ def test_a_ledger_that_no_quorum_decided_is_not_executed(home: Home) -> None:
             votes = tuple(replace(vote, signature=bytes(64)) for vote in record.certificate.votes)
             forged = replace(record, certificate=replace(record.certificate, votes=votes))
             txn.put(cursor.key(), sealed_record(forged), db=table)
-    with pytest.raises(StoreError, match=r"is not what a quorum decided: .*signature of seat 0 is wrong"):
+    with pytest.raises(StoreError, match=r"is not what a quorum decided: .*signature of validator 0 is wrong"):
         resynchronised(home)
 
 

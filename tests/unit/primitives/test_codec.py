@@ -69,7 +69,7 @@ def test_a_lenient_decoder_accepts_two_spellings_of_one_value() -> None:
     """Why decoding ends with encoding again: without it, one value would have two hashes."""
     wide = b"\x95\x03\x00\xcc\x03\xc3\x05"
     assert msgspec.msgpack.decode(wide, type=PeerMessage) == msgspec.msgpack.decode(STATUS, type=PeerMessage)
-    with pytest.raises(InvalidInput, match="not in its canonical spelling"):
+    with pytest.raises(InvalidInput, match="not in its canonical encoding"):
         decode(PeerMessage, wide, LIMIT)  # type: ignore[arg-type]
 
 

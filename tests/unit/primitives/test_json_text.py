@@ -9,10 +9,10 @@ from p2pledger.primitives.json_text import read_json
 @pytest.mark.parametrize(
     ("document", "message"),
     [
-        ('{"a": {"type": "deny", "type": "permit"}}', "not a card: key 'type' stands twice in one object"),
-        ('{"Mrs Miller": 1, "Mrs Miller": 2}', "not a card: key of 10 characters stands twice in one object"),
+        ('{"a": {"type": "deny", "type": "permit"}}', "not a card: key 'type' appears twice in one object"),
+        ('{"Mrs Miller": 1, "Mrs Miller": 2}', "not a card: key of 10 characters appears twice in one object"),
         ('{"a": NaN}', "not a card: NaN is not a JSON number"),
-        ('{"a": "\\ud800"}', "not a card: an escape stands for half a character"),
+        ('{"a": "\\ud800"}', "not a card: it contains an unpaired Unicode surrogate escape"),
         ("[" * 100_000, "not a card: "),
         ("{} {}", "not a card: Extra data"),
         ("", "not a card: "),

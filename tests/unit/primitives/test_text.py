@@ -33,9 +33,9 @@ def test_an_empty_file_is_an_empty_text() -> None:
         (b"PK\x03\x04...", "a.json is a ZIP archive"),
         (gzip.compress(b"%PDF-1.7", mtime=0), "a.json is a PDF"),
         (gzip.compress(b"x" * 1001, mtime=0), "longer than 1000 bytes when unpacked"),
-        (gzip.compress(TEXT.encode(), mtime=0)[:-9], "damaged or cut off"),
-        (gzip.compress(TEXT.encode(), mtime=0)[:-8] + b"12345678", "damaged or cut off"),
-        (b"\x1f\x8bnothing", "damaged or cut off"),
+        (gzip.compress(TEXT.encode(), mtime=0)[:-9], "damaged or truncated"),
+        (gzip.compress(TEXT.encode(), mtime=0)[:-8] + b"12345678", "damaged or truncated"),
+        (b"\x1f\x8bnothing", "damaged or truncated"),
     ],
 )
 def test_what_is_no_text_is_named(data: bytes, said: str) -> None:

@@ -78,7 +78,7 @@ def unsigned(genuine: list[Passage]) -> list[Passage]:
 
 
 LIES: list[tuple[Lie, str, str]] = [
-    (forged, "block .* does not name this charter", "passage 1 names other validators than its block"),
+    (forged, "block .* does not name this epoch configuration", "passage 1 names other validators than its block"),
     (unsigned, "votes", "passage 2: 2 votes, a quorum has 3"),
     (lambda genuine: genuine[1:], "epoch 1 is not known", "passage 1 leads out of epoch 1: one is missing"),
     (

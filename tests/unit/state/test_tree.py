@@ -283,7 +283,7 @@ def test_an_absent_key_is_not_proved_by_the_bucket_of_another() -> None:
     with pytest.raises(ProofError, match="does not lead to root"):
         check_state_proof(elsewhere, b"other", None, tree.root)
     occupied = tree.prove(NEIGHBOURS[0])
-    with pytest.raises(ProofError, match="does not belong into bucket"):
+    with pytest.raises(ProofError, match="does not belong in bucket"):
         check_state_proof(occupied, b"other", None, tree.root)
 
 
