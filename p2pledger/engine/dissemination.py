@@ -96,7 +96,7 @@ class Dissemination:
                 self._own_unordered.discard(key)
         self._may_send()
 
-    def let_in(self) -> bool:
+    def refresh_origins(self) -> bool:
         """Accept batches from candidate validators too, so that they can report ready. Return whether we may send."""
         self.origins = self._voters | validator_set.speakers(self._executor.state)
         self.pool.origins = len(self.origins)

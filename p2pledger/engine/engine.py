@@ -365,7 +365,7 @@ class Engine:
             case wire.Certified():
                 yield from self._heads.on_certificate(link, message.certificate)
             case wire.Status():
-                if self._limit.may_ask(origin, message):
+                if self._limit.allows_request(origin, message):
                     yield from self._heads.on_status(origin, message)
             case wire.Inquiry():
                 answer = self._inquiries.answer(origin, message)
@@ -387,7 +387,7 @@ class Engine:
                 if self._catchup.learn(message.header):
                     yield from self._tell(replica_event.HeaderLearned(message.header))
             case wire.RangeRequest():
-                if self._limit.may_ask(origin, message):
+                if self._limit.allows_request(origin, message):
                     yield from self._limit.paid(origin, self._catchup.answer_range(origin, message))
             case wire.RangeReply():
                 yield from self._on_range(origin, message)
@@ -426,7 +426,7 @@ class Engine:
     def _update_work(self) -> Iterator[EngineEffect]:
         """Tell the replica when a block becomes needed, or is no longer needed, so it can run its timer (P8)."""
         has_work = bool(len(self.pool) or len(self.admission.mempool)) or self._proposing.wants_empty_block()
-        if self.pulse.work_is(has_work):
+        if self.pulse.set_has_work(has_work):
             yield from self._tell(replica_event.WorkChanged(has_work))
 
     # Committing
@@ -497,7 +497,7 @@ class Engine:
                 yield from self.evidence.offer_due()
             elif name == "announce":
                 self._timers.after("announce", ANNOUNCE_MS)
-                self.admission.has_seat = self._batches.let_in()
+                self.admission.has_seat = self._batches.refresh_origins()
                 yield from self._batches.announce(sorted(self.router.links))
                 complaint = self._watch.complaint()
                 if complaint is not None:

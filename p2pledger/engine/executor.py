@@ -294,7 +294,7 @@ class Executor:
         )
         return effects, states
 
-    def has_unsealed(self, above: Height) -> bool:
+    def has_unpublished_roots(self, above: Height) -> bool:
         """Tell whether a root above this height still has to appear in a header (P15)."""
         return any(height > above for height in self.significant)
 

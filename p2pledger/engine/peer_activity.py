@@ -101,7 +101,7 @@ class Pulse:
             elif signs.missed_since_ms is None and signs.voted < height:
                 signs.missed_since_ms = self._moved_ms
 
-    def work_is(self, has_work: bool) -> bool:
+    def set_has_work(self, has_work: bool) -> bool:
         """Record whether anything is waiting for a block, and return whether that has changed."""
         if has_work == self._has_work:
             return False

@@ -212,7 +212,7 @@ class Proposing:
                 return
         elif self._executor.next_charter is not None:
             pass  # Propose empty blocks until the epoch ends (P15).
-        elif self._executor.has_unsealed(parent.executed_height):
+        elif self._executor.has_unpublished_roots(parent.executed_height):
             quiet_ms = self._batches.ordered_ms + self._quiet_for_ms()
             if now_ms < quiet_ms:  # A block with new transactions would carry the roots and save a checkpoint.
                 self._timers.at("build", quiet_ms)
@@ -249,7 +249,7 @@ class Proposing:
         """Tell whether an empty block is needed to end an epoch, to publish roots or as a heartbeat (P15)."""
         last = self._executor.last
         is_ending = self._executor.next_charter is not None
-        return is_ending or self._executor.has_unsealed(last.executed_height) or self._is_heartbeat_due(last)
+        return is_ending or self._executor.has_unpublished_roots(last.executed_height) or self._is_heartbeat_due(last)
 
     def _is_heartbeat_due(self, parent: Header) -> bool:
         """Tell whether a heartbeat block is due (P15). This uses the monotonic clock, because wall clocks differ."""

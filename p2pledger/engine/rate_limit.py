@@ -41,7 +41,7 @@ class RateLimit:
         self.grown = 0
         """The bytes of transactions committed since the node started."""
 
-    def may_ask(self, node: NodeId, message: Status | RangeRequest | HeaderRequest | Transfer) -> bool:
+    def allows_request(self, node: NodeId, message: Status | RangeRequest | HeaderRequest | Transfer) -> bool:
         """Count a request against a node's allowance for its kind, and return whether to answer it."""
         key = (node, type(message))
         now = self._timers.monotonic_ms

@@ -290,7 +290,7 @@ def test_the_chain_settles_after_the_last_transaction_and_then_rests() -> None:
     settled = world.heights()
     engine = world.nodes[0].engine
     assert engine is not None
-    assert not engine.executor.has_unsealed(engine.executor.last.executed_height)
+    assert not engine.executor.has_unpublished_roots(engine.executor.last.executed_height)
     world.run_until(60_000)
     assert world.heights() == settled
 

@@ -100,7 +100,7 @@ class Showing:
             self._executor.take_back()
             self._view = self._shown = None
 
-    def rows_go_to(self, nodes: Container[NodeId]) -> int:
+    def count_downloading(self, nodes: Container[NodeId]) -> int:
         """Count how many of these nodes are downloading rows now."""
         since_ms = self._timers.monotonic_ms - SCAN_IDLE_MS
         return sum(node in nodes and scan.used_ms > since_ms for node, scan in self._scans.items())

@@ -59,10 +59,10 @@ class Transfers:
             return
         match message:
             case HeaderRequest():
-                if self._limit.may_ask(node, message):
+                if self._limit.allows_request(node, message):
                     yield from self._answer(node, None)
             case Transfer(part=PastRequest() | PairsRequest() | RowsRequest() as request):
-                if self._limit.may_ask(node, message) and self._has_room(node, request):
+                if self._limit.allows_request(node, message) and self._has_room(node, request):
                     yield from self._limit.paid(node, self._answer(node, request))
             case Transfer(part=answer) if self._taking is not None:
                 yield from self._taking.hear(node, answer)  # type: ignore[arg-type]
@@ -72,7 +72,7 @@ class Transfers:
         observers = self._router.served.keys()
         if node not in observers or not isinstance(request, RowsRequest):
             return True
-        return self._showing.rows_go_to(observers - {node}) < SCANS_MAX // 2
+        return self._showing.count_downloading(observers - {node}) < SCANS_MAX // 2
 
     def _answer(self, node: NodeId, request: PastRequest | PairsRequest | RowsRequest | None) -> Iterator[EngineEffect]:
         answer = self._showing.shown() if request is None else self._showing.answer(node, request)

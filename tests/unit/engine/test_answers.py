@@ -172,6 +172,6 @@ def test_a_flood_of_questions_would_draw_a_flood_of_answers(without: Without) ->
         asked = [engine.handle(FromPeer(sender, question), now) for _ in range(100)]
         return sum(any(isinstance(effect, Transmit) for effect in effects) for effects in asked)
 
-    with without(RateLimit.may_ask, "if paid_ms > now"):
+    with without(RateLimit.allows_request, "if paid_ms > now"):
         assert answers(1_000) == 100
     assert answers(60_000) == BURST

@@ -119,10 +119,10 @@ def test_the_chain_stands_only_while_work_waits() -> None:
     one = Listener()
     one.passes(60_000)
     assert one.pulse.still_ms(60_000) == 0
-    assert one.pulse.work_is(True) and not one.pulse.work_is(True)
+    assert one.pulse.set_has_work(True) and not one.pulse.set_has_work(True)
     assert one.pulse.still_ms(70_000) == 10_000
     one.passes(10_000)
     one.commits(1, *ALL)
     assert one.pulse.still_ms(70_000) == 0
-    assert one.pulse.work_is(False)
+    assert one.pulse.set_has_work(False)
     assert one.pulse.still_ms(90_000) == 0

@@ -61,9 +61,9 @@ def test_few_get_rows_at_the_same_time() -> None:
     for asker in range(SCANS_MAX):
         assert isinstance(stage.rows_for(asker, shown.checkpoint), RowsReply)
     assert stage.rows_for(SCANS_MAX, shown.checkpoint) is None
-    assert stage.showing.rows_go_to({NodeId(bytes(32)), NodeId(bytes([SCANS_MAX]) * 32)}) == 1
+    assert stage.showing.count_downloading({NodeId(bytes(32)), NodeId(bytes([SCANS_MAX]) * 32)}) == 1
     stage.passes(SCAN_IDLE_MS)
-    assert stage.showing.rows_go_to({NodeId(bytes(32))}) == 0
+    assert stage.showing.count_downloading({NodeId(bytes(32))}) == 0
     assert isinstance(stage.rows_for(SCANS_MAX, shown.checkpoint), RowsReply)
 
 

@@ -116,7 +116,7 @@ class Lone:
         """The height at which a transaction was executed, after everything about it is in a header."""
         before = self.engine.executor.executed
         self.perform(self.engine.handle(Submitted(1, (transaction,)), self.now))
-        while self.engine.executor.executed == before or self.engine.executor.has_unsealed(
+        while self.engine.executor.executed == before or self.engine.executor.has_unpublished_roots(
             self.engine.executor.last.executed_height
         ):
             self.wait_ms(20)
