@@ -64,7 +64,8 @@ def path_of(module: str) -> Path:
 
 def modules() -> list[str]:
     """The modules that have mutants, by name."""
-    found = (f"{folder}.{path.stem}" for folder in FOLDERS for path in sorted((PACKAGE / folder).glob("*.py")))
+    paths = (path for folder in FOLDERS for path in sorted((PACKAGE / folder).rglob("*.py")))
+    found = (".".join(path.relative_to(PACKAGE).with_suffix("").parts) for path in paths)
     return [module for module in found if mutants_of(module)]
 
 
