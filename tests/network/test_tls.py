@@ -82,6 +82,7 @@ async def test_members_find_each_other() -> None:
     assert found == {"acceptor": B.node, "dialer": A.node}
 
 
+@pytest.mark.safeguard("164.312(e)(1)")
 @pytest.mark.attack("T36")
 async def test_an_outsider_is_refused_by_the_trust_store(without: Without) -> None:
     """With its certificate in the store an outsider gets in; without, the reason is the library's."""
@@ -118,6 +119,7 @@ async def test_who_shows_no_certificate_is_refused(without: Without) -> None:
     assert found["acceptor"] == "TLS: peer did not return a certificate"
 
 
+@pytest.mark.safeguard("164.312(d)")
 @pytest.mark.attack("T36")
 async def test_one_member_does_not_pass_for_another(without: Without) -> None:
     """Without the pin a dialer would take B for A; with it, the answer names the key that answered."""
@@ -146,6 +148,7 @@ async def test_a_minted_certificate_is_refused(without: Without) -> None:
     assert str(strict["acceptor"]).startswith("certificate refused: ")
 
 
+@pytest.mark.safeguard("164.312(e)(1)")
 @pytest.mark.attack("T36")
 async def test_an_older_tls_is_not_spoken(without: Without) -> None:
     """No fallback: a dialer that offers only TLS 1.2 is turned away."""

@@ -30,6 +30,7 @@ def sealed_with(algorithm: Algorithm) -> bytes:
     return seal_record(DATA, REF, custodian(algorithm), patient)[1]
 
 
+@pytest.mark.safeguard("164.312(a)(2)(iv)")
 @pytest.mark.parametrize("algorithm", Algorithm)
 def test_what_is_encrypted_opens_with_all_of_it_alone(algorithm: Algorithm) -> None:
     nonce, ciphertext = encrypt(KEY, DATA, CONTEXT, algorithm)

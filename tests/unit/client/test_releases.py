@@ -48,6 +48,7 @@ def chain(chart: Chart) -> Chain:
     return chain_of(chart)
 
 
+@pytest.mark.safeguard("164.312(b)")
 async def test_the_patient_sees_what_was_released_and_what_was_not(chart: Chart, chain: Chain) -> None:
     """F-08. How many validators, of how many records, since when; nothing where nothing was released."""
     async with client_of(chain, [HonestNode(chain)], PATIENT) as client:

@@ -105,6 +105,7 @@ def test_where_one_sync_does_not_promise_it_each_file_has_its_own(
     assert len(synced) >= 2 * 9
 
 
+@pytest.mark.safeguard("164.312(c)(1)")
 def test_a_changed_byte_is_found(tmp_path: Path) -> None:
     """F-36: whoever reads is told both hashes, and putting the content again mends it."""
     store = DirectoryStore(tmp_path / "vault")
