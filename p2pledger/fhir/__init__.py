@@ -1,1 +1,1 @@
-"""Reading FHIR R4 records as they were received: their exact bytes, their dates, patients, classes and labels."""
+"""Read FHIR R4 resources as they were received: their exact bytes, dates, patients, classes and sensitivity labels."""

@@ -1,8 +1,8 @@
-"""When what a record says was so: the month for which it counts, and those through which it lasts.
+"""Find a resource's clinical date, which determines the month that the record counts for and the months that it spans.
 
-For every type of FHIR R4 that belongs to patients the table names the elements that say it, the clinically nearest
-first; `python -m tests.r4 FOLDER` compares it with HL7's search parameters (R4 4.0.1, CC0-1.0). Of a period it
-is the beginning, or the end of one that does not say when it began. No birth dates: the month stands on the chain.
+For every patient-related FHIR R4 resource type, `DATED` lists the date elements, most clinically relevant first.
+`python -m tests.r4 FOLDER` compares the table with HL7's search parameters (R4 4.0.1, CC0-1.0). The date of a period is
+its start, or its end if it has no start. Birth dates are never used, because the month is visible on the chain.
 """
 
 from collections.abc import Iterator, Mapping
@@ -81,18 +81,18 @@ DATED: Mapping[str, str] = {
 _OTHERWISE = "effective occurrence date authoredOn created recorded issued period"
 _UNDATED = frozenset({"Patient", "Person", "RelatedPerson", "Practitioner", "PractitionerRole", "Organization"})
 _ENDS: Mapping[str, str] = {"Condition": "abatement"}
-"""Of what says in an element of its own until when it was so."""
+"""The resource types that give their end date in a separate element."""
 _KINDS = ("", "DateTime", "Date", "Instant", "Period", "Timing")
-"""What `effective` may be called: an element that is one of several types has the type in its name."""
+"""The suffixes that the name of a choice element such as `effective[x]` can have."""
 _OF_SCHEDULES = ("event", "repeat", "boundsPeriod")
 MONTH_FIRST, MONTH_LAST = 190001, 299912
 """Of records: others are refused."""
 
 
 def clinical_date(resource: Resource) -> str | None:
-    """The date or time, as written, at which what the resource says was so; None where it carries none.
+    """Return the resource's clinical date or time as written, or None if it has none.
 
-    Raises Rejected(E_FHIR_INVALID) naming the element where that is no FHIR date, or no day of the calendar.
+    Raises Rejected(E_FHIR_INVALID), naming the element, if it is not a valid FHIR date.
     """
     kind = resource["resourceType"]
     if kind in _UNDATED:
@@ -105,9 +105,9 @@ def clinical_date(resource: Resource) -> str | None:
 
 
 def months_of(resource: Resource) -> tuple[int, int] | None:
-    """The first and the last month of what the resource says; None where it has no date.
+    """Return the first and last month that the resource spans, or None if it has no date.
 
-    A period without an end goes on. Raises as `clinical_date` and `month_of` do.
+    A period without an end is ongoing. Raises like `clinical_date` and `month_of`.
     """
     kind = resource["resourceType"]
     if kind in _UNDATED:
@@ -130,17 +130,17 @@ def _checked(element: str, value: object) -> str:
         instants(value, element)
     except InvalidInput as error:
         raise Rejected(Code.E_FHIR_INVALID, f"{element} is not a FHIR date") from error
-    assert isinstance(value, str), "other values are no dates"
+    assert isinstance(value, str), "instants accepts only strings"
     return value
 
 
 def _last_month(date: str) -> int:
-    """December where the date names a year only."""
+    """Return the last month of a date, which is December if the date gives only a year."""
     return min(int(date[:4]) * 100 + int(date[5:7] or 12), MONTH_LAST)
 
 
 def _goes_on(value: Any) -> bool:
-    """Whether a period, or one within a schedule, has begun and does not say when it ends."""
+    """Return whether a period, or a period inside a Timing, has a start but no end."""
     if isinstance(value, list):
         return any(map(_goes_on, value))
     if not isinstance(value, dict):
@@ -149,9 +149,9 @@ def _goes_on(value: Any) -> bool:
 
 
 def month_of(date: str) -> int:
-    """Year and month as one number, 202611; January where the date names a year only.
+    """Return a date's year and month as one number, such as 202611. A year alone counts as January.
 
-    The month is that of the date as written, in its own time zone. Raises Rejected outside 1900 to 2999.
+    The month is taken as written, in the date's own time zone. Raises Rejected for a year outside 1900 to 2999.
     """
     try:
         instants(date, "date")
@@ -164,7 +164,7 @@ def month_of(date: str) -> int:
 
 
 def _values(value: Any, path: list[str], element: str) -> Iterator[tuple[str, Any]]:
-    """(element, value) of everything at a path, through lists and whatever type the last element is of."""
+    """Yield (element, value) for everything at a path, descending into lists and trying every choice type."""
     if isinstance(value, list):
         for item in value:
             yield from _values(item, path, element)
@@ -178,7 +178,7 @@ def _values(value: Any, path: list[str], element: str) -> Iterator[tuple[str, An
 
 
 def _within(value: Any, element: str) -> Iterator[tuple[str, object]]:
-    """The date that a value is, or those of a period or of a schedule, the first one first."""
+    """Yield (element, date) for a plain date, or for each date in a Period or Timing, starting with the start."""
     if isinstance(value, list):
         for item in value:
             yield from _within(item, element)

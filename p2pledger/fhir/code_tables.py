@@ -1,8 +1,8 @@
-"""Which clinical codes are about something sensitive: tables of code system, code or beginning of a code, and label.
+"""Tables that say which clinical codes are sensitive. Each row has a code system, a code or code prefix, and labels.
 
-A custodian's own tables stand before the one that we ship (`default_codes`). The most exact row of all decides; of two
-as exact, the earlier table's. `N` says that a code is not sensitive, and `*` alone is about the rest of a system: a
-code of which no row says anything has not been judged, which is counted and told.
+A custodian's own tables come before the built-in one (`default_codes`). The most specific row in any table wins, and in
+a tie the earlier table wins. The label `N` means that a code is not sensitive, and the code `*` matches the rest of a
+system. A code that matches no row is unclassified, and records with only such codes are counted and reported.
 """
 
 import hashlib
@@ -31,7 +31,7 @@ _NOT_CLINICAL = (
     "urn:ietf:",
     "urn:iso:",
 )
-"""States, roles, units and languages: nothing that a table would have to judge."""
+"""Code systems for statuses, roles, units and languages, which need no classification."""
 _CLINICAL = ("http://hl7.org/fhir/sid/", "http://hl7.org/fhir/ndfrt")
 
 Labels = tuple[Label, ...]
@@ -39,18 +39,18 @@ Labels = tuple[Label, ...]
 
 @dataclass(frozen=True, slots=True)
 class CodeTable:
-    """Labels of codes. Codes are compared without dots and case, so that F32.1 and f321 are one."""
+    """A mapping from codes to labels. Dots and case are ignored, so F32.1 and f321 are the same code."""
 
     name: str
-    """What a manifest says who judged: the file's name with the beginning of its SHA-256."""
+    """The name that manifests record for this table: the file's name and a prefix of its SHA-256."""
     codes: Mapping[str, Mapping[str, Labels]]
-    """Code system to code to labels."""
+    """Labels by code system and exact code."""
     beginnings: Mapping[str, Mapping[str, Labels]]
-    """Code system to beginning of a code to labels."""
+    """Labels by code system and code prefix."""
 
     @staticmethod
     def of(name: str, rows: Iterable[tuple[str, str, Labels]]) -> "CodeTable":
-        """From rows of system, code (`F1*` for all that begin so) and labels; the last of equal rows holds."""
+        """Build a table from rows of system, code (`F1*` for a prefix) and labels. The last of duplicate rows wins."""
         codes: dict[str, dict[str, Labels]] = {}
         beginnings: dict[str, dict[str, Labels]] = {}
         for system, code, labels in rows:
@@ -59,7 +59,7 @@ class CodeTable:
         return CodeTable(name, codes, beginnings)
 
     def find(self, system: str, code: str) -> tuple[int, Labels] | None:
-        """How exactly the table knows a code, and its labels; None where no row is about it."""
+        """Return the specificity and the labels of the best row for a code, or None if no row matches."""
         exact = self.codes.get(system, {}).get(code)
         if exact is not None:
             return len(code) + 1, exact
@@ -71,9 +71,9 @@ class CodeTable:
 
 
 def judge(resource: Mapping[str, Any], tables: Sequence[CodeTable]) -> tuple[set[Label], bool]:
-    """What the codes of a resource say, and whether it has clinical codes of which no table knows any.
+    """Return the labels that a resource's codes imply, and whether it has clinical codes but none that a table knows.
 
-    At any depth, but not in its tags.
+    Codes count at any depth, except in `meta`.
     """
     found: set[Label] = set()
     is_clinical = is_judged = False
@@ -88,7 +88,7 @@ def judge(resource: Mapping[str, Any], tables: Sequence[CodeTable]) -> tuple[set
 
 
 def codings(value: Any) -> Iterator[tuple[str, str]]:
-    """(system, code) of every coding at any depth; an empty system where it says none."""
+    """Yield (system, code) for every coding at any depth. The system is empty if it is not given."""
     if isinstance(value, dict):
         system, code = value.get("system", ""), value.get("code")
         if isinstance(system, str) and isinstance(code, str):
@@ -101,7 +101,7 @@ def codings(value: Any) -> Iterator[tuple[str, str]]:
 
 
 def _system(name: str) -> str:
-    """One name for the spellings of a code system; the national editions of ICD-10 have the same chapters."""
+    """Normalise the name of a code system. National editions of ICD-10 share its chapters, and so its name."""
     name = name.strip().rstrip("/").replace("https://", "http://")
     last = name.rsplit("/", 1)[-1].lower()
     if last.startswith("icd-10") and "pcs" not in last:
@@ -121,18 +121,21 @@ def _is_clinical(system: str) -> bool:
 
 
 def read_table(text: str, name: str) -> CodeTable:
-    """A table in CSV: code system, code, label; labels are joined by `+`.
+    """Parse a CSV table with the columns code system, code and label. Multiple labels are joined with `+`.
 
-    Raises InvalidInput naming the line.
+    Raises InvalidInput, naming the line.
     """
     return CodeTable.of(_named(name, text), _rows(text, name))
 
 
 def read_value_set(text: str, name: str, label: str) -> CodeTable:
-    """All codes of a FHIR ValueSet, with one label. Raises InvalidInput naming what only a terminology server knows."""
+    """Build a table that gives one label to all codes of a FHIR ValueSet.
+
+    Raises InvalidInput, naming the element, if the value set can only be expanded by a terminology server.
+    """
     document = read_json(text, f"a ValueSet in {name}")
     if not isinstance(document, dict) or document.get("resourceType") != "ValueSet":
-        raise InvalidInput(f"{name} is no ValueSet")
+        raise InvalidInput(f"{name} is not a FHIR ValueSet")
     labels = labels_in(label, name)
     found = list(_expanded(document.get("expansion"))) or list(_composed(document.get("compose"), name))
     if not found:
@@ -150,11 +153,11 @@ def _rows(text: str, name: str) -> Iterator[tuple[str, str, Labels]]:
 
 
 def labels_in(text: str, where: str) -> Labels:
-    """The labels in a text like `PSY+R`; raises InvalidInput for one that there is not."""
+    """Parse labels written like `PSY+R`. Raises InvalidInput for an unknown label."""
     names = text.upper().replace(" ", "").split("+")
     unknown = [name for name in names if name not in LABELS]
     if unknown:
-        raise InvalidInput(f"{where}: {unknown[0]!r} is no sensitivity code of HL7, like PSY, HIV, R or N")
+        raise InvalidInput(f"{where}: {unknown[0]!r} is not an HL7 sensitivity code, such as PSY, HIV, R or N")
     return tuple(LABELS[name] for name in names)
 
 

@@ -1,8 +1,8 @@
-"""Which part of a chart a resource belongs to.
+"""Assign a resource to a class, such as allergies or laboratory results.
 
-Consents name compartments: a class of resources with their security labels. On the chain a compartment is a handle
-that says neither; the table here is what custodians and patients read handles by. Labels come from what the source says
-(`sensitivity`) and from codes (`code_tables`).
+Consents name compartments, and a compartment is a resource class combined with security labels. On the chain it appears
+as a handle that reveals neither; custodians and patients interpret handles with the table here. The labels come from
+the source's own security labels (`sensitivity`) and from clinical codes (`code_tables`).
 """
 
 from collections.abc import Mapping
@@ -62,7 +62,7 @@ _OBSERVATIONS: Mapping[str, ResourceClass] = {
 
 
 def class_of(resource: Resource) -> ResourceClass:
-    """The class of a resource; `other` for a type that the table does not know."""
+    """Return the class of a resource, or `other` if its type is not in the table."""
     kind = _CLASS_OF.get(resource["resourceType"], "other")
     if kind != "observation":
         return kind
@@ -73,7 +73,7 @@ def class_of(resource: Resource) -> ResourceClass:
 
 
 def only_class_of(resource_type: str) -> ResourceClass | None:
-    """The class that consists of the resources of this type and of nothing else; None where there is no such class."""
+    """Return the class that consists of exactly this resource type, or None if there is no such class."""
     found = _CLASS_OF.get(resource_type)
     if found is None or found == "observation":
         return None

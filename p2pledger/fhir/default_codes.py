@@ -1,16 +1,18 @@
-"""The table of sensitive codes that we ship, where a custodian has none of its own that says otherwise.
+"""The built-in table of sensitive codes, which applies unless a custodian's own table overrides it.
 
-Model-labelled: a language model chose the codes and their labels; no clinician, coder or court has checked them. It
-compared those of ICD-10 with the titles of ICD-10-CM 2026 (`python -m tests.sensitive_titles`) and with AHRQ's
-Elixhauser list of 2026, both in the public domain, and some of SNOMED CT and LOINC with the value sets of the SHIFT
-Task Force (CC-BY-4.0). For ATC, RxNorm and most of SNOMED CT and LOINC there was nothing open to compare with.
+The table is model-labelled: a language model chose the codes and their labels, and no clinician, coder or court has
+checked them. The model compared the ICD-10 codes with the titles of ICD-10-CM 2026 (`python -m tests.sensitive_titles`)
+and with AHRQ's Elixhauser list of 2026, both in the public domain. It compared some SNOMED CT and LOINC codes with the
+value sets of the SHIFT Task Force (CC-BY-4.0). For ATC, RxNorm and most of SNOMED CT and LOINC there was no open source
+to compare with.
 
-The codes are single facts with names of our own. The systems belong to others, whose terms hold for their use: SNOMED
-CT (SNOMED International), LOINC (Regenstrief Institute), RxNorm (NLM), ATC and ICD-10 (WHO), ICD-10-CM (CDC).
+The table lists individual codes, with descriptions in our own words. The code systems belong to others, whose terms of
+use apply: SNOMED CT (SNOMED International), LOINC (Regenstrief Institute), RxNorm (NLM), ATC and ICD-10 (WHO),
+ICD-10-CM (CDC).
 
-ICD-10 with its national editions and ATC are judged as a whole. Of SNOMED CT, LOINC and RxNorm only some common codes
-are here, of RxNorm ingredients only: all others count as not judged. ICD-9, ICPC, CPT, HCPCS, Read, NDC and local codes
-are not covered, nor is anything that stands in text, pictures or documents.
+ICD-10, with its national editions, and ATC are classified completely. For SNOMED CT, LOINC and RxNorm only some common
+codes are listed (for RxNorm, only ingredients), and all others count as unclassified. ICD-9, ICPC, CPT, HCPCS, Read,
+NDC and local codes are not covered, and neither is anything in free text, images or documents.
 """
 
 from collections.abc import Iterator, Mapping
@@ -26,7 +28,7 @@ _COVERAGE = "http://terminology.hl7.org/CodeSystem/v3-ActCode"
 
 _CODES: Mapping[str, Mapping[str, str]] = {
     ICD_10: {
-        "N": "* F17*",  # whatever is not named; tobacco
+        "N": "* F17*",  # all unlisted codes; tobacco
         "PSY": """
             F06* F07* F09 F2* F3* F4* F5* F60* F61* F62* F63* F68* F69* F9* O90.6 O99.34* P04.15 P04.1A R44* R45*
             R46.2 R46.8* T14.91* T42.4* T43.0* T43.1* T43.2* T43.3* T43.4* T43.5* T43.8* T43.9* X6* X7* X80* X81* X82*
@@ -67,7 +69,7 @@ _CODES: Mapping[str, Mapping[str, str]] = {
         "SCA": "D57* H36.81* H36.82*",
     },
     _ATC: {
-        "N": "* J05AF08 J05AF10 J05AF11 J05AF12",  # whatever is not named; drugs for hepatitis B alone
+        "N": "* J05AF08 J05AF10 J05AF11 J05AF12",  # all unlisted codes; drugs used only for hepatitis B
         "PSY": "N05A* N05B* N06A* N06BA* N06C*",
         "COGN": "N06D*",
         "ETHUD": "N07BB*",
@@ -85,7 +87,7 @@ _CODES: Mapping[str, Mapping[str, str]] = {
             6471006 82313006 171207006 406506008
             310496002 1376001 192127007 86849004 287182007 287185009 287191006 287193009 44301001 183401008
             720433000 444175001 228557008 90407005 88848003 372767007
-        """,  # and of the last two rows: some of the same; questionnaires, therapies, visits, fluoxetine
+        """,  # last two rows: more of the same disorders; questionnaires, therapies, visits, fluoxetine
         "COGN": "52448006 26929004 230265002 386257007",  # dementia
         "DVD": "408856003 41040004 110359009",  # autism, Down's syndrome, intellectual disability
         "ETHUD": "7200002 15167005 25702006 10939881000119105",  # dependence, abuse, intoxication, unhealthy drinking
@@ -98,7 +100,7 @@ _CODES: Mapping[str, Mapping[str, str]] = {
         "HIV": "86406008 62479008 91947003 165816005 31676001",  # infection, AIDS, without symptoms, positive, test
         # any, gonorrhoea, syphilis, chlamydia, herpes; their tests
         "STD": "8098009 15628003 76272004 105629000 33839006 310861008 165829005 269828009",
-        # pregnancy, its test, scan and visits; miscarriages, ectopic, ended; sterilisation, implants, coils
+        # pregnancy, its test, scan and visits; miscarriages, ectopic, terminated; sterilisation, implants, coils
         "SEX": """
             72892002 77386006 252160004 169230002 424441002 424619006
             19169002 156073000 17369002 34801009 57797005
@@ -108,9 +110,9 @@ _CODES: Mapping[str, Mapping[str, str]] = {
             10383002 714812005 386394001 169762003 79586000 161744009
         """,
         "GENDER": "93461009",
-        "SDV": "706893006 397940009",  # by a partner, of a child
+        "SDV": "706893006 397940009",  # partner abuse, child abuse
         "VIO": "424393004",
-        # cystic fibrosis with what comes of it and its tests, Huntington's disease; tests of unborn children
+        # cystic fibrosis with its complications and tests, Huntington's disease; prenatal tests
         "GDIS": """
             190905008 67799006 86964003 444260001 707418001 707577004 427089005 58756001
             443529005 267253006
@@ -157,10 +159,10 @@ def _rows() -> Iterator[tuple[str, str, Labels]]:
 
 
 def _further_reasons(table: CodeTable) -> Iterator[tuple[str, str, Labels]]:
-    """What ICD-10 says in a later character, beside the labels that a code has by its beginning.
+    """Yield rows for ICD-10 codes whose later characters add a label to those of their prefix.
 
-    Whether a poisoning was self-harm (2) or an assault (3), which ICD-10-CM has before the kind of encounter; and
-    whether a substance has led to a disorder of mood (4) or to a psychosis (5).
+    These characters say whether a poisoning was self-harm (2) or an assault (3), which ICD-10-CM puts before the
+    encounter type, and whether a substance caused a mood disorder (4) or a psychosis (5).
     """
     causes = [f"T{number}{digit}" for number in (*range(36, 66), 71) for digit in "0123456789ABZ"]
     found = [
@@ -171,11 +173,11 @@ def _further_reasons(table: CodeTable) -> Iterator[tuple[str, str, Labels]]:
     found += [(f"{one}{use}", "PSY") for one in substances for use in ("5", "14", "15", "24", "25", "94", "95")]
     for beginning, label in found:
         known = table.find(ICD_10, beginning)
-        assert known is not None, "whatever is not named is normal"
+        assert known is not None, "the row * matches every ICD-10 code"
         yield ICD_10, f"{beginning}*", tuple(sorted({LABELS[label], *known[1]} - {"N"}))
 
 
 _INTENTS = (("2", "PSY"), ("3", "VIO"))
 _NAME = "p2pledger-2"
-"""The number rises with every change of a code or label."""
+"""Increase the number whenever a code or label changes."""
 DEFAULT_CODES = CodeTable.of(_NAME, [*_rows(), *_further_reasons(CodeTable.of(_NAME, _rows()))])

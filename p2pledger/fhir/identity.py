@@ -1,7 +1,7 @@
-"""Which record a resource is, whoever sends it again: by its FHIR id, which belongs to a server, or by an identifier.
+"""Recognise a record when it is sent again, by its FHIR id and the server that assigned it, or by an identifier.
 
-A resource without an id is known by its business identifier. R4 lets several records share one, so that it tells no
-more than that they may be the same.
+A resource without an id is known by its business identifier. R4 allows several resources to share one, so a matching
+identifier only shows that two records may be the same.
 """
 
 import re
@@ -12,12 +12,12 @@ from p2pledger.fhir.spans import Extracted, Resource
 from p2pledger.primitives.errors import InvalidInput
 
 _ORIGIN = "from "
-"""Before a `meta.source`: it says where a record was made, and not whose id it has."""
+"""The prefix of a source taken from `meta.source`, which says where a record was created, not who assigned its id."""
 _TEMPORARY = ("old", "temp")
 
 
 def name_of(item: Extracted) -> str | None:
-    """Its id, or `system|value` of the first lasting identifier; None where it has neither."""
+    """Return the resource's id, or else `system|value` of its first permanent identifier, or else None."""
     own, address = item.resource.get("id"), item.full_url or ""
     if isinstance(own, str):
         return own
@@ -27,25 +27,26 @@ def name_of(item: Extracted) -> str | None:
 
 
 def is_own(name: str) -> bool:
-    """Whether it is an id, which no other record of its server has."""
+    """Return whether the name is a FHIR id, and therefore unique on its server."""
     return "|" not in name and not name.startswith(BY_BYTES)
 
 
 BY_BYTES = "#"
-"""Before what a record is known by that has no name at all (`ingest.Origin.known_by`)."""
+"""The prefix of the content-derived name of a record that has neither an id nor an identifier."""
 
 
 def server_named(text: str) -> str:
-    """What somebody typed as the address of a FHIR server; raises InvalidInput."""
+    """Validate a FHIR server address entered by a user. Raises InvalidInput."""
     if not re.fullmatch(r"https?://[^\s?#|]+", text):
-        raise InvalidInput(f"{text!r} is no address of a FHIR server, like https://server/fhir")
+        raise InvalidInput(f"{text!r} is not the address of a FHIR server, such as https://server/fhir")
     return text
 
 
 def source_of(item: Extracted, stated: str = "") -> str:
-    """Whose id it has: the server of its address or of its Bundle, the `stated` one, or its `meta.source`.
+    """Return the server that assigned the resource's id, or an empty string if it is unknown.
 
-    Empty where nobody says. An address by http is the same as by https.
+    The first of these is used: the server in its `fullUrl`, its Bundle's server, `stated`, and its `meta.source`. The
+    scheme is dropped, so http and https addresses are equal.
     """
     for address in (server_of(item.full_url or ""), _base(item), stated):
         if address:
@@ -57,27 +58,27 @@ def source_of(item: Extracted, stated: str = "") -> str:
 
 
 def clearer(source: str, other: str) -> str:
-    """What says more of two that are one."""
+    """Return the more informative of two descriptions of the same source."""
     return source if source and not source.startswith(_ORIGIN) else other or source
 
 
 def may_be_one(source: str, other: str) -> bool:
-    """Whether what is said of two sources leaves open that they are the same."""
+    """Return whether two source descriptions could refer to the same server."""
     return source == other or not (source and other) or source.startswith(_ORIGIN) != other.startswith(_ORIGIN)
 
 
 def is_another(server: str, sources: Collection[str]) -> bool:
-    """Whether a server is certainly none of these sources."""
+    """Return whether a server is certainly different from all of these sources."""
     return not any(may_be_one(_plain(server), source) for source in sources)
 
 
 def are_several(sources: Collection[str]) -> bool:
-    """Whether some of them are certainly not the same."""
+    """Return whether at least two of the sources are certainly different."""
     return any(not may_be_one(one, other) for one in sources for other in sources)
 
 
 def _base(item: Extracted) -> str:
-    """The server that the Bundle names as its own address, which may be that of a search or an operation."""
+    """Return the server from the Bundle's `self` link, which may be the URL of a search or an operation."""
     links = item.around.get("link")
     found = (one for one in (links if isinstance(links, list) else ()) if isinstance(one, dict))
     own = next((one.get("url") for one in found if one.get("relation") == "self"), None)

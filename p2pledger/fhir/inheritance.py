@@ -1,8 +1,8 @@
-"""What records take over from each other: the sensitivity of what they refer to, and of what they are a part of.
+"""Propagate sensitivity labels between records: from what a record refers to, and from what it is part of.
 
 A bill for a sensitive condition is as sensitive as the condition, and a scanned letter as the record that presents it.
-People and places pass nothing on, or a chart would be as sensitive as its patient. An encounter passes its labels on to
-those records only that tell in words what happened in it: a weight says nothing about the ward.
+People and places pass on no labels, or a whole chart would be as sensitive as its patient. An encounter passes its
+labels only to records that describe it in words, since a body weight, for example, reveals nothing about the ward.
 """
 
 from collections import defaultdict
@@ -26,7 +26,7 @@ _IN_WORDS = frozenset(
     | {"Binary", "Bundle"}
 )
 _CONTENTS = frozenset({"Binary", "Media", "Medication", "Substance"})
-"""They are a part of whatever refers to them, and say little by themselves."""
+"""Resource types that are part of whatever refers to them, and reveal little on their own."""
 _PANELS = frozenset({"DiagnosticReport", "Observation"})
 _PEOPLE_AND_PLACES = frozenset(
     {"actor", "asserter", "assigner", "attester", "authenticator", "author", "beneficiary", "custodian", "enterer"}
@@ -34,29 +34,29 @@ _PEOPLE_AND_PLACES = frozenset(
     | {"manufacturer", "member", "onBehalfOf", "organization", "owner", "party", "patient", "payor", "performer"}
     | {"policyHolder", "provider", "recorder", "referrer", "requester", "serviceProvider", "subject", "subscriber"}
 )
-"""Elements of R4 that never refer to a record of a chart. Identifiers in them mean none, whoever else has the same."""
+"""R4 elements that never refer to a clinical record. Their identifiers are ignored, even if one matches."""
 
 Known = tuple[str, str, tuple[Label, ...]]
-"""Type, id or identifier, and labels of a record that was taken in earlier."""
+"""The type, the id or identifier, and the labels of a record that was ingested earlier."""
 
 
 def nothing() -> Iterable[Known]:
-    """The earlier files of a new chart."""
+    """Return no earlier records, as for a new chart."""
     return ()
 
 
 @dataclass(frozen=True, slots=True)
 class Related:
-    """Of one record what tells which others it takes labels over from."""
+    """A record's type, names and references: all that is needed to find out which labels it inherits."""
 
     kind: str
     names: frozenset[str]
-    """Ids and identifiers by which others refer to it."""
+    """The ids and identifiers by which other records can refer to it."""
     references: tuple[tuple[str | None, str], ...]
 
     @staticmethod
     def of(item: Extracted) -> "Related":
-        """Of a record as it was found."""
+        """Collect the type, names and references of an extracted resource."""
         resource = item.resource
         names = {resource.get("id"), local_id(item.full_url or ""), *identifiers_of(resource)}
         known = frozenset(name for name in names if isinstance(name, str) and name)
@@ -64,7 +64,7 @@ class Related:
 
 
 def sources(item: Extracted) -> frozenset[tuple[str | None, str]]:
-    """What a record may take labels over from: types, where it says them, and ids or identifiers."""
+    """Return the references from which a record can inherit labels, as (type if given, id or identifier)."""
     record = Related.of(item)
     return frozenset((kind, name) for kind, name in record.references if _passes(kind or "", record.kind))
 
@@ -75,10 +75,10 @@ def inherited(
     earlier: Callable[[], Iterable[Known]] = nothing,
     identified: Callable[[], Iterable[Known]] = nothing,
 ) -> list[set[Label]]:
-    """The labels of records with what they take over from each other and from sensitive ones of earlier files.
+    """Return each record's `own` labels, plus those inherited from the others and from records ingested earlier.
 
-    `earlier` is asked only if a record refers to something that is not here, and `identified`, which has identifiers
-    in place of ids, only if it does so by an identifier.
+    `earlier` is called only if a record refers to something that is not among `records`. `identified`, which gives
+    identifiers in place of ids, is called only if such a reference is by identifier.
     """
     labels = [set(found) for found in own]
     places: dict[str, list[int]] = defaultdict(list)
@@ -98,12 +98,12 @@ def inherited(
     shown |= _spread_here(labels, records, places)
     for index, record in enumerate(records):
         if record.kind == "Binary" and index not in shown:
-            labels[index].add("R")  # the record that presents it is not here, so nobody knows what it shows
+            labels[index].add("R")  # No record here refers to it, so its content could be sensitive.
     return labels
 
 
 def _spread_here(labels: list[set[Label]], records: Sequence[Related], places: Mapping[str, list[int]]) -> set[int]:
-    """Hand labels on among these records; which of them are a part of another."""
+    """Propagate labels among these records, and return the indices of those that are part of another."""
     above: dict[int, list[int]] = defaultdict(list)
     below: dict[int, list[int]] = defaultdict(list)
     parts = set()
@@ -124,7 +124,7 @@ def _spread_here(labels: list[set[Label]], records: Sequence[Related], places: M
 
 
 def _passes(target: str, source: str) -> bool:
-    """Whether a record of type `source` is as sensitive as one of type `target` that it refers to."""
+    """Return whether a record of type `source` inherits the labels of a record of type `target` that it refers to."""
     return target not in _PASS_NOTHING and (target not in _ENCOUNTERS or source in _IN_WORDS)
 
 
@@ -133,7 +133,7 @@ def _is_part(target: str, source: str) -> bool:
 
 
 def _spread(labels: list[set[Label]], heirs: Mapping[int, Sequence[int]]) -> None:
-    """Hand labels on until nobody gets a new one."""
+    """Propagate labels to the heirs until nothing changes."""
     waiting = [index for index in heirs if labels[index]]
     while waiting:
         index = waiting.pop()
@@ -151,7 +151,7 @@ def _by_name(earlier: Iterable[Known]) -> Mapping[str, list[tuple[str, tuple[Lab
 
 
 def _references(value: Any, element: str = "") -> Iterator[tuple[str | None, str]]:
-    """(type if it is said, id or `system|value`) of everything that a resource refers to, at any depth."""
+    """Yield (type if given, id or `system|value`) for every reference in a resource, at any depth."""
     if isinstance(value, dict):
         address = value.get("reference") or value.get("url")
         if isinstance(address, str) and not address.startswith("#"):
@@ -168,7 +168,7 @@ def _references(value: Any, element: str = "") -> Iterator[tuple[str | None, str
 
 
 def _addressed(address: str, *, is_reference: bool) -> Iterator[tuple[str | None, str]]:
-    """What an address means, be it a search; of others than references only a Binary."""
+    """Yield the targets of a literal or conditional reference. Any other URL counts only if it points to a Binary."""
     path, _, query = address.partition("?")
     parts = path.split("/_history/", maxsplit=1)[0].rsplit("/", 2)
     if query and is_reference:
@@ -179,7 +179,7 @@ def _addressed(address: str, *, is_reference: bool) -> Iterator[tuple[str | None
 
 
 def identifiers_of(resource: Resource) -> Iterator[str]:
-    """`system|value` of all that a resource has."""
+    """Yield all of a resource's identifiers as `system|value`."""
     found = resource.get("identifier")
     yield from filter(None, map(_identifier, found if isinstance(found, list) else [found]))
 

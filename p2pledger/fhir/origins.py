@@ -1,8 +1,9 @@
-"""Who made a record, and in which encounter it came about: by which consents tell records apart.
+"""Find a record's authors and its encounter, which consents can use to select records.
 
-Whoever excludes an author means all that this person wrote, in whatever role and however a source refers to it. So
-references lead to the resource itself: by id, address, identifier or search for one, and from a PractitionerRole to the
-practitioner. What does not lead to somebody is by UNKNOWN, and every exclusion of an author reaches that as well.
+A patient who excludes an author means everything that this person wrote, in any role and however the source refers to
+them. References are therefore resolved to the actual resource: by id, URL, identifier or conditional reference, and
+from a PractitionerRole to the practitioner. An author who cannot be resolved becomes UNKNOWN, and every exclusion of an
+author also applies to such records.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -13,50 +14,53 @@ from p2pledger.fhir.resources import local_id
 from p2pledger.fhir.spans import Extracted, Resource
 
 UNKNOWN = "?"
-"""An author or an encounter that the record has, and that nobody can tell; and several encounters at once."""
+"""An author or encounter that exists but cannot be identified. Also used for a record with several encounters."""
 NO_ENCOUNTER = ""
-"""Of what belongs to none: it is nobody's to exclude with an encounter."""
+"""The value for a record that belongs to no encounter. Excluding an encounter does not affect it."""
 IN_THE_NAME_OF = "@"
-"""Before the organisation of an author's role: `@Organization/1`."""
+"""The prefix for the organisation that an author acted for, as in `@Organization/1`."""
 
-_MAKERS = frozenset(
+_AUTHOR_ELEMENTS = frozenset(
     {"assessor", "asserter", "attester", "authenticator", "author", "authorReference", "careManager", "collector"}
     | {"contributor", "enterer", "expressedBy", "informant", "informationSource", "interpreter", "observer", "operator"}
     | {"orderer", "participant", "performer", "prescriber", "principalInvestigator", "provider", "recorder", "referrer"}
     | {"reportedReference", "reporter", "requester", "requestor", "responsible", "responsibleParty"}
     | {"resultsInterpreter", "sender", "signer", "source", "submitter", "supplier", "who"}
 )
-"""Elements of R4 by which somebody has a part in what a record says, whatever its type and however deep."""
+"""The R4 elements that name a contributor to a record, in any resource type and at any depth."""
 _INSIDE = ("actor", "individual", "party")
-"""Where such an element has a role beside the reference."""
-_SPEAK_FOR_THEMSELVES = frozenset({"Device", "Organization", "Patient", "Practitioner", "RelatedPerson"})
-_MEANT = _SPEAK_FOR_THEMSELVES | {"CareTeam", "Encounter", "EpisodeOfCare", "Group", "HealthcareService"}
-_MEANT |= {"Location", "OrganizationAffiliation", "Person", "PractitionerRole"}
+"""The members that hold the reference when such an element also has a role."""
+_ACTOR_TYPES = frozenset({"Device", "Organization", "Patient", "Practitioner", "RelatedPerson"})
+_INDEXED_TYPES = _ACTOR_TYPES | {"CareTeam", "Encounter", "EpisodeOfCare", "Group", "HealthcareService"}
+"""The resource types that can be authors or encounters. Indexing all types would take too much memory in a
+large chart.
+"""
+_INDEXED_TYPES |= {"Location", "OrganizationAffiliation", "Person", "PractitionerRole"}
 """Who makes records, and in what they come about; of all others a large chart would have too many names."""
 
 
 class Origins:
-    """Of the records of some files: whom and what their references mean."""
+    """An index that resolves the author and encounter references in a set of files."""
 
     def __init__(self) -> None:
         self._own: dict[str, str] = {}
-        """Ids and identifiers to `Type/id`."""
+        """Maps ids and identifiers to `Type/id`."""
         self._roles: dict[str, Resource] = {}
         self._stays: dict[str, Mapping[str, Any]] = {}
-        """Encounters to what they are part of."""
+        """Maps each encounter to its `partOf` reference."""
 
     @staticmethod
     def of(items: Iterable[Extracted]) -> "Origins":
-        """Of everything that was found in some files."""
+        """Index all of these resources."""
         origins = Origins()
         for item in items:
             origins.add(item.resource, item.full_url)
         return origins
 
     def add(self, resource: Resource, full_url: str | None = None) -> None:
-        """Note what a resource is called."""
+        """Index a resource under its id, URL and identifiers."""
         kind, address = resource["resourceType"], local_id(full_url or "")
-        if kind not in _MEANT:
+        if kind not in _INDEXED_TYPES:
             return
         own = f"{kind}/{resource.get('id') or address}"
         for name in (resource.get("id"), address):
@@ -69,15 +73,19 @@ class Origins:
             self._stays[own] = resource["partOf"]
 
     def authors(self, resource: Resource, at_most: int) -> tuple[str, ...]:
-        """Who made it, like `Practitioner/7`, sorted, each once; of more than `at_most` the rest is UNKNOWN."""
+        """Return the resource's distinct authors, such as `Practitioner/7`, sorted.
+
+        If there are more than `at_most`, UNKNOWN stands for the rest.
+        """
         found = sorted({name for actor in _actors(resource) for name in self._persons(actor, resource)})
         return tuple(found) if len(found) <= at_most else tuple(sorted({UNKNOWN, *found[: at_most - 1]}))
 
     def encounter(self, resource: Resource, earlier: Callable[[], Mapping[str, str]] = dict) -> str:
-        """The id of the encounter in which it came about, and of an encounter its own; else NO_ENCOUNTER, UNKNOWN.
+        """Return the id of the resource's encounter (for an Encounter, its own id), NO_ENCOUNTER or UNKNOWN.
 
-        An encounter that is part of another counts as that one: who excludes a stay means all of its wards. `earlier`
-        says by id what those encounters are part of that are not described here.
+        An encounter that is part of another counts as the enclosing one, because a patient who excludes a stay means
+        all of its wards. For encounters that are not in these files, `earlier` maps their ids to the enclosing
+        encounter.
         """
         if resource["resourceType"] == "Encounter":
             names = {f"Encounter/{resource.get('id') or UNKNOWN}"}
@@ -91,7 +99,7 @@ class Origins:
         return first.removeprefix("Encounter/") if not others and "/" in first else UNKNOWN
 
     def _whole(self, visit: str, earlier: Callable[[], Mapping[str, str]]) -> str:
-        """The encounter that this one is part of, or itself."""
+        """Return the outermost encounter that this one is part of, which may be itself."""
         seen = set[str]()
         while visit not in seen:
             seen.add(visit)
@@ -118,17 +126,21 @@ class Origins:
         return (name, UNKNOWN)
 
     def _of_role(self, role: Resource) -> tuple[str, ...]:
-        """The person who has it, and in whose name; the organisation where it says no person."""
-        person, house = (
+        """Return a PractitionerRole's practitioner and organisation, or only the organisation if it names no person."""
+        person, employer = (
             self._name(role[name], {}) if isinstance(role.get(name), dict) else None
             for name in ("practitioner", "organization")
         )
         if person is None:
-            return (house or UNKNOWN,)
-        return (person,) if house is None else (person, UNKNOWN if house == UNKNOWN else IN_THE_NAME_OF + house)
+            return (employer or UNKNOWN,)
+        return (
+            (person,) if employer is None else (person, UNKNOWN if employer == UNKNOWN else IN_THE_NAME_OF + employer)
+        )
 
     def _name(self, reference: Mapping[str, Any], container: Resource, kind: str = "") -> str:
-        """`Type/id` of what is meant, `#id` of a contained role, or UNKNOWN; `kind` is what it is by default."""
+        """Resolve a reference to `Type/id`, to `#id` for a contained role, or to UNKNOWN. `kind` is the
+        default type.
+        """
         target = reference.get("reference")
         if not isinstance(target, str) or not target:
             kind = str(reference.get("type") or kind)
@@ -153,12 +165,12 @@ class Origins:
 
 
 def is_somebody(author: str) -> bool:
-    """Whether an author's name is that of a person, an organisation or a device, and not of a role or a team."""
-    return author.split("/", maxsplit=1)[0] in _SPEAK_FOR_THEMSELVES
+    """Return whether an author is a person, organisation or device, rather than a role or a team."""
+    return author.split("/", maxsplit=1)[0] in _ACTOR_TYPES
 
 
 def _actors(value: Any) -> Iterator[Mapping[str, Any]]:
-    """Everything that refers to somebody who made the record, at any depth."""
+    """Yield every reference to a contributor, at any depth."""
     if isinstance(value, list):
         for item in value:
             yield from _actors(item)
@@ -166,7 +178,7 @@ def _actors(value: Any) -> Iterator[Mapping[str, Any]]:
         if "authorString" in value:
             yield {"display": value["authorString"]}
         for name, member in value.items():
-            if name in _MAKERS:
+            if name in _AUTHOR_ELEMENTS:
                 for item in member if isinstance(member, list) else (member,):
                     yield from _references(item)
             yield from _actors(member)
@@ -185,7 +197,7 @@ def _is_reference(value: Any) -> bool:
 
 
 def _visits(value: Any) -> Iterator[Mapping[str, Any]]:
-    """Everything that refers to an encounter in which the record came about, at any depth."""
+    """Yield every reference to the record's encounter, at any depth."""
     if isinstance(value, list):
         for item in value:
             yield from _visits(item)

@@ -1,15 +1,16 @@
-"""A FHIR R4 Consent, as IHE's Privacy Consent on FHIR (PCF) profiles it, read for what the ledger can enforce.
+"""Translate a FHIR R4 Consent, as profiled by IHE Privacy Consent on FHIR (PCF), into terms that the ledger can
+enforce.
 
-Everything in the resource is either understood or refused with the element named: nothing is dropped, and nothing is
-narrowed or widened in passing (F-05, F-07). What is missing of what makes a consent informed is E_CONSENT_INCOMPLETE,
-what the chain cannot enforce E_UNENFORCEABLE. The result still speaks FHIR: references and codes, not handles.
+Every element is either understood or refused by name. Nothing is ignored, narrowed or widened. If an element needed for
+informed consent is missing, the code is E_CONSENT_INCOMPLETE; if the chain cannot enforce one, it is E_UNENFORCEABLE.
+The result still uses FHIR references and codes, not handles.
 
-- A permission beside a base that permits, as PCF's advanced consents have it, is the same as a base that denies with
-  both as its exceptions. That is how it is read here, since a consent on the chain has one level of one kind.
-- PCF's labels are N (normal), R (restricted) and the reasons for R. On the chain a record is normal when it has no
-  sensitive label; R stands for all of them. "Normal" can therefore not be denied, nor left out of a permission.
-- TREAT gives neither ETREAT nor BTG nor CLINTRL, although HL7's tree has them below it.
-- Dates without a zone are of UTC. The last day, month or year of a period belongs to it.
+- PCF's advanced consents nest a permission inside a permitting base. On the chain, exceptions always have the opposite
+  type to the base, so this is translated to an equivalent denying base with both permissions as exceptions.
+- PCF's labels are N (normal), R (restricted) and the reasons for R. On the chain a record is normal if it has no
+  sensitive label, and R covers all sensitive labels. So "normal" can be neither denied nor left out of a permission.
+- TREAT does not imply ETREAT, BTG or CLINTRL, although they are below it in HL7's tree.
+- Dates without a time zone are UTC. A period includes its last day, month or year.
 """
 
 import re
@@ -27,7 +28,7 @@ from p2pledger.primitives.text import text_of
 
 BYTES_MAX = 256 * 1024
 FOREVER_MS = 253_402_300_800_000
-"""The year 10000: FHIR's dates end before it."""
+"""The start of the year 10000, which is later than every FHIR date."""
 _POLICY = "https://profiles.ihe.net/ITI/PCF/Policy-"
 _POLICIES = ("deny", "basic-normal", "all-normal", "break-glass-only")
 _ACT_REASON = "http://terminology.hl7.org/CodeSystem/v3-ActReason"
@@ -43,29 +44,29 @@ _KNOWN = frozenset(
 _READ = frozenset({"type", "period", "actor", "securityLabel", "purpose", "class", "data", "dataPeriod", "provision"})
 _RECIPIENTS = ("IRCP", "PRCP")
 _ACTOR_KINDS = {"Practitioner": "person", "Organization": "organisation", "Group": "group"}
-_BREAKING = {"TREAT", "ETREAT", "BTG"}
-"""Codes above and at BTG in HL7's tree: who denies one of them denies broken glass, too."""
+_BTG_AND_ANCESTORS = {"TREAT", "ETREAT", "BTG"}
+"""BTG and its ancestors in HL7's tree. Denying any of them also forbids breaking the glass."""
 
 
 @dataclass(frozen=True, slots=True)
 class NamedReference:
-    """Something that the consent refers to, and where it does."""
+    """A reference in the consent, with the element in which it appears."""
 
     kind: str
-    """`person`, `organisation` or `group`; `record`, `author` or `encounter`."""
+    """For an actor: `person`, `organisation` or `group`. For data: `record`, `author` or `encounter`."""
     reference: str
     element: str
 
 
 @dataclass(frozen=True, slots=True)
 class Provision:
-    """Who, what for and which part of the chart, in FHIR's words; what is empty or None is not limited."""
+    """The actors, purposes and records of a provision, in FHIR terms. An empty or None field sets no limit."""
 
     actors: tuple[NamedReference, ...] = ()
     purposes: tuple[str, ...] = ()
-    """Codes of v3-ActReason; whether the ledger knows them is not judged here."""
+    """Codes from v3-ActReason. Whether the ledger knows them is checked later."""
     labels: tuple[Label, ...] | None = None
-    """Sensitive labels; for a permission those that it extends to beside normal records."""
+    """Sensitive labels. In a permission, these are covered in addition to normal records."""
     classes: tuple[ResourceClass, ...] | None = None
     months: tuple[int, int] | None = None
     data: tuple[NamedReference, ...] = ()
@@ -73,44 +74,46 @@ class Provision:
 
 @dataclass(frozen=True, slots=True)
 class PcfConsent:
-    """What a Consent resource says, ready for names to become handles."""
+    """A parsed Consent resource, ready for its references to be replaced by handles."""
 
     name: str | None
-    """What its versions have in common."""
+    """The id or identifier that all versions of the resource share."""
     patient: str
     performer: str
     base: Literal["permit", "deny"]
     whole: Provision
     exceptions: tuple[Provision, ...]
-    """Of the other kind than `base`."""
+    """Provisions of the opposite type to `base`."""
     btg: Literal["policy", "named", "never"]
     btg_actors: tuple[NamedReference, ...]
     valid_from_ms: int
     valid_to_ms: int
-    """The first instant at which it has expired."""
+    """End of the validity period, exclusive."""
     default_policy: str | None
-    """Where the consent is given under one of PCF's four policies: which."""
+    """Which of PCF's four policies the consent is given under, if any."""
 
     @property
     def is_own(self) -> bool:
-        """Whether the patient gave it; otherwise somebody did for the patient."""
+        """Whether the patient gave the consent personally, rather than through a proxy."""
         return self.performer == self.patient
 
 
 def read_consent(data: bytes) -> PcfConsent:
-    """Read a Consent resource in JSON.
+    """Parse a Consent resource from JSON.
 
-    Raises InvalidInput for what is no Consent, Rejected(E_CONSENT_INCOMPLETE) and Rejected(E_UNENFORCEABLE) naming the
+    Raises InvalidInput if it is not a Consent, and Rejected with E_CONSENT_INCOMPLETE or E_UNENFORCEABLE, naming the
     element.
     """
     resource = _resource(data)
-    _demand_plain({name: value for name, value in resource.items() if name not in ("text", "meta")}, "Consent")
-    _demand_complete(resource)
-    _demand_known(resource, _KNOWN, "Consent")
-    _demand_meaning(resource)
+    _require_plain({name: value for name, value in resource.items() if name not in ("text", "meta")}, "Consent")
+    _require_complete(resource)
+    _require_known(resource, _KNOWN, "Consent")
+    _require_meaning(resource)
     performers = _listed(resource, "performer", "Consent")
     if len(performers) != 1:
-        raise _unenforceable("Consent.performer", f"{len(performers)} performers, one signs for a consent")
+        raise _unenforceable(
+            "Consent.performer", f"there are {len(performers)} performers, but a consent needs exactly one"
+        )
     provision, element = resource["provision"], "Consent.provision"
     base = provision["type"]
     whole = _provision(provision, element)
@@ -145,9 +148,10 @@ class EndedConsent:
 
 
 def read_ended(data: bytes) -> EndedConsent | None:
-    """What a Consent ends that is `inactive`, `rejected` or `entered-in-error`; None where it is not.
+    """Parse a Consent whose status is `inactive`, `rejected` or `entered-in-error`. Return None for other statuses.
 
-    Raises InvalidInput for what is no Consent, Rejected(E_CONSENT_INCOMPLETE) where it does not say which it is.
+    Raises InvalidInput if it is not a Consent, and Rejected(E_CONSENT_INCOMPLETE) if it has neither an id nor an
+    identifier.
     """
     resource = _resource(data)
     if resource.get("status") not in ("inactive", "rejected", "entered-in-error"):
@@ -164,17 +168,17 @@ def read_ended(data: bytes) -> EndedConsent | None:
 
 def _resource(data: bytes) -> dict[str, Any]:
     if len(data) > BYTES_MAX:
-        raise InvalidInput(f"Consent of {len(data)} bytes, the limit is {BYTES_MAX}")
+        raise InvalidInput(f"the Consent has {len(data)} bytes, the limit is {BYTES_MAX}")
     resource = read_json(text_of(data, "the consent", BYTES_MAX), "a Consent")
     kind = resource.get("resourceType") if isinstance(resource, dict) else type(resource).__name__
     if kind != "Consent":
-        raise InvalidInput(f"not a Consent but {kind!r}")
+        raise InvalidInput(f"expected a Consent, but found {kind!r}")
     assert isinstance(resource, dict)
     return resource
 
 
 def _name(resource: Mapping[str, Any]) -> str | None:
-    """`Consent/7`, or its first identifier where it has no id."""
+    """Return a name such as `Consent/7`, or the first identifier if the resource has no id."""
     own, identifiers = resource.get("id"), resource.get("identifier")
     if isinstance(own, str):
         return f"Consent/{own}"
@@ -183,22 +187,22 @@ def _name(resource: Mapping[str, Any]) -> str | None:
     return f"{first.get('system')}|{value}" if isinstance(first, dict) and isinstance(value, str) else None
 
 
-def _demand_plain(value: object, where: str) -> None:
-    """Nothing empty, which would read as "not limited", and no extension, which may change what it stands in."""
+def _require_plain(value: object, where: str) -> None:
+    """Refuse empty values, which would be read as "no limit", and extensions, which could change the meaning."""
     if value is None or value in ("", [], {}):
         raise Rejected(Code.E_CONSENT_INCOMPLETE, f"{where} is empty: fill it in or leave it out")
     if isinstance(value, list):
         for number, item in enumerate(value):
-            _demand_plain(item, f"{where}[{number}]")
+            _require_plain(item, f"{where}[{number}]")
     if isinstance(value, dict):
         for name, member in value.items():
             if name in ("extension", "modifierExtension") or name.startswith("_"):
-                raise _unenforceable(f"{where}.{name}", "nothing on the chain corresponds to it")
-            _demand_plain(member, f"{where}.{name}")
+                raise _unenforceable(f"{where}.{name}", "the ledger cannot enforce this element")
+            _require_plain(member, f"{where}.{name}")
 
 
-def _demand_complete(resource: Mapping[str, Any]) -> None:
-    """F-07: who, when, before whom, on which policy, with which document; and a decision."""
+def _require_complete(resource: Mapping[str, Any]) -> None:
+    """Check that the consent says who gave it, when, to whom, under which policy and document, and its type."""
     for name in ("status", "scope", "category", "patient", "dateTime", "performer", "organization"):
         if not resource.get(name):
             raise _incomplete(f"Consent.{name}")
@@ -214,62 +218,66 @@ def _demand_complete(resource: Mapping[str, Any]) -> None:
         raise _incomplete("Consent.provision.purpose")
 
 
-def _demand_known(element: Mapping[str, Any], known: frozenset[str], where: str) -> None:
+def _require_known(element: Mapping[str, Any], known: frozenset[str], where: str) -> None:
     for name in element:
         if name not in known:
-            raise _unenforceable(f"{where}.{name}", "nothing on the chain corresponds to it")
+            raise _unenforceable(f"{where}.{name}", "the ledger cannot enforce this element")
 
 
-def _demand_meaning(resource: Mapping[str, Any]) -> None:
+def _require_meaning(resource: Mapping[str, Any]) -> None:
     if resource["status"] != "active":
-        raise _unenforceable("Consent.status", f"{resource['status']!r} is not in force")
+        raise _unenforceable(
+            "Consent.status", f"it is {resource['status']!r}, but only an active consent can be granted"
+        )
     if (_SCOPE, "patient-privacy") not in set(_codings(resource["scope"], "Consent.scope")):
-        raise _unenforceable("Consent.scope", "it is not about privacy")
+        raise _unenforceable("Consent.scope", "only the scope patient-privacy is supported")
 
 
 def _default_policy(policies: Sequence[Mapping[str, Any]]) -> str | None:
     if len(policies) != 1:
-        raise _unenforceable("Consent.policy", f"{len(policies)} policies, a consent is given under one")
+        raise _unenforceable("Consent.policy", f"there are {len(policies)} policies, but a consent needs exactly one")
     uri = policies[0]["uri"]
     if not isinstance(uri, str) or not uri.startswith(_POLICY):
         return None
     if uri.removeprefix(_POLICY) not in _POLICIES:
-        raise _unenforceable("Consent.policy[0].uri", f"{uri} is none of PCF's policies")
+        raise _unenforceable("Consent.policy[0].uri", f"{uri} is not one of PCF's policies")
     return uri.removeprefix(_POLICY)
 
 
 def _with_permit(read: PcfConsent, nested: Sequence[tuple[dict[str, Any], str]]) -> PcfConsent:
-    """A base that permits: less what its provisions deny, or together with what they permit, too."""
+    """Apply the nested provisions to a permitting base. They either all deny or all permit more."""
     element = "Consent.provision"
     if "BTG" in read.whole.purposes:
-        raise _unenforceable(f"{element}.purpose", "breaking the glass is an exception, not a consent")
+        raise _unenforceable(f"{element}.purpose", "BTG cannot be a purpose of the base; put it in a nested provision")
     denied: list[Provision] = []
     permitted: list[Provision] = []
     for one, where in nested:
         provision = _exception(one, where)
         if provision.purposes == ("BTG",):
-            read = _with_glass(read, one["type"], provision, where)
+            read = _with_break_glass(read, one["type"], provision, where)
         elif one["type"] == "deny":
             denied.append(_denial(provision, where))
         else:
-            permitted.append(_beside(read.whole, provision, where))
-    _demand_normal(element, read.whole)
+            permitted.append(_nested_permission(read.whole, provision, where))
+    _require_normal(element, read.whole)
     if not permitted:
         return replace(read, whole=_sensitive_only(read.whole), exceptions=tuple(denied))
     if denied:
-        raise _unenforceable(f"{element}.provision", "permissions and denials beside one base")
+        raise _unenforceable(
+            f"{element}.provision", "a permitting base cannot have both nested permissions and nested denials"
+        )
     every = tuple(_sensitive_only(one) for one in (read.whole, *permitted))
     return replace(read, base="deny", whole=Provision(purposes=read.whole.purposes), exceptions=every)
 
 
 def _with_deny(read: PcfConsent, nested: Sequence[tuple[dict[str, Any], str]]) -> PcfConsent:
-    """A base that denies, plus what its provisions permit. Broken glass is denied with treatment, unless permitted."""
+    """Apply the nested permissions to a denying base. Denying treatment also forbids breaking the glass by default."""
     element = "Consent.provision"
     if read.whole != Provision(purposes=read.whole.purposes):
-        raise _unenforceable(element, "a base that denies is limited by nothing but purposes")
+        raise _unenforceable(element, "a denying base can be limited only by purposes")
     if read.whole.purposes == ("BTG",):
-        raise _unenforceable(f"{element}.purpose", "a consent that says nothing but who may not break the glass")
-    is_forbidden = not read.whole.purposes or not _BREAKING.isdisjoint(read.whole.purposes)
+        raise _unenforceable(f"{element}.purpose", "a denying base cannot have BTG as its only purpose")
+    is_forbidden = not read.whole.purposes or not _BTG_AND_ANCESTORS.isdisjoint(read.whole.purposes)
     read = replace(
         read,
         btg="never" if is_forbidden else "policy",
@@ -279,27 +287,27 @@ def _with_deny(read: PcfConsent, nested: Sequence[tuple[dict[str, Any], str]]) -
     for one, where in nested:
         provision = _exception(one, where)
         if one["type"] == "deny":
-            raise _unenforceable(f"{where}.type", "a denial within a denial")
+            raise _unenforceable(f"{where}.type", "a denial cannot be nested in a denial")
         if provision.purposes == ("BTG",):
-            read = _with_glass(read, "permit", provision, where)
+            read = _with_break_glass(read, "permit", provision, where)
             continue
-        _demand_normal(where, provision)
+        _require_normal(where, provision)
         if not provision.purposes and not read.whole.purposes:
             raise _incomplete(f"{where}.purpose")
         permitted.append(_sensitive_only(provision))
     return replace(read, exceptions=tuple(permitted))
 
 
-def _with_glass(read: PcfConsent, kind: str, provision: Provision, where: str) -> PcfConsent:
-    """Who alone may break the glass, or that nobody may."""
+def _with_break_glass(read: PcfConsent, kind: str, provision: Provision, where: str) -> PcfConsent:
+    """Apply a BTG provision, which limits breaking the glass to some actors or forbids it."""
     everything = {*SENSITIVE, "R"}
     limited = replace(provision, actors=(), purposes=(), labels=None) != Provision()
     if limited or (provision.labels is not None and not everything <= set(provision.labels)):
-        raise _unenforceable(where, "broken glass is limited to actors, not to parts of the chart")
+        raise _unenforceable(where, "breaking the glass can be limited to actors, but not to parts of the chart")
     if kind == "permit":
         return replace(read, btg="named" if provision.actors else "policy", btg_actors=provision.actors)
     if provision.actors or provision.labels is not None:
-        raise _unenforceable(where, "broken glass is denied to everybody or to nobody")
+        raise _unenforceable(where, "breaking the glass can be denied only entirely, not for some actors or labels")
     return replace(read, btg="never")
 
 
@@ -311,10 +319,10 @@ def _exception(one: Mapping[str, Any], where: str) -> Provision:
         raise _incomplete(f"{where}.type")
     for name in ("provision", "period"):
         if one.get(name):
-            raise _unenforceable(f"{where}.{name}", "exceptions have one level and the period of the consent")
+            raise _unenforceable(f"{where}.{name}", "a nested provision cannot have its own period or provisions")
     provision = _provision(one, where)
     if "BTG" in provision.purposes and provision.purposes != ("BTG",):
-        raise _unenforceable(f"{where}.purpose", "breaking the glass beside other purposes")
+        raise _unenforceable(f"{where}.purpose", "BTG cannot be combined with other purposes in one provision")
     return provision
 
 
@@ -326,18 +334,23 @@ def _denial(provision: Provision, where: str) -> Provision:
     return provision
 
 
-def _beside(whole: Provision, provision: Provision, where: str) -> Provision:
-    """A permission beside a permitting base: for some actors more labels, and otherwise the same."""
+def _nested_permission(whole: Provision, provision: Provision, where: str) -> Provision:
+    """Combine a nested permission with its permitting base: the same scope, with more labels for some actors."""
     if whole.labels is None or provision.labels is None:
-        raise _unenforceable(where, "a permission beside the base extends its labels, and both must name them")
+        raise _unenforceable(where, "a nested permission extends the base's labels, so both must have a securityLabel")
     if replace(provision, actors=(), labels=None) != Provision() or "N" not in whole.labels or whole.actors:
-        raise _unenforceable(where, "a permission beside the base may name actors and labels only")
+        raise _unenforceable(
+            where,
+            "a nested permission may name only actors and labels, and its base must permit normal records to everybody",
+        )
     return replace(whole, actors=provision.actors, labels=tuple(sorted({*whole.labels, *provision.labels})))
 
 
-def _demand_normal(where: str, provision: Provision) -> None:
+def _require_normal(where: str, provision: Provision) -> None:
     if provision.labels is not None and "N" not in provision.labels:
-        raise _unenforceable(f"{where}.securityLabel", "a permission for sensitive records without the normal ones")
+        raise _unenforceable(
+            f"{where}.securityLabel", "a permission for sensitive records must also include the label N"
+        )
 
 
 def _sensitive_only(provision: Provision) -> Provision:
@@ -349,7 +362,7 @@ def _sensitive_only(provision: Provision) -> Provision:
 
 
 def _provision(one: Mapping[str, Any], where: str) -> Provision:
-    _demand_known(one, _READ, where)
+    _require_known(one, _READ, where)
     reach = excluded if one.get("type") == "deny" else within
     labels = [reach(_label(*found)) for found in _items(one, "securityLabel", where)]
     classes = [_class(*found) for found in _items(one, "class", where)]
@@ -371,19 +384,19 @@ def _items(one: Mapping[str, Any], name: str, where: str) -> Iterator[tuple[dict
 def _listed(one: Mapping[str, Any], name: str, where: str) -> list[dict[str, Any]]:
     items = one.get(name, [])
     if not isinstance(items, list) or not all(isinstance(item, dict) for item in items):
-        raise InvalidInput(f"{where}.{name} is no list of elements")
+        raise InvalidInput(f"{where}.{name} is not a list of objects")
     return items
 
 
 def _actor(item: Mapping[str, Any], where: str) -> NamedReference:
-    _demand_known(item, frozenset({"role", "reference"}), where)
+    _require_known(item, frozenset({"role", "reference"}), where)
     roles = list(_codings(item.get("role"), f"{where}.role"))
     if not roles or any(role not in [(_PARTICIPATION, code) for code in _RECIPIENTS] for role in roles):
-        raise _unenforceable(f"{where}.role", "only recipients of records are actors on the chain")
+        raise _unenforceable(f"{where}.role", "only recipients of records (IRCP, PRCP) can be actors")
     reference = _reference(item.get("reference"), f"{where}.reference")
     kind = _ACTOR_KINDS.get(reference.split("/")[0])
     if kind is None:
-        raise _unenforceable(f"{where}.reference", f"{reference} is no practitioner, organisation or group")
+        raise _unenforceable(f"{where}.reference", f"{reference} is not a Practitioner, Organization or Group")
     return NamedReference(kind, reference, f"{where}.reference")
 
 
@@ -391,7 +404,7 @@ def _label(item: Mapping[str, Any], where: str) -> Label:
     code = _code(item, where, {_CONFIDENTIALITY, _ACT_CODE})
     is_general = code in ("N", "R")
     if code not in LABELS or is_general != (item.get("system") == _CONFIDENTIALITY):
-        raise _unenforceable(where, f"no custodian labels records with {code!r}")
+        raise _unenforceable(where, f"{code!r} is not a supported security label in this code system")
     return LABELS[code]
 
 
@@ -399,12 +412,12 @@ def _class(item: Mapping[str, Any], where: str) -> ResourceClass:
     code = _code(item, where, {_RESOURCE_TYPES})
     found = only_class_of(code)
     if found is None:
-        raise _unenforceable(where, f"resources of type {code!r} do not make up a class of their own")
+        raise _unenforceable(where, f"consents cannot single out the type {code!r}, which is not a class of its own")
     return found
 
 
 def _datum(item: Mapping[str, Any], where: str) -> NamedReference:
-    _demand_known(item, frozenset({"meaning", "reference"}), where)
+    _require_known(item, frozenset({"meaning", "reference"}), where)
     meaning, reference = item.get("meaning"), _reference(item.get("reference"), f"{where}.reference")
     match meaning, reference.split("/")[0]:
         case "instance", _:
@@ -414,14 +427,14 @@ def _datum(item: Mapping[str, Any], where: str) -> NamedReference:
         case "related", "Encounter":
             kind = "encounter"
         case _:
-            raise _unenforceable(where, f"{meaning!r} of {reference} is not what records are told apart by")
+            raise _unenforceable(where, f"records cannot be selected by the meaning {meaning!r} with {reference}")
     return NamedReference(kind, reference, f"{where}.reference")
 
 
 def _reference(item: object, where: str) -> str:
     reference = item.get("reference") if isinstance(item, dict) else None
     if not isinstance(reference, str) or not re.fullmatch(r"[A-Z][A-Za-z]+/[A-Za-z0-9.\-]{1,64}", reference):
-        raise _unenforceable(where, "it is no reference of the form Type/id")
+        raise _unenforceable(where, "it is not a reference of the form Type/id")
     return reference
 
 
@@ -438,7 +451,7 @@ def _codings(concept: object, where: str) -> Iterator[tuple[str, str]]:
         raise InvalidInput(f"{where} has no coding")
     for coding in codings:
         if not isinstance(coding, dict):
-            raise InvalidInput(f"{where} has a coding that is no element")
+            raise InvalidInput(f"{where} has a coding that is not an object")
         yield str(coding.get("system")), str(coding.get("code"))
 
 
@@ -446,12 +459,12 @@ def _codings(concept: object, where: str) -> Iterator[tuple[str, str]]:
 
 
 def _period(period: object, where: str) -> tuple[int | None, int | None]:
-    """(first instant, first instant after it) of a Period, None where it is open."""
+    """Return the start and the exclusive end of a Period. An open side is None."""
     if period is None:
         return None, None
     if not isinstance(period, dict) or not period:
-        raise InvalidInput(f"{where} is no period")
-    _demand_known(period, frozenset({"start", "end"}), where)
+        raise InvalidInput(f"{where} is not a Period")
+    _require_known(period, frozenset({"start", "end"}), where)
     start = instants(period["start"], f"{where}.start")[0] if "start" in period else None
     end = instants(period["end"], f"{where}.end")[1] if "end" in period else None
     if start is not None and end is not None and end <= start:
@@ -460,25 +473,25 @@ def _period(period: object, where: str) -> tuple[int | None, int | None]:
 
 
 def _months(period: object, where: str) -> tuple[int, int] | None:
-    """Whole months, which is how finely the chain knows the dates of records; what is open lasts as far as they go."""
+    """Convert a Period to whole months, the precision of record dates on the chain. An open side is unlimited."""
     first, after = _period(period, where)
     if period is None:
         return None
     bounds = [None if at is None else (*civil(at // DAY_MS), at % DAY_MS) for at in (first, after)]
     if any(bound is not None and bound[2:] != (1, 0) for bound in bounds):
-        raise _unenforceable(where, "the chain knows the dates of records by month: it begins or ends within one")
+        raise _unenforceable(where, "the ledger dates records by month, so the period must consist of whole months")
     start, end = (None if bound is None else bound[0] * 12 + bound[1] - 1 for bound in bounds)
     months = (
         MONTH_FIRST if start is None else max(MONTH_FIRST, _month(start)),
         MONTH_LAST if end is None else min(MONTH_LAST, _month(end - 1)),
     )
     if months[0] > months[1]:
-        raise _unenforceable(where, "no record is of that time")
+        raise _unenforceable(where, "the period lies outside the years 1900 to 2999")
     return months
 
 
 def _month(count: int) -> int:
-    """202611 of a number of months since the year 0."""
+    """Convert a number of months since the year 0 to the form 202611."""
     return count // 12 * 100 + count % 12 + 1
 
 

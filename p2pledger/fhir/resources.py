@@ -1,4 +1,4 @@
-"""The ids in references, and the organisations among them."""
+"""Take FHIR references apart, and find the organisations that a resource refers to."""
 
 from typing import Any
 from urllib.parse import urlsplit
@@ -19,7 +19,7 @@ _ORGANISATION_FIELDS = (
 
 
 def organisation_references(resource: Resource) -> tuple[str, ...]:
-    """Ids that stand where organisations stand, in order, each once; practitioners may be among them."""
+    """Return the distinct ids in a resource's organisation elements, in order. Some may be practitioners."""
     found: dict[str, None] = {}
     for name in _ORGANISATION_FIELDS:
         value = resource.get(name)
@@ -32,26 +32,26 @@ def organisation_references(resource: Resource) -> tuple[str, ...]:
 
 
 def local_id(reference: str) -> str:
-    """The id at the end of `urn:uuid:<id>`, `Type/<id>`, `Type/<id>/_history/<n>` or an absolute address."""
+    """Return the id in `urn:uuid:<id>`, `Type/<id>`, `Type/<id>/_history/<n>` or an absolute URL."""
     return without_version(reference).removeprefix("urn:uuid:").rsplit("/", 1)[-1]
 
 
 def server_of(address: str) -> str:
-    """`https://server/fhir` of `https://server/fhir/Patient/7`; empty for what is no address."""
+    """Return `https://server/fhir` for `https://server/fhir/Patient/7`, or an empty string if it is not a URL."""
     try:
         is_address = "|" not in address and urlsplit(address).netloc != ""
-    except ValueError:  # like `http://[server/Patient/7`, which is on none of the servers that we know
+    except ValueError:  # A malformed URL such as `http://[server/Patient/7` counts as an unknown server.
         is_address = True
     return without_version(address).rsplit("/", 2)[0] if is_address else ""
 
 
 def without_version(reference: str) -> str:
-    """A reference to whatever version is the last."""
+    """Remove the `/_history/<n>` suffix from a reference."""
     return reference.split("/_history/", maxsplit=1)[0]
 
 
 def _may_be(kind: str, reference: str) -> bool:
-    """A typed reference must be of this kind; `urn:uuid:` does not say."""
+    """Return whether the reference could be to this resource type. A `urn:uuid:` reference could be to any."""
     parts = without_version(reference).rsplit("/", 2)
     return len(parts) < 2 or parts[-2] == kind
 

@@ -1,9 +1,9 @@
-"""What a source says of a record's sensitivity, wherever R4 lets it say so, in the labels that records are kept with.
+"""Translate the security labels that a source has put on a resource into the sensitivity labels of a record.
 
-The codes are those of HL7's value set InformationSensitivityPolicy (v3-ActCode; HL7 terminology, CC0-1.0) with its
-tree. A source marks a record in `meta.security` (of itself, of what it contains and of the bundle around it), in
-`securityLabel` and `Composition.confidentiality`, or with such a code anywhere else. A mark that is not known restricts
-the record: nothing that a source marked counts as normal because we could not read the mark.
+The codes and their hierarchy are those of HL7's value set InformationSensitivityPolicy (v3-ActCode; HL7 terminology,
+CC0-1.0). A source can mark a record in `meta.security` (its own, a contained resource's or the enclosing Bundle's), in
+`securityLabel`, in `Composition.confidentiality`, or with such a code anywhere else. An unknown mark makes the record
+restricted, so that it is never treated as normal just because we did not understand its mark.
 """
 
 from collections.abc import Container, Iterable, Iterator, Mapping
@@ -15,14 +15,14 @@ Label: TypeAlias = Literal[
     "BH", "COGN", "DVD", "EMOTDIS", "GDIS", "GENDER", "MH", "MST", "PREGNANT", "PSYTHPN", "SCA", "SPI", "STD", "SUD",
     "VIO",
 ]  # fmt: skip
-"""`N` is normal. `R` is on every sensitive record, beside the reasons as far as they are known.
+"""A sensitivity label. `N` is normal. Every sensitive record has `R`, plus the labels for the known reasons.
 
-An exception in a consent holds 32 labels, so that HL7's codes have one each only if they are about health.
+A consent's exception can hold only 32 labels, so only HL7's health-related codes have a label of their own.
 """
 LABELS: Mapping[str, Label] = {label: label for label in get_args(Label)}
 SENSITIVE: frozenset[str] = frozenset(LABELS) - {"N", "R"}
 FIRST: frozenset[str] = frozenset({"R", "ETH", "ETHUD", "OPIOIDUD", "PSY", "SDV", "HIV", "SEX"})
-"""The labels of release 0.1.0: consents and names files of that time know no others."""
+"""The labels of release 0.1.0. Consents and names files from that release use no others."""
 _OTHER_CODES: Mapping[str, Label] = {
     "SICKLE": "SCA",
     **dict.fromkeys(("TBOO", "IDS", "DEMO", "DOB", "LIVARG", "MARST", "PATLOC", "RACE", "REL"), "R"),
@@ -31,81 +31,83 @@ _OTHER_CODES: Mapping[str, Label] = {
     ),
 }
 CODES: Mapping[str, Label] = {label: label for label in get_args(Label) if label not in ("N", "R")} | {**_OTHER_CODES}
-"""Every code of the value set and the label of what it marks."""
+"""The label for each code in the value set."""
 
-_BELOW: Mapping[Label, tuple[Label, ...]] = {
+_CHILDREN: Mapping[Label, tuple[Label, ...]] = {
     "SPI": ("BH", "MH", "PSY", "PSYTHPN", "SUD"),
     "BH": ("COGN", "DVD", "EMOTDIS"),
     "SUD": ("ETHUD", "OPIOIDUD"),
 }
-_MEANT_TOO: Mapping[Label, Label] = {"ETH": "SUD", "SUD": "ETH", "MH": "PSY"}
-"""Siblings in HL7's tree that a patient who excludes the one means as well."""
-_ALSO: Mapping[Label, tuple[Label, ...]] = {
+_EXCLUDED_TOO: Mapping[Label, Label] = {"ETH": "SUD", "SUD": "ETH", "MH": "PSY"}
+"""Siblings in HL7's tree: a patient who excludes the key also means to exclude the value."""
+_IMPLIES: Mapping[Label, tuple[Label, ...]] = {
     "SUD": ("ETH",),
     **dict.fromkeys(("MH", "PSYTHPN", "BH", "COGN", "DVD", "EMOTDIS"), ("PSY",)),
     "SPI": ("ETH", "PSY"),
     **dict.fromkeys(("MST", "VIO"), ("SDV",)),
     **dict.fromkeys(("STD", "PREGNANT", "GENDER"), ("SEX",)),
 }
-"""Topics of release 0.1.0 that a record with the newer label has as well: who excluded psychiatry then did not mean to
-show psychotherapy notes."""
-IMPLIED: tuple[str, ...] = tuple(sorted({one.lower() for labels in _ALSO.values() for one in labels} | {"r"}))
-"""Labels that a record can have only because of its others, as `by_reason` writes them."""
+"""The labels of release 0.1.0 that each newer label implies.
+
+A patient who excluded psychiatry back then did not mean to disclose psychotherapy notes.
+"""
+IMPLIED: tuple[str, ...] = tuple(sorted({one.lower() for labels in _IMPLIES.values() for one in labels} | {"r"}))
+"""The labels that other labels can imply, in the lower-case form that `by_reason` uses."""
 _LABELS_MAX = 16
-"""As many as the leaf of a record holds."""
+"""The most labels that a record's leaf can hold."""
 
 
 def within(label: Label) -> tuple[Label, ...]:
-    """The label and all below it in HL7's tree, sorted; for `R` every sensitive one."""
+    """Return the label and its descendants in HL7's tree, sorted. For `R`, that is every sensitive label."""
     if label == "R":
         return tuple(sorted(one for one in LABELS.values() if one != "N"))
     found: list[Label] = [label]
-    for one in found:  # which grows meanwhile
-        found += _BELOW.get(one, ())
+    for one in found:  # The list grows while we iterate over it.
+        found += _CHILDREN.get(one, ())
     return tuple(sorted(found))
 
 
 def excluded(label: Label) -> tuple[Label, ...]:
-    """Every label of records that somebody who excludes this one does not want to be seen, sorted."""
+    """Return, sorted, all labels that a patient means to exclude by excluding this one."""
     found = set(within(label))
     for one in tuple(found):
-        if one in _MEANT_TOO:
-            found.update(within(_MEANT_TOO[one]))
+        if one in _EXCLUDED_TOO:
+            found.update(within(_EXCLUDED_TOO[one]))
     return tuple(sorted(found))
 
 
 def restricted(found: Iterable[Label]) -> tuple[Label, ...]:
-    """The labels of a record of which this was found, sorted; anything sensitive makes the whole `R`, nothing is `N`.
+    """Return a record's full, sorted labels, given those that were found: `N` if none, else `R` and implied ones too.
 
-    Of more than a leaf holds, those stay that most consents name.
+    If there are more than a leaf can hold, the labels that most consents name are kept.
     """
     sensitive = set(found) - {"N"}
     if not sensitive:
         return ("N",)
     for label in tuple(sensitive):
-        sensitive.update(_ALSO.get(label, ()))
+        sensitive.update(_IMPLIES.get(label, ()))
     ranked: list[Label] = sorted({*sensitive, "R"}, key=lambda label: (label not in FIRST, label))
     return tuple(sorted(ranked[:_LABELS_MAX]))
 
 
 def by_reason(found: Iterable[Label]) -> tuple[str, ...]:
-    """As `restricted`, with a label in small letters where the record has it only because of its other labels.
+    """Return the labels like `restricted`, but write those that are only implied by others in lower case.
 
-    `PSYTHPN psy r` says: it has psychotherapy notes, and nothing else about it is sensitive.
+    For example, `PSYTHPN psy r` means that the record has psychotherapy notes and nothing else that is sensitive.
     """
     own, labels = set(found), restricted(found)
-    if len(labels) == _LABELS_MAX:  # reasons may be missing
+    if len(labels) == _LABELS_MAX:  # The list may have been truncated, so some reasons could be missing.
         return labels
     return tuple(sorted(label if label in own or label == "N" else label.lower() for label in labels))
 
 
 def covers(known: Container[str], today: Iterable[str]) -> bool:
-    """Whether a record with the labels that are known is protected as one with today's would be."""
+    """Return whether a record's existing labels, `known`, protect it at least as well as the labels `today` would."""
     return all(label in known or label.upper() in known for label in today if label != "N")
 
 
 def plain(labels: Iterable[str]) -> tuple[Label, ...]:
-    """Those that a record has in its own right."""
+    """Return the labels that a record has in its own right, without the implied lower-case ones."""
     return tuple(LABELS[label] for label in labels if label in LABELS)
 
 
@@ -123,7 +125,7 @@ _SPELLINGS: Mapping[str, str] = {
     "http://hl7.org/fhir/v3/ActReason": _ACT_REASON,
     "http://hl7.org/fhir/v3/ObservationValue": _OBSERVATION_VALUE,
 }
-"""How STU3 and CDA name the same systems."""
+"""The names that STU3 and CDA use for the same code systems."""
 _NORMAL = frozenset({"U", "L", "M", "N"})
 _MARKED = frozenset({"security", "securityLabel"})
 _LAWS: Mapping[str, tuple[Label, ...]] = {
@@ -131,23 +133,25 @@ _LAWS: Mapping[str, tuple[Label, ...]] = {
     "HIPAAPsyNotes": ("PSYTHPN",),
     "Title38Section7332": ("SUD", "HIV", "SCA"),
 }
-"""Codes of v3-ActUSPrivacyLaw that say what they protect."""
+"""The v3-ActUSPrivacyLaw codes that reveal what kind of data they protect."""
 _ABOUT_QUALITY = frozenset(
     {"ABSTRED", "AGGRED", "ANONYED", "MAPPED", "MASKED", "PSEUDED", "REDACTED", "SUBSETTED", "SYNTAC", "TRSLT"}
     | {"VERSIONED", "CRYTOHASH", "DIGSIG", "HRELIABLE", "RELIABLE", "UNCERTREL", "UNRELIABLE", "CLINAST", "DEVAST"}
     | {"HCPAST", "PACQAST", "PATAST", "PAYAST", "PROAST", "SDMAST", "CLINRPT", "DEVRPT", "HCPRPT", "PACQRPT", "PATRPT"}
     | {"PAYRPT", "PRORPT", "SDMRPT"}
 )
-"""Security labels that say how a record was made or how reliable it is, and nothing about who may see it."""
+"""Security labels that describe a record's provenance or reliability, not who may see it."""
 
 
 def coding_of(label: Label) -> Mapping[str, str]:
-    """How a source would mark a record with this label."""
+    """Return the FHIR Coding with which a source would mark a record with this label."""
     return {"system": _CONFIDENTIALITY if label in ("N", "R") else _ACT_CODE, "code": label}
 
 
 def marks(value: Any) -> set[Label]:
-    """What the source has marked the resource with, at any depth; empty where it marked nothing or said `normal`."""
+    """Return the sensitive labels that the source has put on the resource, at any depth. Empty for a normal
+    resource.
+    """
     return {label for found in _marks(value) for label in found}
 
 
@@ -169,7 +173,7 @@ def _marks(value: Any) -> Iterator[tuple[Label, ...]]:
 
 
 def _reasons(marks: Any) -> Any:
-    """The marks, without an `R` beside a reason: the source says that the record is restricted for that reason."""
+    """Drop an `R` that appears next to a reason, since the source then means "restricted for that reason"."""
     codings = list(_each(marks))
     has_reasons = any(label != "R" for coding in codings for label in _mark(coding))
     return [coding for coding in codings if not _is_restricted(coding)] if has_reasons else marks
@@ -184,14 +188,14 @@ def _system(coding: Mapping[str, Any]) -> Any:
 
 
 def _each(value: Any) -> Iterator[Any]:
-    """The codings of a mark, be it one, a list, or a CodeableConcept."""
+    """Yield the codings of a mark, which may be a Coding, a CodeableConcept or a list of them."""
     for item in value if isinstance(value, list) else () if value is None else (value,):
         codings = item.get("coding") if isinstance(item, dict) else None
         yield from codings if isinstance(codings, list) and codings else (item,)
 
 
 def _coded(coding: Mapping[str, Any]) -> tuple[Label, ...]:
-    """What a coding says that is no mark by its place: nothing, unless it is one of the sensitivity codes."""
+    """Return the labels for a coding outside the security elements: none, unless it is a sensitivity code."""
     system, code = _system(coding), coding["code"]
     if system == _ACT_CODE and code in CODES:
         return (CODES[code],)

@@ -1,12 +1,12 @@
-"""The exact received bytes of each resource in FHIR files of any size.
+"""Extract the exact bytes of each resource from FHIR JSON files of any size.
 
-Commitments are made over bytes as they came: parsing and writing again would turn 1.50 into 1.5, and the precision of
-a measurement is part of what was recorded. So a small scanner finds where each resource begins and ends, and the
-standard parser judges what lies between.
+Commitments are made over the bytes as received. Parsing and re-serialising would turn 1.50 into 1.5, and the precision
+of a measurement is part of the record. So a small scanner finds where each resource starts and ends, and the standard
+JSON parser validates the text in between.
 
-What a file is, its content says and not its name: a resource, a Bundle, or one after the other, as in bulk exports.
-Only the resource at hand is in memory. One broken entry refuses the whole file (F-35: nothing is stored), and what
-brings no record is told.
+The format is detected from the content, not the file name: a resource, a Bundle, or a sequence of them as in bulk
+exports. Only the current resource is held in memory. One invalid entry refuses the whole file, so that nothing of it is
+stored. Entries that contain no record are reported.
 """
 
 import json
@@ -25,35 +25,35 @@ Resource: TypeAlias = Mapping[str, Any]
 
 REMARK = "OperationOutcome, a remark of the server"
 SHOWN_LENGTH_MAX = 6
-"""F-29 is about strings longer than this."""
+"""The longest input string that an error message may quote. A longer one could be personal data."""
 _WORDS = frozenset({"Bundle", "Patient", "resource", "resourceType", "fullUrl", "request"})
 _WHITESPACE = re.compile(r"[ \t\n\r]*")
 _NESTING = re.compile(r'"(?:[^"\\]++|\\.)*+["\\]?|[\[\]{}]', re.DOTALL)
 """A whole string or one bracket. An unterminated string matches to the end, so that the pass stays linear."""
 _TYPE_FIRST = re.compile(r'\{[ \t\n\r]*"resourceType"[ \t\n\r]*:[ \t\n\r]*"([^"\\]*)"')
 _AHEAD = 256
-"""Characters in which the type stands, where it comes first."""
-_ANSWERS = frozenset({"searchset", "history", "batch-response", "transaction-response"})
-"""Bundles that carry resources. Others, like a document, are a record themselves where they stand in a Bundle."""
-_BRINGS = frozenset({"POST", "PUT", None})
+"""How many characters to look ahead for a `resourceType` that is the first member."""
+_RESPONSE_BUNDLES = frozenset({"searchset", "history", "batch-response", "transaction-response"})
+"""Bundle types that merely carry resources. Any other nested Bundle, such as a document, is itself one record."""
+_STORING_METHODS = frozenset({"POST", "PUT", None})
 _DECODER = json.JSONDecoder(object_pairs_hook=members_once, parse_float=str, parse_constant=no_constant)
 
 
 @dataclass(frozen=True, slots=True)
 class Extracted:
-    """One resource: where it stood in the file, its exact bytes, and what they say."""
+    """One resource: its position in the file, its exact bytes, and its parsed content."""
 
     index: int
-    """How many resources stood before it in its file or chart."""
+    """The number of resources before it in its file or chart."""
     data: bytes
     resource: Resource = field(repr=False)
     full_url: str | None = None
     around: Resource = field(default_factory=dict, repr=False)
-    """What the bundle around it says of itself, without its entries."""
+    """The enclosing Bundle, without its entries."""
     place: str = ""
-    """For people: "line 7", or "line 7, entry 2", counted from 0."""
+    """Its position for error messages, such as "line 7" or "line 7, entry 2". Entries are counted from 0."""
     media_type: str = "application/fhir+json"
-    """Of `data`; where that is no resource, `resource` describes it."""
+    """The media type of `data`. If that is not a FHIR resource, `resource` describes it."""
 
     @property
     def resource_type(self) -> str:
@@ -63,7 +63,7 @@ class Extracted:
 
 @dataclass(frozen=True, slots=True)
 class LeftOut:
-    """Something in the file that is no record."""
+    """An item in the file that is not a record, with the reason."""
 
     place: str
     reason: str
@@ -71,16 +71,16 @@ class LeftOut:
 
 @dataclass(frozen=True, slots=True)
 class End:
-    """Of a Bundle, and what it says about how much there is beside it."""
+    """Marks the end of a Bundle, and carries its metadata, such as the total and the paging links."""
 
     place: str
     head: Resource
-    """Its members without the entries; with the marks of those answers that stand in it."""
+    """The Bundle's members without its entries, plus the security labels of any nested response Bundles."""
     matches: int
-    """How many entries are what was searched for."""
+    """The number of entries that are search matches, rather than included resources."""
 
     def link(self, relation: str) -> str | None:
-        """An address that it gives, like that of the next page."""
+        """Return the URL of the Bundle's link with this relation, such as `next`, or None."""
         links = self.head.get("link")
         found = [one for one in links if isinstance(one, dict)] if isinstance(links, list) else []
         return next((one.get("url") for one in found if one.get("relation") == relation), None)
@@ -90,10 +90,10 @@ Seen: TypeAlias = Extracted | LeftOut | End
 
 
 def extract_bundle(data: bytes) -> list[Extracted]:
-    """The resources of a FHIR Bundle in order, without remarks of the server.
+    """Return the resources of a FHIR Bundle in order, skipping OperationOutcomes.
 
-    Raises Rejected(E_FHIR_INVALID) naming the line, the entry and the rule: no text, not JSON, a key twice in one
-    object, nested too deeply, too large, not a Bundle, no entries, an entry without a resource or a type.
+    Raises Rejected(E_FHIR_INVALID), naming the line, the entry and the problem: not text, not JSON, a duplicate key,
+    nested too deeply, too large, not a Bundle, no entries, or an entry without a resource or a type.
     """
     return bundle_resources(read_whole(data, "bundle"))
 
@@ -114,9 +114,9 @@ def bundle_resources(seen: list[Seen]) -> list[Extracted]:
 
 
 def extract_ndjson(data: bytes) -> list[Extracted]:
-    """The resources of an NDJSON file, one after the other, without remarks of the server.
+    """Return the resources of an NDJSON file in order, skipping OperationOutcomes.
 
-    Raises Rejected(E_FHIR_INVALID) naming the line and the rule.
+    Raises Rejected(E_FHIR_INVALID), naming the line and the problem.
     """
     return [one for one in read_whole(data, "file") if isinstance(one, Extracted)]
 
@@ -136,9 +136,10 @@ def read_whole(data: bytes, what: str) -> list[Seen]:
 
 
 def read(pieces: Iterable[str]) -> Iterator[Seen]:
-    """Everything in a file whose text comes in `pieces`. What is `around` an entry is said by the `End` that follows.
+    """Yield everything in a file whose text arrives in `pieces`.
 
-    Raises Rejected(E_FHIR_INVALID) naming the line, and in a Bundle the entry counted from 0, and the rule.
+    `Extracted.around` is not filled in; the `End` that follows a Bundle's entries has that data. Raises
+    Rejected(E_FHIR_INVALID), naming the line, the entry in a Bundle (counted from 0) and the problem.
     """
     text = _Text(iter(pieces))
     if not text.peek():
@@ -146,21 +147,23 @@ def read(pieces: Iterable[str]) -> Iterator[Seen]:
     number = 0
     for _ in text.things():
         if text.peek() == "<":
-            _refuse(text.place, "this is XML or HTML: export FHIR as JSON, or take it in with 'record document'")
+            _refuse(text.place, "this is XML or HTML: export FHIR as JSON, or ingest the file with 'record document'")
         if text.peek() != "{":
-            _refuse(text.place, "here begins no JSON object; a FHIR resource is one")
+            _refuse(text.place, "expected a FHIR resource, which must be a JSON object")
         if _is_bundle(text):
             seen = _Bundle(text).read()
         else:
             place = text.place
-            seen = iter([_judged(place, *text.value(place))])
+            seen = iter([_extracted(place, *text.value(place))])
         for one in seen:
             yield replace(one, index=number) if isinstance(one, Extracted) else one
             number += 1
 
 
 def _is_bundle(text: "_Text") -> bool:
-    """Whether the next object is one. What cannot be read ahead is too large for anything else, or broken."""
+    """Return whether the next object is a Bundle. One that cannot be parsed ahead is either a large Bundle
+    or invalid.
+    """
     match = text.match(_TYPE_FIRST)
     if match is not None:
         return match[1] == "Bundle"
@@ -168,14 +171,14 @@ def _is_bundle(text: "_Text") -> bool:
     return value is None or value.get("resourceType") == "Bundle"
 
 
-def _judged(place: str, value: Any, exact: str, full_url: str | None = None) -> Extracted | LeftOut:
+def _extracted(place: str, value: Any, exact: str, full_url: str | None = None) -> Extracted | LeftOut:
     if not isinstance(value, dict):
         _refuse(place, "its resource is not an object")
     kind = value.get("resourceType")
     if not isinstance(kind, str) or not re.fullmatch(r"[A-Za-z]{1,64}", kind):
-        _refuse(place, f"its resource has no resourceType: {_shown(kind)} is none")
+        _refuse(place, f"its resource has no resourceType: {_shown(kind)} is not a valid type")
     if not isinstance(value.get("id", ""), str):
-        _refuse(place, f"the id of its resource is {_shown(value['id'])}")
+        _refuse(place, f"the id of its resource is {_shown(value['id'])}, not a string")
     if kind == "OperationOutcome":
         return LeftOut(place, REMARK)
     data = exact.encode()
@@ -185,7 +188,7 @@ def _judged(place: str, value: Any, exact: str, full_url: str | None = None) -> 
 
 
 class _Bundle:
-    """Walks the outer levels of a Bundle, wherever its type stands."""
+    """Streams through the outer levels of a Bundle, whether its `resourceType` comes before or after the entries."""
 
     def __init__(self, text: "_Text") -> None:
         self._text = text
@@ -203,7 +206,10 @@ class _Bundle:
             else:
                 self._members[key], _ = self._text.value(self._start)
         if self._members.get("resourceType") != "Bundle":
-            _refuse(self._start, f"resourceType is {_shown(self._members.get('resourceType'))}, and it is too large")
+            _refuse(
+                self._start,
+                f"resourceType is {_shown(self._members.get('resourceType'))}, and only a Bundle may be this large",
+            )
         marks = {"meta": {"security": [*_security(self._members), *self._marks]}} if self._marks else {}
         yield End(self._start, self._members | marks, self._matches)
 
@@ -213,14 +219,14 @@ class _Bundle:
         parts = {key: value for key, (value, _) in spans.items()}
         search, request, response = (_object(parts.get(name)) for name in ("search", "request", "response"))
         self._matches += search.get("mode", "match") == "match"
-        reason = _brings_nothing(request, response, "resource" in parts)
+        reason = _why_no_record(request, response, "resource" in parts)
         if reason is not None:
             yield LeftOut(place, reason)
             return
         if "resource" not in parts:
             _refuse(place, "it has no resource")
         value, exact = spans["resource"]
-        if isinstance(value, dict) and value.get("resourceType") == "Bundle" and value.get("type") in _ANSWERS:
+        if isinstance(value, dict) and value.get("resourceType") == "Bundle" and value.get("type") in _RESPONSE_BUNDLES:
             for inner in read([exact]):
                 if isinstance(inner, End):
                     self._marks += _security(inner.head)
@@ -229,15 +235,15 @@ class _Bundle:
         full_url = parts.get("fullUrl")
         if full_url is not None and not isinstance(full_url, str):
             _refuse(place, "fullUrl is not a string")
-        yield _judged(place, value, exact, full_url)
+        yield _extracted(place, value, exact, full_url)
 
 
-def _brings_nothing(request: dict[str, Any], response: dict[str, Any], has_resource: bool) -> str | None:
-    """Why an entry is no record, though it is as FHIR has it."""
+def _why_no_record(request: dict[str, Any], response: dict[str, Any], has_resource: bool) -> str | None:
+    """Return why a valid entry contains no record, or None if it should contain one."""
     status = response.get("status")
     if isinstance(status, str) and status[:1] in ("4", "5"):
         return f"a request that failed with status {status[:3]}"
-    if request.get("method") not in _BRINGS and not (has_resource and response):
+    if request.get("method") not in _STORING_METHODS and not (has_resource and response):
         return f"request.method {_shown(request['method'])}, which brings no record"
     return "an answer without a resource" if response and not has_resource else None
 
@@ -252,7 +258,7 @@ def _object(value: Any) -> dict[str, Any]:
 
 
 class _Text:
-    """JSON text that arrives in pieces. What was passed is forgotten."""
+    """A cursor over JSON text that arrives in pieces. Text that has been consumed is discarded."""
 
     def __init__(self, pieces: Iterator[str]) -> None:
         self._pieces = pieces
@@ -260,15 +266,15 @@ class _Text:
 
     @property
     def place(self) -> str:
-        """Of the next thing."""
+        """The line on which the next value starts."""
         self.peek()
         return f"line {self._line}"
 
     def peek(self) -> str:
-        """The next character that is no whitespace; an empty one at the end."""
+        """Return the next character that is not whitespace, or an empty string at the end."""
         while True:
             match = _WHITESPACE.match(self._buffer, self._at)
-            assert match is not None, "the pattern matches nothing at all as well"
+            assert match is not None, "the pattern also matches the empty string"
             self._pass(match.end())
             if self._at < len(self._buffer):
                 return self._buffer[self._at]
@@ -276,7 +282,7 @@ class _Text:
                 return ""
 
     def things(self) -> Iterator[None]:
-        """Once for each thing that is to be read: one after the other, or in an array."""
+        """Yield once for each top-level value, or for each item of a top-level array. The caller reads the value."""
         while character := self.peek():
             if character == "[":
                 yield from self.items(self.place)
@@ -284,37 +290,37 @@ class _Text:
                 yield
 
     def match(self, pattern: re.Pattern[str]) -> re.Match[str] | None:
-        """The beginning of the next thing, which stays."""
+        """Match the start of the next value without consuming it."""
         if len(self._buffer) - self._at < _AHEAD:
             self._more()
         return pattern.match(self._buffer, self._at)
 
     def ahead(self) -> Any:
-        """The next value, which stays; None where it is too large or no JSON."""
+        """Parse the next value without consuming it. Return None if it is too large or not valid JSON."""
         try:
             return self._decoded()[0]
         except (ValueError, RecursionError):
             return None
 
     def value(self, where: str) -> tuple[Any, str]:
-        """The next value and its exact text."""
+        """Consume the next value, and return it with its exact text."""
         self.peek()
         try:
             value, end = self._decoded()
         except RecursionError:
             _refuse(where, f"nested deeper than {limits.FHIR_DEPTH_MAX} levels")
         except ValueError as error:
-            _refuse(where, f"not valid JSON: {_said(error)}")
+            _refuse(where, f"not valid JSON: {_message_of(error)}")
         exact = self._buffer[self._at : end]
         if exact.count("{") + exact.count("[") > limits.FHIR_DEPTH_MAX:
             _check_depth(exact, where)
         if HALF_CHARACTER.search(exact) and not is_unicode(value):
-            _refuse(where, "an escape stands for half a character")
+            _refuse(where, "a string contains half a character (an unpaired surrogate escape)")
         self._pass(end)
         return value, exact
 
     def members(self, where: str) -> Iterator[str]:
-        """The keys of an object; whoever gets one reads its value before the next."""
+        """Yield the keys of an object. The caller must read each value before taking the next key."""
         self._take("{", where, "it is not an object")
         seen: set[str] = set()
         is_first = True
@@ -323,14 +329,14 @@ class _Text:
                 _refuse(where, f"a key is missing at {self.place}")
             key, _ = self.value(where)
             if key in seen:
-                _refuse(where, f"key {_shown(key)} stands twice in one object")
+                _refuse(where, f"key {_shown(key)} appears twice in one object")
             seen.add(key)
             self._take(":", where, f"a colon is missing at {self.place}")
             yield key
             is_first = False
 
     def items(self, where: str) -> Iterator[None]:
-        """Once for each item of an array, which is to be read before the next."""
+        """Yield once for each item of an array. The caller must read each item before taking the next."""
         self._take("[", where, "entry is not an array")
         is_first = True
         while self._goes_on("]", is_first, where):
@@ -358,11 +364,13 @@ class _Text:
                 if not self._more():
                     raise
             else:
-                if end < len(self._buffer) or not self._more():  # a number could go on in the next piece
+                if end < len(self._buffer) or not self._more():  # A number could continue in the next piece.
                     return value, end
 
     def _more(self) -> bool:
-        """At least as much again as is left, so that reading again what was cut costs no more than reading."""
+        """Read more text, and return whether there was any. The buffer at least doubles, which keeps
+        re-parsing linear.
+        """
         rest = len(self._buffer) - self._at
         if rest > limits.FHIR_RESOURCE_BYTES_MAX:
             return False
@@ -378,8 +386,8 @@ class _Text:
         self._at = to
 
 
-def _said(error: ValueError) -> str:
-    """Without the decoder's own place, which counts from the last piece."""
+def _message_of(error: ValueError) -> str:
+    """Return the decoder's message without its position, which is relative to the buffer and not to the file."""
     return error.msg if isinstance(error, json.JSONDecodeError) else str(error)
 
 
@@ -396,7 +404,7 @@ def _check_depth(text: str, where: str) -> None:
 
 
 def _shown(value: object) -> str:
-    """A value for an error text: F-29, what may be a person's is described and not repeated."""
+    """Format a value for an error message. Anything that could be personal data is described, not quoted."""
     if isinstance(value, str):
         is_harmless = len(value) <= SHOWN_LENGTH_MAX or value in _WORDS
         return ascii(value) if is_harmless else f"a text of {len(value)} characters"

@@ -1,9 +1,9 @@
-"""Whom a record is about, as the Patient compartment of R4 has it.
+"""Find out which patient a record is about, following the Patient compartment of FHIR R4.
 
-The elements are those of HL7's CompartmentDefinition `patient` with the search parameters that it names (R4 4.0.1,
-CC0-1.0); `python -m tests.compartment FOLDER` compares them with HL7's files. A patient may be named by reference, by
-identifier, by a search for one, by a contained resource, alone or in a list. Ids belong to a server: the same id on
-another one is somebody else.
+The elements are those of HL7's CompartmentDefinition `patient` and the search parameters that it names (R4 4.0.1,
+CC0-1.0). `python -m tests.compartment FOLDER` compares them with HL7's files. A record can name a patient by reference,
+identifier, conditional reference or contained resource, alone or in a list. Ids are local to a server, so the same id
+on another server means a different person.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -30,7 +30,7 @@ ABOUT: Mapping[str, tuple[str, ...]] = {
     "Task": ("for",),
 }
 USUALLY = ("subject", "patient")
-"""All other types say there whom they are about, where they say it at all."""
+"""The elements in which all other resource types name their patient, if they have one."""
 INVOLVED: Mapping[str, tuple[str, ...]] = {
     "AllergyIntolerance": ("asserter", "recorder"),
     "Basic": ("author",),
@@ -57,33 +57,36 @@ INVOLVED: Mapping[str, tuple[str, ...]] = {
     "ServiceRequest": ("performer",),
     "Task": ("focus",),
 }
-"""Where else the compartment looks. A mother who reports for her child is here: it counts only if nobody is above."""
+"""The compartment's other elements, used only if those above name nobody.
+
+For example, a mother who reports a condition for her child appears here, but the record is not about her.
+"""
 _ATTACHED: Mapping[str, tuple[str, ...]] = {
     "AuditEvent": ("entity.what",),
     "Binary": ("securityContext",),
     "Provenance": ("target",),
     "Task": ("focus",),
 }
-"""What these belong to, be it a record or a patient."""
+"""The elements in which these resource types name the record or patient that they belong to."""
 _MIXED = frozenset(
     {"Appointment", "AppointmentResponse", "AuditEvent", "Group", "Provenance", "Schedule", "SupplyRequest"}
 )
-"""Types that are often about other things than patients."""
+"""Resource types whose subject is often something other than a patient."""
 
 
 @dataclass(frozen=True, slots=True)
 class Subjects:
-    """Whom one record is about, as it names them; `People` knows who that is."""
+    """The names that one record uses for its subjects. `People` resolves them to patients."""
 
     names: frozenset[str] = frozenset()
-    """An id, `https://server/Patient/id` where the server is known, `system|value`, or `?` for somebody unknown.
+    """Each is an id, `https://server/Patient/id` if the server is known, `system|value`, or `?` if unidentified.
 
-    Several names of one patient stand in lines.
+    Alternative names for the same patient are joined with newlines.
     """
     perhaps: frozenset[str] = frozenset()
-    """Names that may as well be those of things or of other people."""
+    """Names that could also refer to a thing or to somebody who is not a patient."""
     element: str = ""
-    """Where that stands."""
+    """The element in which the names were found."""
 
     def __bool__(self) -> bool:
         return bool(self.names or self.perhaps)
@@ -91,18 +94,18 @@ class Subjects:
 
 UNKNOWN = "?"
 SEVERAL = "several people"
-"""Whom a Group is about that has more than one member: a list of people is in nobody's chart."""
+"""The subject of a Group with more than one member. A list of people belongs in nobody's chart."""
 
 
 def subjects_of(resource: Resource, full_url: str | None = None) -> Subjects:
-    """Whom a record is about; nobody for what belongs to no patient by itself, such as an organisation."""
+    """Return the subjects of a record. There are none for a resource such as an Organization."""
     if resource.get("resourceType") == "Patient" and not resource.get("id") and full_url:
         return Subjects(frozenset({local_id(full_url)}), element="Patient")
     return _about(resource, resource, server_of(full_url or ""))
 
 
 def subjects_inside(resource: Resource, full_url: str | None = None) -> Iterator[Subjects]:
-    """Whom the resources are about that a record contains, each."""
+    """Yield the subjects of each resource contained in a record."""
     for container, inner in _inner(resource):
         found = _about(inner, container, server_of(full_url or ""))
         if found:
@@ -110,24 +113,24 @@ def subjects_inside(resource: Resource, full_url: str | None = None) -> Iterator
 
 
 class People:
-    """The patients of some files: who is meant by whatever a record calls them."""
+    """An index of the patients in a set of files, which resolves the names that records use for them."""
 
     def __init__(self) -> None:
         self._own: dict[str, str] = {}
-        """Ids, addresses and identifiers of Patient resources to their ids."""
+        """Maps the ids, URLs and identifiers of Patient resources to their ids."""
         self._described: dict[str, tuple[str, frozenset[str]]] = {}
-        """Of each Patient resource, by id: the server and the identifiers."""
+        """The server and the identifiers of each Patient resource, by id."""
         self._servers: set[str] = set()
-        """Whose plain ids these are."""
+        """The servers that the Patient resources come from."""
         self._named: set[str] = set()
         """Servers that are named in references."""
         self._things: set[str] = set()
-        """Addresses, without a type, of what is no patient."""
+        """The untyped URLs (`urn:uuid:`) of resources that are not patients."""
 
     def add(self, resource: Resource, full_url: str | None = None) -> Subjects:
-        """Note a resource if it is a patient; whom it is about.
+        """Index the resource if it is a Patient, and return its subjects.
 
-        Raises Rejected(E_FHIR_INVALID) for a patient who has the id of another one.
+        Raises Rejected(E_FHIR_INVALID) if two different patients have the same id.
         """
         found = subjects_of(resource, full_url)
         self._named |= {server_of(name) for name in found.names} - {""}
@@ -147,19 +150,19 @@ class People:
         if not (known & identifiers or by_server_or_name):
             raise Rejected(
                 Code.E_FHIR_INVALID,
-                "this Patient has the same id as one before, and neither server nor identifier in common: "
-                "take in the files of each server by themselves",
+                "this Patient has the same id as an earlier one, but shares no server or identifier with it: "
+                "ingest each server's files separately",
             )
         self._described[own] = server or known_server, known | identifiers
 
     def who(self, subjects: Subjects) -> frozenset[str]:
-        """The ids of the patients whom a record is about, or SEVERAL; of others the names that it gives them."""
+        """Resolve subjects to patient ids, or to SEVERAL. A subject that is not in the index keeps its name."""
         certain = {self._person(name) for name in subjects.names if name not in self._things}
         found = certain | {person for name in subjects.perhaps if (person := self._known(name)) is not None}
         return frozenset({SEVERAL} if len(found) > 1 and subjects.element.startswith("Group.") else found)
 
     def server(self, person: str) -> str:
-        """Whose id this is; empty where nobody says it."""
+        """Return the server that assigned this patient's id, or an empty string if it is unknown."""
         own, _ = self._described.get(person, ("", None))
         servers = self._servers or self._named
         return own or (min(servers) if len(servers) == 1 else "")
@@ -176,12 +179,12 @@ class People:
 
 @dataclass(frozen=True, slots=True)
 class _Place:
-    """What a reference needs to be understood."""
+    """The context needed to resolve a reference."""
 
     container: Resource
-    """Whose `contained` a `#` means."""
+    """The resource whose `contained` list a `#id` reference points into."""
     server: str
-    """Of relative references; empty where it is not known."""
+    """The base of relative references; empty if it is unknown."""
 
 
 def _about(resource: Resource, container: Resource, server: str) -> Subjects:
@@ -203,7 +206,7 @@ def _about(resource: Resource, container: Resource, server: str) -> Subjects:
 
 
 def _names(value: Any, place: _Place) -> Iterator[tuple[str, bool]]:
-    """What a reference calls a patient, and whether it says that it is one; nothing where it means something else."""
+    """Yield the name in a reference, and whether it is certainly a patient's. Yield nothing if it is certainly not."""
     reference, kind = (value.get("reference"), value.get("type")) if isinstance(value, dict) else (None, None)
     if kind is not None and local_id(str(kind)) != "Patient":
         return
@@ -215,7 +218,7 @@ def _names(value: Any, place: _Place) -> Iterator[tuple[str, bool]]:
         path, _, query = reference.partition("?")
         if local_id(path) == "Patient":
             yield _joined(parse_qs(query).get("identifier", [])), True
-    elif "/" not in reference:  # urn:uuid:…, which does not say what it is
+    elif "/" not in reference:  # A urn:uuid: reference does not give the resource type.
         yield local_id(reference), kind is not None
     else:
         address = without_version(reference)
@@ -234,7 +237,7 @@ def _contained(name: str, place: _Place) -> Iterator[tuple[str, bool]]:
 
 
 def attached_to(resource: Resource) -> Iterator[str]:
-    """References to what a record belongs to by its type, as a Provenance does to its target."""
+    """Yield the references to what a record belongs to, such as the targets of a Provenance."""
     for element in _ATTACHED.get(resource["resourceType"], ()):
         for value in _at(resource, element.split(".")):
             if isinstance(value, dict) and isinstance(value.get("reference"), str):
@@ -242,7 +245,7 @@ def attached_to(resource: Resource) -> Iterator[str]:
 
 
 def _inner(resource: Resource) -> Iterator[tuple[Resource, Resource]]:
-    """What a record contains, and the entries of one that is a Bundle itself; each with what contains it."""
+    """Yield (container, resource) for each contained resource, and for each entry if the record is a Bundle."""
     for one in _listed(resource.get("contained")):
         if isinstance(one, dict) and one.get("resourceType") != "Patient":
             yield resource, one
@@ -255,7 +258,7 @@ def _inner(resource: Resource) -> Iterator[tuple[Resource, Resource]]:
 
 
 def _at(value: Any, path: Sequence[str]) -> Iterator[Any]:
-    """Everything at a path, through lists."""
+    """Yield every value at a path, descending into lists."""
     for item in _listed(value):
         if not path:
             yield item

@@ -71,7 +71,7 @@ def test_a_program_is_asked_about_each_record(tmp_path: Path) -> None:
     [
         ("echo no service >&2; exit 3", "failed with status 3: no service"),
         ("echo N", "was asked about 3 records and answered 1 line"),
-        ("echo N; echo SECRET; echo N", "line 2: 'SECRET' is no sensitivity code"),
+        ("echo N; echo SECRET; echo N", "line 2: 'SECRET' is not an HL7 sensitivity code"),
     ],
 )
 def test_a_program_that_does_not_answer_stops_it(tmp_path: Path, text: str, reason: str) -> None:

@@ -214,7 +214,7 @@ def test_two_people_of_two_servers_are_not_one_chart(tmp_path: Path) -> None:
         entry = {"fullUrl": f"https://{server}.example/fhir/Patient/mother", "resource": patient("mother")}
         return json.dumps({"resourceType": "Bundle", "type": "collection", "entry": [entry]})
 
-    with pytest.raises(Rejected, match=r"1.json, line 1, entry 0: this Patient has the same id as one before"):
+    with pytest.raises(Rejected, match=r"1.json, line 1, entry 0: this Patient has the same id as an earlier one"):
         read(tmp_path, of("one"), of("two"))
 
 

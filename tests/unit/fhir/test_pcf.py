@@ -103,12 +103,12 @@ BTG = {"system": ACT_REASON, "code": "BTG"}
         ({"policy": [{"uri": "http://x"}] * 2}, "E_UNENFORCEABLE: Consent.policy"),
         ({"policy": [{"uri": "https://profiles.ihe.net/ITI/PCF/Policy-x"}]}, "E_UNENFORCEABLE: Consent.policy[0].uri"),
         ({"performer": [{"reference": "Patient/a"}] * 2}, "E_UNENFORCEABLE: Consent.performer"),
-        ({"performer": {"reference": "Patient/a"}}, "Consent.performer is no list of elements"),
+        ({"performer": {"reference": "Patient/a"}}, "Consent.performer is not a list of objects"),
         ({"scope": {"coding": [{"system": "x", "code": "y"}]}}, "E_UNENFORCEABLE: Consent.scope"),
         ({"scope": {"text": "privacy"}}, "Consent.scope has no coding"),
-        ({"dateTime": "2022-02-30"}, "Consent.dateTime '2022-02-30' is no day"),
+        ({"dateTime": "2022-02-30"}, "Consent.dateTime '2022-02-30' is not a valid calendar date"),
         ({"patient": {"display": "somebody"}}, "E_UNENFORCEABLE: Consent.patient"),
-        ({"resourceType": "Contract"}, "not a Consent"),
+        ({"resourceType": "Contract"}, "expected a Consent"),
     ],
 )
 def test_a_consent_is_understood_as_a_whole(change: dict[str, Any], message: str) -> None:
@@ -129,9 +129,9 @@ def test_a_consent_is_understood_as_a_whole(change: dict[str, Any], message: str
         ({"securityLabel": [LABEL_N | {"code": "V"}]}, "E_UNENFORCEABLE: Consent.provision.securityLabel[0]"),
         ({"securityLabel": [LABEL_PSY | {"code": "R"}]}, "E_UNENFORCEABLE: Consent.provision.securityLabel[0]"),
         ({"securityLabel": [LABEL_N | {"system": ["x"]}]}, "E_UNENFORCEABLE: Consent.provision.securityLabel[0]"),
-        ({"securityLabel": "N"}, "Consent.provision.securityLabel is no list"),
+        ({"securityLabel": "N"}, "Consent.provision.securityLabel is not a list"),
         ({"period": {"start": "2023", "end": "2022"}}, "Consent.provision.period ends before"),
-        ({"period": {"start": "soon"}}, "Consent.provision.period.start 'soon' is no date"),
+        ({"period": {"start": "soon"}}, "Consent.provision.period.start 'soon' is not a FHIR date"),
         ({"class": [{"system": "urn:ietf:bcp:13", "code": "x"}]}, "E_UNENFORCEABLE: Consent.provision.class[0]"),
         (
             {"class": [{"system": "http://hl7.org/fhir/resource-types", "code": "MedicationRequest"}]},
@@ -205,7 +205,10 @@ def test_a_provision_is_enforced_as_it_stands_or_refused(change: dict[str, Any],
         ({"dataPeriod": None}, "E_CONSENT_INCOMPLETE: Consent.provision.dataPeriod is empty"),
         ({"purpose": [TREAT | {"extension": [{"url": "x"}]}]}, "E_UNENFORCEABLE: Consent.provision.purpose[0].ext"),
         ({"_type": {"id": "x"}}, "E_UNENFORCEABLE: Consent.provision._type"),
-        ({"period": {"start": "2026-02-30"}}, "Consent.provision.period.start '2026-02-30' is no day"),
+        (
+            {"period": {"start": "2026-02-30"}},
+            "Consent.provision.period.start '2026-02-30' is not a valid calendar date",
+        ),
     ],
 )
 def test_what_could_be_read_as_no_limit_is_refused(change: dict[str, Any], message: str) -> None:

@@ -177,7 +177,7 @@ def test_titles_and_remarks_above_a_table_are_no_part_of_it() -> None:
     ("text", "reason"),
     [
         ("a,b,PSY\na,c\n", "own.csv, line 2: the columns are system, code, label, and none may be empty"),
-        ("a,b,SECRET\n", "own.csv, line 1: 'SECRET' is no sensitivity code of HL7"),
+        ("a,b,SECRET\n", "own.csv, line 1: 'SECRET' is not an HL7 sensitivity code"),
         ("# nothing\n", "own.csv has no rows"),
         ("a,b,PSY\nsystem,code,label\na,c,HIV\n", "own.csv, line 1: this row is above the header row in line 2"),
     ],

@@ -86,7 +86,7 @@ _DEEP = '{"resource":{"resourceType":"Basic","x":' + "[" * limits.FHIR_DEPTH_MAX
     [
         (b"", "line 1: it has no resource"),
         (b"<Bundle/>", "line 1: this is XML"),
-        (b"[7]", "line 1: here begins no JSON object"),
+        (b"[7]", "line 1: expected a FHIR resource"),
         (b'{"resourceType":"Patient","entry":[]}', "the file is a Patient, not a Bundle"),
         (_GOOD.encode() * 2, "no resourceType"),
         (_bundle(_GOOD) * 2, "the file is several things, not a Bundle"),
@@ -101,15 +101,15 @@ _DEEP = '{"resource":{"resourceType":"Basic","x":' + "[" * limits.FHIR_DEPTH_MAX
         (_bundle('{"resource":[1]}'), "entry 0: its resource is not an object"),
         (_bundle('{"resource":{"resourceType":"A","a":{"b":1,"b":2}}}'), "entry 0: not valid JSON: key 'b' stands"),
         (_bundle('{"resource":{"resourceType":"A"},"resource":{"resourceType":"B"}}'), "entry 0: key 'resource'"),
-        (b'{"resourceType":"Bundle","entry":[],"entry":[]}', "key 'entry' stands twice"),
+        (b'{"resourceType":"Bundle","entry":[],"entry":[]}', "key 'entry' appears twice"),
         (_bundle(_DEEP), "nested deeper"),
         (_bundle('{"resource":{"resourceType":"A","x":' + "[" * 100_000), "nested deeper"),
         (_bundle(_GOOD)[:-4] + b"\xff}]}", "line 1: not text in UTF-8"),
         (_bundle('{"resource":{"resourceType":"A","x":"') + b"\xed\xa0\x80", "line 1: not text in UTF-8"),
-        (_bundle('{"resource":{"resourceType":"A","x":"\\ud800"}}'), "entry 0: an escape stands for half a character"),
+        (_bundle('{"resource":{"resourceType":"A","x":"\\ud800"}}'), "entry 0: a string contains half a character"),
         (_bundle('{"resource":{"resourceType":"A","x":NaN}}'), "NaN is not a JSON number"),
         (_bundle('{"resource":{"resourceType":"A"},"request":{"method":"DELETE"}}'), "request.method 'DELETE'"),
-        (_bundle(_GOOD) + b"x", "here begins no JSON object"),
+        (_bundle(_GOOD) + b"x", "expected a FHIR resource"),
         (_bundle(_GOOD)[:-1], "a comma is missing"),
         (b'{"resourceType":"Bundle","entry":[' + _GOOD.encode() + b",]}", "entry 1: it is not an object"),
         (b'{"a" 1}', "a colon is missing"),
@@ -154,7 +154,7 @@ def test_bad_lines_are_refused_with_their_number() -> None:
     for data, words in (
         (b"\n \n", "no resource"),
         (good + b"\n{}", "line 2: its resource has no resourceType"),
-        (good + b"\n\n" + good + b" 7", "line 3: here begins no JSON object"),
+        (good + b"\n\n" + good + b" 7", "line 3: expected a FHIR resource"),
         (good + b"\n{", "line 2: a key is missing"),
         (good + b'\n{"resourceType":"Basic","x"', "line 2: not valid JSON"),
     ):
@@ -207,7 +207,7 @@ def test_a_bundle_larger_than_any_resource_is_read(monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(limits, "FHIR_RESOURCE_BYTES_MAX", 100)
     data = '{"entry":[' + ",".join([_GOOD] * 50) + '],"resourceType":"Bundle"}'
     assert len([one for one in read(iter(data)) if isinstance(one, Extracted)]) == 50
-    with pytest.raises(Rejected, match="resourceType is 'List', and it is too large"):
+    with pytest.raises(Rejected, match="resourceType is 'List', and only a Bundle may be this large"):
         list(read(iter(data.replace('"Bundle"', '"List"'))))
 
 

@@ -89,7 +89,7 @@ def test_the_same_id_on_another_server_is_another_person(
     if is_same:
         assert found.who(found.add(other, address)) == {"a"}
     else:
-        with pytest.raises(Rejected, match="same id as one before"):
+        with pytest.raises(Rejected, match="same id as an earlier one"):
             found.add(other, address)
 
 
