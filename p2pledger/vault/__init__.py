@@ -1,1 +1,1 @@
-"""Where sealed bytes lie: stores of objects, and the service between organisations that keeps copies of them."""
+"""Storage for encrypted records: object stores, the vault service's protocol, and replication between organisations."""

@@ -1,10 +1,11 @@
-"""A vault in a bucket of any S3-compatible store, through `obstore` (the extra `s3`).
+"""Store a vault's objects in a bucket of any S3-compatible service, using `obstore` (the `s3` extra).
 
-The store sees sealed bytes under random-looking names. Its credentials come from where its users keep them: AWS_*
-variables or an instance role. It must not keep old versions: what is erased would stay there.
+The service sees only ciphertext under random-looking names. Credentials come from the usual places: the AWS_*
+environment variables or an instance role. The bucket must not have versioning enabled, or erased objects would remain
+in it.
 
-Stores without conditional writes, such as rclone's server, let two processes of one house write the same manifest at
-once; both versions describe the same batch.
+If the service has no conditional writes (rclone's server, for example), two processes of one organisation can write the
+same manifest at once. Both versions then describe the same batch.
 """
 
 import re
@@ -30,19 +31,19 @@ if TYPE_CHECKING:
     from obstore.store import S3Store
 
 _PART_BYTES = 5 * 1024 * 1024
-"""Of a large object on its way to the store, one after the other; the least that S3 takes."""
-_LINE_BYTES_PER_S = 32 * 1024
-"""A quarter of a megabit: so slow a line may be."""
-_SILENCE_S = 30 + _PART_BYTES // _LINE_BYTES_PER_S
-"""Without an answer, or the next piece of one; a part is sent meanwhile."""
-_TIMEOUT_S = 30 + OBJECT_BYTES_MAX // _LINE_BYTES_PER_S
-"""For the largest object to come."""
+"""Large objects are uploaded sequentially in parts of this size, the smallest that S3 accepts."""
+_SLOWEST_BYTES_PER_S = 32 * 1024
+"""The slowest connection that we allow for: a quarter of a megabit per second."""
+_READ_TIMEOUT_S = 30 + _PART_BYTES // _SLOWEST_BYTES_PER_S
+"""The read timeout. It leaves time to upload one part over the slowest connection."""
+_TIMEOUT_S = 30 + OBJECT_BYTES_MAX // _SLOWEST_BYTES_PER_S
+"""The overall timeout. It leaves time to download the largest object over the slowest connection."""
 _RETRIES = 3
 _URL = re.compile(r"s3://([a-z0-9][a-z0-9.-]{1,61}[a-z0-9])(?:/([A-Za-z0-9/_.-]*))?")
 
 
 class BucketStore:
-    """Objects under a prefix of one bucket. A write is durable when the store has answered it."""
+    """An `ObjectStore` under a prefix of one bucket. A write is durable once the service has acknowledged it."""
 
     def __init__(self, bucket: "S3Store", prefix: str, title: str) -> None:
         self._bucket = bucket
@@ -51,10 +52,10 @@ class BucketStore:
 
     @staticmethod
     def at(url: str, endpoint: str, region: str) -> "BucketStore":
-        """The store at s3://BUCKET/PREFIX; raises ConfigError naming what is wrong with the address."""
+        """Open the store at s3://BUCKET/PREFIX. Raises ConfigError for a bad address, or if obstore is missing."""
         match = _URL.fullmatch(url)
         if match is None:
-            raise ConfigError(f"{url!r} is not s3://BUCKET/PREFIX")
+            raise ConfigError(f"{url!r} is not a bucket address of the form s3://BUCKET/PREFIX")
         try:
             from obstore.store import S3Store
         except ImportError as error:
@@ -63,7 +64,7 @@ class BucketStore:
             "region": region,
             "client_options": {
                 "timeout": f"{_TIMEOUT_S}s",
-                "read_timeout": f"{_SILENCE_S}s",
+                "read_timeout": f"{_READ_TIMEOUT_S}s",
                 "allow_http": _may_be_plain(endpoint),
             },
             "retry_config": {"max_retries": _RETRIES},
@@ -79,7 +80,7 @@ class BucketStore:
         if is_content(name):
             self._write(name, checked(name, data), "overwrite")
             return
-        if self.has(name):  # a store that knows no conditional write overwrites
+        if self.has(name):  # A service without conditional writes would overwrite it.
             raise there_already(name)
         self._write(name, data, "create")
 
@@ -153,12 +154,15 @@ class BucketStore:
         try:
             yield
         except (BaseError, OSError) as error:
-            words = str(error).splitlines()[0] if str(error) else type(error).__name__
-            raise StoreError(f"{self._title}: {words[:300]}") from error
+            message = str(error).splitlines()[0] if str(error) else type(error).__name__
+            raise StoreError(f"{self._title}: {message[:300]}") from error
 
 
 def _may_be_plain(endpoint: str) -> bool:
-    """Only on this machine: elsewhere everybody on the way could see and change what is stored."""
+    """Return whether the endpoint is plain HTTP on this machine. Raises ConfigError for plain HTTP elsewhere.
+
+    Without TLS, anybody on the network path could see and change the stored objects.
+    """
     if not endpoint.startswith("http://"):
         return False
     host = urlsplit(endpoint).hostname or ""
@@ -167,5 +171,5 @@ def _may_be_plain(endpoint: str) -> bool:
     except ValueError:
         is_here = host == "localhost"
     if not is_here:
-        raise ConfigError(f"{endpoint!r} is not https; only a store on this machine may be reached without")
+        raise ConfigError(f"{endpoint!r} is not https; plain http is allowed only for a store on this machine")
     return True

@@ -1,4 +1,6 @@
-"""A connection to somebody's vault service: its node key pinned, ours proven, one question at a time."""
+"""A client connection to a vault service. It pins the service's node key, proves ours, and has one request
+in flight.
+"""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -20,15 +22,15 @@ from p2pledger.vault.wire import ANSWER, MEMBER_FRAME_BYTES_MAX, QUESTION, Answe
 R = TypeVar("R", bound=Answer)
 
 ANSWER_S_MAX = 90.0
-"""A vault has a minute to find an answer."""
+"""How long to wait for a reply. The vault itself gives up on a request after a minute."""
 
 
 @dataclass(frozen=True, slots=True)
 class VaultAddress:
-    """Where a vault service listens, and the node key that must answer there."""
+    """The address of a vault service, and the node key that it must present."""
 
     name: str
-    """What people call its organisation."""
+    """The name of its organisation, for messages."""
     host: str
     port: int
     node: NodeId
@@ -39,10 +41,10 @@ class VaultAddress:
 
 @asynccontextmanager
 async def open_vault(address: VaultAddress, key: SigningKey, chain: ChainId) -> "AsyncIterator[VaultConnection]":
-    """A connection in the name of `key`: a reader's account key, or a custodian's node key.
+    """Connect and authenticate with `key`, which is a reader's account key or a custodian's node key.
 
-    Raises Unavailable where it cannot be reached or is full, PeerFault where another key or chain answers, Rejected
-    where it does not accept us.
+    Raises Unavailable if the vault is unreachable or full, PeerFault if it has another key or chain, and Rejected if it
+    does not accept us.
     """
     where, transport = str(address), TLS_TO_VAULTS
     opened = authenticated(where, address.host, address.port, address.node, key, chain, transport)
@@ -51,7 +53,7 @@ async def open_vault(address: VaultAddress, key: SigningKey, chain: ChainId) -> 
 
 
 class VaultConnection:
-    """Questions to one vault. Made by `open_vault`; of one task at a time."""
+    """A connection to one vault, created by `open_vault`. Only one task may use it at a time."""
 
     def __init__(self, address: VaultAddress, stream: trio.abc.Stream, speaker: Speaker) -> None:
         self.address = address
@@ -60,17 +62,21 @@ class VaultConnection:
 
     @property
     def is_open(self) -> bool:
-        """Whether another question has a chance."""
+        """Whether the connection can still be used for another request."""
         return self._conversation.is_open
 
     async def ask(self, question: Question, kind: type[R], reader: SigningKey | None = None) -> R:
-        """The answer; raises Rejected for what was refused, Unavailable, PeerFault for what is no answer.
+        """Send a request and return the reply, which must be of type `kind`.
 
-        In the name of another `reader` where one is given, which vaults of 0.1.0 refuse as no question. Raises
-        InvalidInput for a question that breaks a limit: a vault would hang up on everybody who shares the connection.
+        With `reader`, the request is made on behalf of that key. Vaults of release 0.1.0 refuse such requests as
+        malformed.
+
+        Raises Rejected if the vault refuses, Unavailable if it does not answer, and PeerFault for an invalid reply. A
+        request that exceeds a limit raises InvalidInput before it is sent, because the vault would close the connection
+        for everybody who shares it.
         """
         body = encode(question)
-        if isinstance(question, OfficeQuestion):  # others carry what we have made ourselves, and megabytes of it
+        if isinstance(question, OfficeQuestion):  # Other requests carry only our own data, often megabytes of it.
             decode(QUESTION, body, MEMBER_FRAME_BYTES_MAX)
         body = await self._conversation.ask(body if reader is None else self._speaker.in_name_of(reader, body))
         try:
@@ -79,7 +85,7 @@ class VaultConnection:
             self._conversation.is_open = False
             raise PeerFault(self.address.node, str(error)) from error
         if isinstance(answer, Failed):
-            self._conversation.is_open = answer.code != Code.E_FORMAT  # after that a vault hangs up
+            self._conversation.is_open = answer.code != Code.E_FORMAT  # The vault disconnects after E_FORMAT.
             raise refusal(str(self.address), answer.code, answer.detail)
         if not isinstance(answer, kind):
             raise PeerFault(self.address.node, f"answered {type(question).__name__} with {type(answer).__name__}")

@@ -1,7 +1,7 @@
-"""Copies that an organisation keeps for other custodians: each custodian's apart, and for nobody but itself.
+"""Serve the replicas that an organisation keeps for other custodians. Each custodian can access only its own.
 
-What is kept is sealed to its custodian and its patients. Who keeps it can lose it, or withhold it, and read nothing.
-It serves readers only where that custodian has made it a stand-in (`custodian/service/failover.py`).
+The replicas are encrypted to their custodian and its patients, so the holder can lose or withhold them but cannot read
+them. It serves them to readers only if the custodian has made it a failover replica (`custodian/service/failover.py`).
 """
 
 from collections.abc import Callable
@@ -33,21 +33,23 @@ from p2pledger.vault.wire import (
 
 
 class Copies:
-    """Answers custodians about their own copies."""
+    """Handles custodians' requests to store, fetch, list, audit and delete their replicas."""
 
     def __init__(
         self, holder: NodeId, store_of: Callable[[Bytes16], ObjectStore], has_room: Callable[[], bool]
     ) -> None:
-        """`store_of` opens the store of one custodian's copies; `has_room`: whether one more object is welcome."""
+        """Use `store_of` to open a custodian's store, and `has_room` to ask whether another object fits."""
         self._holder = holder
         self._store_of = store_of
         self._has_room = has_room
         self._stores: dict[Bytes16, ObjectStore] = {}
 
     async def answer(self, owner: Bytes16, question: Question) -> Answer:
-        """Raises Rejected, StoreError."""
+        """Handle one request from the custodian `owner`. Raises Rejected or StoreError."""
         if not isinstance(question, CopyQuestion):
-            raise Rejected(Code.E_ROLE, "a custodian's key is no reader's: ask with the account key of the access")
+            raise Rejected(
+                Code.E_ROLE, "a custodian's node key cannot read records: use the account key that requested the access"
+            )
         return await trio.to_thread.run_sync(partial(self._answer, self._of(owner), question))
 
     def _of(self, owner: Bytes16) -> ObjectStore:
@@ -82,5 +84,5 @@ class Copies:
 
 
 def _order(name: bytes) -> tuple[bool, bytes]:
-    """As stores list names: those of content first."""
+    """Return the sort key by which stores list names: content objects first, then manifests."""
     return not is_content(name), name

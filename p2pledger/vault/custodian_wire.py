@@ -1,7 +1,11 @@
-"""What gateways ask a house's vault beside records: who may read what, consents, people, staff, and to take records in.
+"""The messages between gateways and an organisation's custodian service, which runs on the vault's port.
 
-Only account keys in `vault.gateways` may ask all of it. Those in `vault.partners`, of other houses, may ask for what
-their readers are allowed (`ListAllowed`), hand in their reasons for breaking the glass (`KeepSlip`), and no more.
+They cover everything except fetching records: who may read what, consents, patient identifiers, staff and ingestion.
+Only the account keys in `vault.gateways` may send all of them. Those in `vault.partners` belong to other organisations.
+They may only ask what their readers are allowed to see (`ListAllowed`) and submit reasons for breaking the glass
+(`KeepSlip`).
+
+A *slip* is a reader's access statement: the written reason for an emergency access, with what opens its commitment.
 """
 
 from typing import Annotated, Literal, TypeAlias
@@ -17,116 +21,124 @@ from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32, Millis, Signature
 
 CARDS_MAX = 64
-"""Consent cards of one patient."""
+"""The most consent cards kept for one patient."""
 SLIPS_MAX = 1_024
-"""Written reasons of one patient's emergencies; the newest are kept."""
+"""The most access statements kept for one patient. The newest are kept."""
 PROPOSALS_MAX = 16
-"""Consents that wait for one patient's signature."""
+"""The most consents that can await one patient's signature."""
 DATA_BYTES_MAX = 16 * 1024 * 1024
-"""Of records in one question."""
+"""The most record data in one request."""
 PATIENTS_MAX = 32
-"""Whose records can be taken in together."""
+"""The most patients whose records can be ingested in one request."""
 HANDLES_MAX = 4_096
-"""Names in one question."""
+"""The most names in one `NameHandles` request."""
 HANDLE_NAME_MAX = 4_096
-"""Characters of what a handle stands for."""
+"""The longest name, in characters, for which a handle can be requested."""
 HandleKind = Literal["class", "label", "compartment", "author", "encounter"]
 IDENTIFIER_MAX = 512
-"""Characters of an identifier, and of its system."""
+"""The longest identifier or identifier system, in characters."""
 Name = Annotated[str, Meta(min_length=1, max_length=IDENTIFIER_MAX)]
 Text = Annotated[str, Meta(max_length=1024 * 1024)]
 Reason = Annotated[str, Meta(min_length=1, max_length=4096)]
 
 
 class ListAllowed(Record, frozen=True, tag=7):
-    """Which records the asking reader would be allowed now, and how to ask for them. Reply: AllowedReply.
+    """List the records that the calling reader would be allowed now, and how to request them. Reply: AllowedReply.
 
-    Of everything else nothing is said, not even how much there is.
+    The reply reveals nothing about other records, not even their number.
     """
 
     organisation: Bytes16
-    """The reader's."""
+    """The reader's organisation."""
     pid: Bytes16
     purpose: Purpose
 
 
 class KeepCard(Record, frozen=True, tag=8):
-    """A consent card that a patient has given to the house. Reply: Done, once durable; E_COMMIT_MISMATCH for others."""
+    """Store a consent card that a patient has given to the organisation. Reply: Done, once it is durable.
+
+    Fails with E_COMMIT_MISMATCH if the card does not match the consent on the chain.
+    """
 
     card: Text
 
 
 class ListCards(Record, frozen=True, tag=9):
-    """The cards of a patient that the house has. Reply: CardsReply."""
+    """List the consent cards that the organisation has for a patient. Reply: CardsReply."""
 
     pid: Bytes16
 
 
 class FindPerson(Record, frozen=True, tag=10):
-    """Who has this identifier. Reply: PersonReply."""
+    """Find the patient with this identifier. Reply: PersonReply."""
 
     system: Annotated[str, Meta(max_length=IDENTIFIER_MAX)]
     value: Name
 
 
 class ListIdentifiers(Record, frozen=True, tag=60):
-    """By which identifiers the house knows whoever has this one. Reply: IdentifiersReply; an empty one for nobody."""
+    """List all known identifiers of the patient with this one. Reply: IdentifiersReply, empty if there is none."""
 
     system: Annotated[str, Meta(max_length=IDENTIFIER_MAX)]
     value: Name
 
 
 class TakeIn(Record, frozen=True, tag=11):
-    """Label, seal and commit to these records: all of them, or none. Reply: TakenReply; the same for the same records.
+    """Ingest records: label, encrypt and commit to all of them, or to none. Reply: TakenReply.
 
-    E_FHIR_INVALID names the entry and the rule.
+    The request is idempotent. Invalid input fails with E_FHIR_INVALID, naming the entry and the rule that it breaks.
     """
 
     data: Annotated[bytes, Meta(max_length=DATA_BYTES_MAX)]
-    """A resource, a Bundle or lines of resources."""
+    """A resource, a Bundle or NDJSON."""
     patients: Annotated[tuple[tuple[Name, Bytes16], ...], Meta(min_length=1, max_length=PATIENTS_MAX)]
-    """What the records call each patient, and the pid. Records about others are refused.
+    """Each patient's name in the records, with the pid. Records about other patients are refused.
 
-    It is the FHIR id, the UUID of an address `urn:uuid:`, or `system|value` where they name an identifier only.
+    The name is the FHIR id, the UUID of a `urn:uuid:` address, or `system|value` if the records give only an
+    identifier.
     """
     source: Annotated[str, Meta(max_length=512)] = ""
-    """The address of the server whose ids the records have, where they do not say it."""
+    """The address of the server that assigned the records' ids, if the records do not say."""
 
 
 class Enrol(Record, frozen=True, tag=12):
-    """Enter one of the staff on the chain, or renew its credential. Reply: EnrolledReply.
+    """Register a staff member on the chain, or renew their credential. Reply: EnrolledReply.
 
-    E_ROLE for whom the staff list does not have. Without a `draft` only whoever was entered before is found.
+    Fails with E_ROLE if the person is not on the staff list. Without a `draft`, it only finds people who are already
+    registered.
     """
 
     subject: Name
-    """What the identity provider calls the person, and so does the list."""
+    """The person's name at the identity provider, which the staff list also uses."""
     draft: Annotated[str, Meta(max_length=64 * 1024)] | None
-    """The registration, signed by the person's key and to be cosigned by the house."""
+    """The registration, signed with the person's key, for the organisation to cosign."""
 
 
 class CosignEmergency(Record, frozen=True, tag=14):
-    """The house's signature under one of its staff's requests to break the glass. Reply: CosignedReply.
+    """Have the organisation cosign a staff member's request to break the glass. Reply: CosignedReply.
 
-    The gateway has seen that the person has just shown a second factor. E_ROLE for whom the list does not allow it.
+    The gateway must have checked that the person has just passed a second factor. Fails with E_ROLE unless the staff
+    list allows the person to break the glass.
     """
 
     subject: Name
     draft: Annotated[str, Meta(max_length=64 * 1024)]
     slip: Text | None = None
-    """What opens the reason: the house keeps it for patient and reviewer. E_COMMIT_MISMATCH for another reason's."""
+    """The access statement, kept for the patient and the reviewer. E_COMMIT_MISMATCH if it does not match."""
 
 
 class AskNode(Record, frozen=True, tag=13):
-    """What the house may ask its node about one of its own patients, such as log and consents. Reply: NodeReply."""
+    """Forward a query about one of the organisation's patients, such as log or consents, to its node.
+    Reply: NodeReply.
+    """
 
     question: Annotated[bytes, Meta(max_length=1024)]
 
 
 class NameHandles(Record, frozen=True, tag=15):
-    """By which handles the house's records of a patient are known to consents. Reply: HandlesReply, in their order.
+    """Compute the handles by which consents refer to a patient's records. Reply: HandlesReply, in the same order.
 
-    For records that lie elsewhere than in the vault: a gateway has read them, and cannot compute the handles.
+    This is for records outside the vault. A gateway can read those, but cannot compute their handles itself.
     """
 
     pid: Bytes16
@@ -137,66 +149,71 @@ class NameHandles(Record, frozen=True, tag=15):
 
 
 class ProposeConsent(Record, frozen=True, tag=16):
-    """Have a patient asked to sign this consent. Reply: ProposedReply; the same for the same document while it waits.
+    """Queue a consent for the patient to sign. Reply: ProposedReply.
 
-    E_CONSENT_INCOMPLETE and E_UNENFORCEABLE name the element.
+    Repeating the request while the proposal is pending gives the same reply. Fails with E_CONSENT_INCOMPLETE or
+    E_UNENFORCEABLE, naming the element.
     """
 
     pid: Bytes16
     patient: Name
-    """As the document calls the patient."""
+    """How the document refers to the patient."""
     document: Annotated[str, Meta(max_length=256 * 1024)]
     """A FHIR Consent."""
     replaces: Bytes16 | None = None
-    """The consent that ends with it."""
+    """The consent that is revoked when this one is granted."""
 
 
 class ProposeEnd(Record, frozen=True, tag=17):
-    """Have a patient asked to end a consent. Reply: EndReply; E_NOT_FOUND where none is in force."""
+    """Queue a revocation for the patient to sign. Reply: EndReply. Fails with E_NOT_FOUND if it is not in force."""
 
     pid: Bytes16
     consent_id: Bytes16
 
 
 class ListProposed(Record, frozen=True, tag=18):
-    """What waits for a patient's signature. Reply: ProposalsReply."""
+    """List the proposals that await a patient's signature. Reply: ProposalsReply."""
 
     pid: Bytes16
 
 
 class ReviseRecord(Record, frozen=True, tag=19):
-    """Take one record in as the next version of another. Reply: TakenReply; the same for the same record.
+    """Ingest one record as the next version of another. Reply: TakenReply.
 
-    E_STATE where there is a next version already, E_UNKNOWN_KIND on chains whose rules know no versions (rules 1).
+    The request is idempotent. Fails with E_STATE if the earlier record is already superseded, and with E_UNKNOWN_KIND
+    under protocol version 1, which has no record versions.
     """
 
     data: Annotated[bytes, Meta(max_length=DATA_BYTES_MAX)]
-    """The resource, with the type and the id of the earlier one."""
+    """The resource, with the same type and id as the earlier version."""
     patient: tuple[Name, Bytes16]
     """As in TakeIn."""
     earlier: RecordRef
 
 
 class ListVersions(Record, frozen=True, tag=20):
-    """As ListAllowed, about all versions of one record. Reply: VersionsReply."""
+    """List the versions of one record that the reader would be allowed, like ListAllowed. Reply: VersionsReply."""
 
     organisation: Bytes16
     pid: Bytes16
     purpose: Purpose
     record: RecordRef
-    """Any version of it."""
+    """Any version of the record."""
 
 
 class DescribeReader(Record, frozen=True, tag=21):
-    """Who has this key, at whichever house. Reply: ReaderReply; E_UNKNOWN_ACTOR for who may read nothing now."""
+    """Look up the reader with this key, at any organisation. Reply: ReaderReply.
+
+    Fails with E_UNKNOWN_ACTOR if the key may not currently read anything.
+    """
 
     account: AccountKey
 
 
 class ShowAccess(Record, frozen=True, tag=22):
-    """What a reader has asked the chain for, and whether it would still be allowed. Reply: AccessReply.
+    """Look up a reader's access request, and whether it would still be allowed. Reply: AccessReply.
 
-    For records that lie elsewhere than in the vault. E_ROLE where the access is another's.
+    This is for records outside the vault. Fails with E_ROLE if the access is another reader's.
     """
 
     access_id: Bytes16
@@ -204,22 +221,22 @@ class ShowAccess(Record, frozen=True, tag=22):
 
 
 class FindIdentifier(Record, frozen=True, tag=23):
-    """What a system calls one of the house's patients. Reply: IdentifierReply."""
+    """Look up a patient's identifier in the given identifier system. Reply: IdentifierReply."""
 
     system: Annotated[str, Meta(max_length=512)]
     pid: Bytes16
 
 
 class ListSlips(Record, frozen=True, tag=24):
-    """What opens the reasons that the house's people gave in emergencies of a patient. Reply: SlipsReply."""
+    """List the access statements that are kept for emergency accesses to a patient. Reply: SlipsReply."""
 
     pid: Bytes16
 
 
 class KeepSlip(Record, frozen=True, tag=46):
-    """What opens the reason of another house's reader for breaking the glass. Reply: Done, once durable.
+    """Store the access statement of another organisation's reader who broke the glass. Reply: Done, once durable.
 
-    E_COMMIT_MISMATCH where the chain has another reason.
+    Fails with E_COMMIT_MISMATCH if the reason does not match the commitment on the chain.
     """
 
     access_id: Bytes16
@@ -227,10 +244,10 @@ class KeepSlip(Record, frozen=True, tag=46):
 
 
 class PrepareOpening(Record, frozen=True, tag=25):
-    """The entry that one of the staff signs to open a patient's emergency summary. Reply: PreparedReply.
+    """Prepare the entry that a staff member signs to open an emergency summary offline. Reply: PreparedReply.
 
-    E_ROLE for who may not break the glass, E_NOT_FOUND without a summary, E_OFFLINE_UNANCHORED while an earlier entry
-    should have been on the chain long ago.
+    Fails with E_ROLE if the person may not break the glass, E_NOT_FOUND if the patient has no summary, and
+    E_OFFLINE_UNANCHORED while an earlier opening is overdue for anchoring.
     """
 
     subject: Name
@@ -239,7 +256,7 @@ class PrepareOpening(Record, frozen=True, tag=25):
 
 
 class OpenSummary(Record, frozen=True, tag=26):
-    """Keep the signed entry, then open the summary: the chain cannot decide. Reply: SummaryReply."""
+    """Store the signed entry, then open the emergency summary, while the chain is down. Reply: SummaryReply."""
 
     subject: Name
     opening: OfflineOpening
@@ -249,20 +266,23 @@ class OpenSummary(Record, frozen=True, tag=26):
 
 
 class ShowSummary(Record, frozen=True, tag=27):
-    """The summary of a patient about whom the chain has allowed this reader to break the glass. Reply: SummaryReply."""
+    """Fetch the emergency summary for an emergency access that the chain has allowed. Reply: SummaryReply."""
 
     access_id: Bytes16
     reader: AccountKey
 
 
 class DescribeChart(Record, frozen=True, tag=28):
-    """What decides about a patient's records. Reply: ChartReply; an empty one for who is no patient of the house."""
+    """Fetch the consents and consent cards that govern a patient's records. Reply: ChartReply.
+
+    The reply is empty if this is not one of the organisation's patients.
+    """
 
     pid: Bytes16
 
 
 class DescribeChartOf(Record, frozen=True, tag=29):
-    """As DescribeChart, of who has this identifier; whoever has none costs the house's node as much."""
+    """Like DescribeChart, but find the patient by identifier. An unknown identifier costs the node the same work."""
 
     system: Annotated[str, Meta(max_length=512)]
     value: Name
@@ -298,7 +318,7 @@ OfficeQuestion: TypeAlias = (
 
 
 class AllowedRecord(Record, frozen=True):
-    """One record, as its leaf describes it and as FHIR calls it."""
+    """One record, with the attributes from its leaf and its FHIR type and id."""
 
     ref: RecordRef
     resource_type: str
@@ -314,18 +334,18 @@ class AllowedRecord(Record, frozen=True):
 
 
 class AllowedPart(Record, frozen=True):
-    """Records that one request may be about (`reading.ask_for`)."""
+    """Records that can be requested together in one access request (`ask_for` in `records/reader.py`)."""
 
     card: str | None
-    """The consent card to ask by; None: by none."""
+    """The consent card to request them with, or None if no card is needed."""
     declared: bool
     by_name: bool
-    """Both as `ask_for` takes them."""
+    """This and `declared` are the arguments of the same name to `ask_for`."""
     records: tuple[AllowedRecord, ...]
 
 
 class AllowedReply(Record, frozen=True, tag=27):
-    """Mostly one part; none where nothing is allowed."""
+    """The allowed records. There is usually one part, and none if nothing is allowed."""
 
     parts: tuple[AllowedPart, ...]
 
@@ -335,7 +355,7 @@ class CardsReply(Record, frozen=True, tag=28):
 
 
 class PersonReply(Record, frozen=True, tag=29):
-    """None: nobody that this house knows."""
+    """The patient's custodian and pid. Both are None if the organisation does not know the identifier."""
 
     custodian: Bytes16 | None
     pid: Bytes16 | None
@@ -343,11 +363,11 @@ class PersonReply(Record, frozen=True, tag=29):
 
 class IdentifiersReply(Record, frozen=True, tag=61):
     identifiers: tuple[tuple[str, str], ...]
-    """(system, value) of each."""
+    """Pairs of system and value."""
 
 
 class TakenRecord(Record, frozen=True):
-    """A record that was taken in."""
+    """A record that was ingested."""
 
     pid: Bytes16
     resource_type: str
@@ -356,7 +376,7 @@ class TakenRecord(Record, frozen=True):
 
 
 class TakenReply(Record, frozen=True, tag=30):
-    """Those that are new or have changed; others were there already."""
+    """The records that are new or changed. The others were already in the vault."""
 
     records: tuple[TakenRecord, ...]
 
@@ -365,10 +385,10 @@ class EnrolledReply(Record, frozen=True, tag=31):
     did: Bytes16
     role: Role
     until_ms: Millis
-    """When to ask again: the credential ends, or should be renewed."""
+    """When to enrol again, because the credential ends or is due for renewal."""
     may_break_glass: bool = False
     is_waiting: bool = False
-    """The chain does not decide just now, and enters the person as soon as it does."""
+    """The chain is stalled. The person will be registered as soon as it resumes."""
 
 
 class CosignedReply(Record, frozen=True, tag=33):
@@ -377,7 +397,7 @@ class CosignedReply(Record, frozen=True, tag=33):
 
 class NodeReply(Record, frozen=True, tag=32):
     reply: bytes
-    """Its canonical bytes."""
+    """The canonical encoding of the node's reply."""
 
 
 class HandlesReply(Record, frozen=True, tag=34):
@@ -390,15 +410,15 @@ class ProposedReply(Record, frozen=True, tag=35):
 
 class EndReply(Record, frozen=True, tag=36):
     waits: bool
-    """For the signature; otherwise it was a proposal only, and is gone."""
+    """True if the revocation awaits the signature. False if the consent was only a proposal, now withdrawn."""
 
 
 class ProposedConsent(Record, frozen=True):
     consent_id: Bytes16
     document: str | None
-    """None: the consent is to end."""
+    """The FHIR Consent. None if the proposal is to revoke the consent."""
     draft: str
-    """For `p2pledger tx sign`."""
+    """The draft transaction, for `p2pledger tx sign`."""
 
 
 class ProposalsReply(Record, frozen=True, tag=37):
@@ -406,14 +426,14 @@ class ProposalsReply(Record, frozen=True, tag=37):
 
 
 class VersionsReply(Record, frozen=True, tag=38):
-    """Only versions that the reader would be allowed now."""
+    """The versions that the reader would be allowed now."""
 
     parts: tuple[AllowedPart, ...]
     newest_first: tuple[RecordRef, ...]
 
 
 class ReaderReply(Record, frozen=True, tag=39):
-    """What the chain says of a person that asks for records."""
+    """A reader's attributes according to the chain."""
 
     did: Bytes16
     organisation: Bytes16
@@ -424,9 +444,9 @@ class ReaderReply(Record, frozen=True, tag=39):
 
 class AccessReply(Record, frozen=True, tag=40):
     code: int
-    """A `Code`; OK: it stands."""
+    """A `Code`. OK means that the access would still be allowed."""
     request: AccessRequest | None
-    """None: the chain has none yet."""
+    """None if the request is not on the chain yet."""
 
 
 class SlipsReply(Record, frozen=True, tag=42):
@@ -440,14 +460,14 @@ class PreparedReply(Record, frozen=True, tag=43):
 
 class SummaryReply(Record, frozen=True, tag=44):
     content: bytes
-    """As the patient has written it."""
+    """The summary as the patient wrote it."""
 
 
 class ChartReply(Record, frozen=True, tag=45):
     pid: Bytes16 | None
-    """None: no patient of the house."""
+    """None if this is not one of the organisation's patients."""
     consents: tuple[bytes, ...]
-    """Their state values."""
+    """The encoded state values of the patient's consents."""
     cards: tuple[str, ...]
 
 

@@ -1,4 +1,4 @@
-"""Connections to vaults that stay open and serve many readers: a handshake takes longer than most answers."""
+"""A pool of vault connections shared by many readers, because a handshake takes longer than most requests."""
 
 from collections import defaultdict
 from dataclasses import dataclass
@@ -15,80 +15,88 @@ from p2pledger.vault.wire import Answer, Question
 R = TypeVar("R", bound=Answer)
 
 CONNECTIONS_MAX = 12
-"""To one vault, which takes 48 of a house's gateways: each has one question at a time."""
-_REST_S_MAX = 45.0
-"""After a minute without a question a vault closes a connection."""
+"""Connections per vault, each with one request in flight. A vault accepts 48 from an organisation's gateways."""
+_IDLE_S_MAX = 45.0
+"""How long an idle connection is kept. The vault closes one after a minute."""
 _UPGRADE_S = 600.0
-"""After so long a vault that did not understand is tried again: it may have been upgraded."""
+"""How long to avoid shared connections to an old vault before testing whether it has been upgraded."""
 
 
 @dataclass(slots=True, eq=False)
-class _Line:
+class _PooledConnection:
     connection: VaultConnection
     scope: trio.CancelScope
-    rested_since: float = 0.0
+    idle_since: float = 0.0
 
 
 class VaultLinks:
-    """Those of one account, in whose name they are opened."""
+    """The pooled connections of one account, which authenticates all of them."""
 
     def __init__(self, nursery: trio.Nursery, chain: ChainId, account: SigningKey) -> None:
         self._nursery, self._chain, self._account = nursery, chain, account
-        self._resting: defaultdict[VaultAddress, list[_Line]] = defaultdict(list)
+        self._idle: defaultdict[VaultAddress, list[_PooledConnection]] = defaultdict(list)
         self._room: defaultdict[VaultAddress, trio.Semaphore] = defaultdict(lambda: trio.Semaphore(CONNECTIONS_MAX))
-        self._alone_until: dict[VaultAddress, float] = {}
-        """Vaults that have not understood a question in another name."""
+        self._direct_until: dict[VaultAddress, float] = {}
+        """For vaults that do not support requests on behalf of a reader: when to try one again."""
 
     async def ask(
         self, address: VaultAddress, question: Question, kind: type[R], reader: SigningKey | None = None
     ) -> R:
-        """As `VaultConnection.ask`. Each question can be asked again, and is where a resting connection has broken."""
-        if reader is not None and self._alone_until.get(address, 0.0) > trio.current_time():
-            return await self._alone(address, question, kind, reader)
+        """Send a request like `VaultConnection.ask`, over a pooled connection.
+
+        All requests are idempotent, so one is retried if an idle connection turns out to be broken.
+        """
+        if reader is not None and self._direct_until.get(address, 0.0) > trio.current_time():
+            return await self._ask_directly(address, question, kind, reader)
         async with self._room[address]:
-            line = self._rested(address)
-            if line is not None:
+            pooled = self._take_idle(address)
+            if pooled is not None:
                 try:
-                    return await self._asked(address, line, question, kind, reader)
+                    return await self._ask_pooled(address, pooled, question, kind, reader)
                 except Unavailable:
-                    if line.connection.is_open:
+                    if pooled.connection.is_open:
                         raise
-                    # else it was closed while it rested
+                    # The connection was closed while idle, so retry on a new one.
             try:
-                line = await self._nursery.start(self._hold, address)
-                return await self._asked(address, line, question, kind, reader)
+                pooled = await self._nursery.start(self._hold, address)
+                return await self._ask_pooled(address, pooled, question, kind, reader)
             except Rejected as error:
                 if reader is None or error.code is not Code.E_FORMAT:
                     raise
-        found = await self._alone(address, question, kind, reader)  # it is the vault that is old, not the question
-        self._alone_until[address] = trio.current_time() + _UPGRADE_S
+        found = await self._ask_directly(address, question, kind, reader)  # If this works, the vault is an old release.
+        self._direct_until[address] = trio.current_time() + _UPGRADE_S
         return found
 
-    async def _alone(self, address: VaultAddress, question: Question, kind: type[R], reader: SigningKey) -> R:
+    async def _ask_directly(self, address: VaultAddress, question: Question, kind: type[R], reader: SigningKey) -> R:
         async with open_vault(address, reader, self._chain) as connection:
             return await connection.ask(question, kind)
 
-    def _rested(self, address: VaultAddress) -> _Line | None:
-        """The connection that was used last; those that have rested for too long are closed."""
-        lines, now = self._resting[address], trio.current_time()
-        while lines and now - lines[0].rested_since > _REST_S_MAX:
-            lines.pop(0).scope.cancel()
-        return lines.pop() if lines else None
+    def _take_idle(self, address: VaultAddress) -> _PooledConnection | None:
+        """Take the most recently used idle connection, and close those that have been idle for too long."""
+        idle, now = self._idle[address], trio.current_time()
+        while idle and now - idle[0].idle_since > _IDLE_S_MAX:
+            idle.pop(0).scope.cancel()
+        return idle.pop() if idle else None
 
-    async def _asked(
-        self, address: VaultAddress, line: _Line, question: Question, kind: type[R], reader: SigningKey | None
+    async def _ask_pooled(
+        self,
+        address: VaultAddress,
+        pooled: _PooledConnection,
+        question: Question,
+        kind: type[R],
+        reader: SigningKey | None,
     ) -> R:
         try:
-            return await line.connection.ask(question, kind, reader)
+            return await pooled.connection.ask(question, kind, reader)
         finally:
-            if line.connection.is_open:
-                line.rested_since = trio.current_time()
-                self._resting[address].append(line)
+            if pooled.connection.is_open:
+                pooled.idle_since = trio.current_time()
+                self._idle[address].append(pooled)
             else:
-                line.scope.cancel()
+                pooled.scope.cancel()
 
-    async def _hold(self, address: VaultAddress, task_status: trio.TaskStatus[_Line]) -> None:
+    async def _hold(self, address: VaultAddress, task_status: trio.TaskStatus[_PooledConnection]) -> None:
         with trio.CancelScope() as scope:
             async with open_vault(address, self._account, self._chain) as connection:
-                task_status.started(_Line(connection, scope))
+                task_status.started(_PooledConnection(connection, scope))
                 await trio.sleep_forever()

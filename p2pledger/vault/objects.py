@@ -1,9 +1,10 @@
-"""Where a vault's bytes lie: one small interface, and the folder of files that stands behind it by default.
+"""The `ObjectStore` interface for a vault's data, with the default implementation on disk and one in memory.
 
-    objects/<first two digits>/<name>   32 bytes: a sealed record or a capsule, named by the SHA-256 of its bytes
-    manifests/<name>                    16 bytes: a sealed manifest, named by its batch
+    objects/<first two digits>/<name>   32-byte name: an encrypted record or a capsule, named by its SHA-256
+    manifests/<name>                    16-byte name: an encrypted manifest, named by its batch id
 
-What lies here is sealed; a store can lose or spoil it, and cannot read it. Calls block: call them in a thread.
+Everything stored is encrypted, so a store can lose or corrupt it but cannot read it. All calls block, so make them in a
+thread.
 """
 
 import os
@@ -24,56 +25,56 @@ OBJECT_BYTES_MAX = limits.FHIR_FILE_BYTES_MAX
 
 
 class ObjectStore(Protocol):
-    """Bytes by name. Every method raises StoreError where the store cannot do it, InvalidInput for no name."""
+    """A store of named byte strings. Every method raises StoreError on failure, and InvalidInput for a bad name."""
 
     def put(self, name: bytes, data: bytes) -> None:
-        """Keep it, durable when this returns. The same content again is no error, and mends what was spoiled.
+        """Store an object durably. Storing the same content again is allowed, and repairs a corrupted copy.
 
-        Raises Rejected with E_COMMIT_MISMATCH where `data` is not the content of that name, E_DUP for a manifest
-        that is there already.
+        Raises Rejected with E_COMMIT_MISMATCH if `data` does not hash to the name, and with E_DUP if the manifest
+        already exists.
         """
 
     def put_all(self, contents: Mapping[bytes, bytes], done: Callable[[int], None]) -> None:
-        """Keep contents as `put` does, but durable only when all are; `done` is told how many there are meanwhile."""
+        """Store content objects like `put`, but make them durable together. `done` receives the running count."""
 
     def replace(self, name: bytes, data: bytes) -> None:
-        """Keep a manifest in place of the one that may be there: the old or the new one, whatever crashes."""
+        """Store a manifest, replacing any existing one atomically."""
 
     def get(self, name: bytes) -> bytes:
-        """The bytes. Raises Rejected with E_NOT_FOUND, or E_COMMIT_MISMATCH where the content is not the name's."""
+        """Return an object. Raises Rejected with E_NOT_FOUND, or E_COMMIT_MISMATCH if it does not hash to its name."""
 
     def has(self, name: bytes) -> bool:
-        """Whether something lies there; it may be spoiled."""
+        """Return whether the object exists, without checking its integrity."""
 
     def delete(self, name: bytes) -> None:
-        """Have it no longer, durable when this returns; no error where it is not there."""
+        """Delete an object durably. It is not an error if it does not exist."""
 
     def names(self) -> Iterator[bytes]:
-        """All names, those of content first, each kind ascending."""
+        """Yield all names: content objects first, then manifests, each in ascending order."""
 
     def batches(self) -> Iterator[bytes]:
-        """The names of manifests alone, ascending, however much content there is."""
+        """Yield the names of the manifests in ascending order, without listing the content objects."""
 
 
 def put_each(store: ObjectStore, contents: Mapping[bytes, bytes], done: Callable[[int], None]) -> None:
-    """`put_all` of a store that gains nothing by knowing them all."""
+    """Implement `put_all` with one `put` per object, for stores that gain nothing from batching."""
     for number, (name, data) in enumerate(contents.items(), start=1):
         store.put(name, data)
         done(number)
 
 
 def is_content(name: bytes) -> bool:
-    """Whether it names content, not a manifest; raises InvalidInput for what is no name at all."""
+    """Return True for the name of a content object and False for a manifest's. Raises InvalidInput for neither."""
     if len(name) not in (CONTENT_NAME_BYTES, BATCH_NAME_BYTES):
         raise InvalidInput(
-            f"{name.hex()} names nothing in a vault: contents have {CONTENT_NAME_BYTES} bytes, "
-            f"manifests {BATCH_NAME_BYTES}"
+            f"{name.hex()} is not a valid name in a vault: an object's name has {CONTENT_NAME_BYTES} bytes, "
+            f"and a manifest's {BATCH_NAME_BYTES}"
         )
     return len(name) == CONTENT_NAME_BYTES
 
 
 class Spoiled(Rejected):
-    """E_COMMIT_MISMATCH: not the content of that name; both hashes are there, for an alert."""
+    """An object does not hash to its name (E_COMMIT_MISMATCH). Carries both hashes, for an integrity alert."""
 
     def __init__(self, name: bytes, found: bytes, detail: str) -> None:
         super().__init__(Code.E_COMMIT_MISMATCH, detail)
@@ -82,7 +83,7 @@ class Spoiled(Rejected):
 
 
 def checked(name: bytes, data: bytes) -> bytes:
-    """The bytes, if they can be those of this name; raises Spoiled."""
+    """Return the data, after checking that a content object hashes to its name. Raises Spoiled."""
     if is_content(name) and sha256(data) != name:
         found = sha256(data)
         raise Spoiled(name, found, f"object {name.hex()} in the vault was changed: its hash is {found.hex()}")
@@ -90,29 +91,30 @@ def checked(name: bytes, data: bytes) -> bytes:
 
 
 def missing(name: bytes) -> Rejected:
-    """That there is no such thing here."""
+    """Build the error for an object that is not in the vault."""
     what = "object" if is_content(name) else "batch"
     return Rejected(Code.E_NOT_FOUND, f"{what} {name.hex()} is not in the vault")
 
 
 def there_already(name: bytes) -> Rejected:
-    """That a manifest is not written twice."""
+    """Build the error for a manifest that is already in the vault."""
     return Rejected(Code.E_DUP, f"batch {name.hex()} is in the vault already")
 
 
 class DirectoryStore:
-    """Files that only their owner may read, in folders nobody else may enter.
+    """An `ObjectStore` in a folder, with files and subfolders that only their owner can access.
 
-    A file is written beside its name, synced, renamed, and the folder synced: a crash at any moment leaves it there
-    as a whole or not at all. What a crash leaves beside a name goes when the name is written or deleted again. The
-    contents of a batch are synced together; nothing names them before that, because its manifest is written afterwards.
+    Each file is written under a temporary name, synced and renamed, and then its folder is synced. After a crash it is
+    therefore either complete or absent. A leftover temporary file is removed when its object is next written or
+    deleted. The objects of a batch are synced together, which is safe because the manifest that refers to them is
+    written afterwards.
     """
 
     def __init__(self, root: Path) -> None:
-        """Raises ConfigError where the folder is not ours alone."""
+        """Create the folders if necessary. Raises ConfigError if they are not private to this user."""
         self._root = root
         self._left: dict[Path, frozenset[str]] = {}
-        """Of each folder that was written to, beside which names a crash had left something before."""
+        """For each folder that we have written to, the names that had temporary files left over from a crash."""
         for folder in (root, self._objects, self._manifests):
             make_private_folder(folder)
 
@@ -141,7 +143,7 @@ class DirectoryStore:
         with together(self._root) as write:
             for number, (name, data) in enumerate(contents.items(), start=1):
                 path = self._path(name)
-                if path.exists():  # somebody may rely on it
+                if path.exists():  # Somebody may already rely on it, so replace it durably.
                     self.put(name, data)
                 else:
                     self._make_room(path)
@@ -186,10 +188,10 @@ class DirectoryStore:
         sync_folder(path.parent)
 
     def _make_room(self, path: Path) -> None:
-        """Its folder, without what a crash has left beside the name."""
+        """Create the file's folder, and remove any temporary file that a crash left for this name."""
         if not path.parent.exists():
             make_private_folder(path.parent)
-        if path.parent not in self._left:  # once, for a folder may hold many thousands of files
+        if path.parent not in self._left:  # Scan only once: a folder may hold many thousands of files.
             self._left[path.parent] = frozenset(left.name.split(".")[1] for left in path.parent.glob(".*.*"))
         if path.name in self._left[path.parent]:
             self._sweep(path)
@@ -205,7 +207,7 @@ class DirectoryStore:
 
 
 def _names_in(folder: Path, size: int) -> Iterator[bytes]:
-    for digits in sorted(os.listdir(folder)):  # texts, because paths compare ten times slower
+    for digits in sorted(os.listdir(folder)):  # Sort strings, because paths compare ten times more slowly.
         with suppress(ValueError):
             name = bytes.fromhex(digits)
             if len(name) == size and digits == name.hex():
@@ -213,7 +215,7 @@ def _names_in(folder: Path, size: int) -> Iterator[bytes]:
 
 
 class MemoryStore:
-    """Objects in memory, for those who have fetched some from elsewhere."""
+    """An `ObjectStore` in memory, for objects that were fetched from elsewhere."""
 
     def __init__(self) -> None:
         self._objects: dict[bytes, bytes] = {}

@@ -1,26 +1,29 @@
-"""What a patient asks a vault: its own sealed records, part by part. Vaults of 0.1.0 refuse it as no question.
+"""The messages with which patients download their own encrypted records. Vaults of release 0.1.0 refuse them.
 
-A chart is a row of pieces, by batch id: each batch's sealed manifest, then its records. A piece may be cut anywhere.
+A chart is sent as a sequence of pieces, ordered by batch id: each batch's encrypted manifest, then its records. A piece
+may be split across replies at any offset.
 """
 
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, Bytes16
 
 OWN_REPLY_BYTES_MAX = 2 * 1024 * 1024
-"""Of the parts in one reply; a phone on a slow line takes that before the vault gives it up."""
+"""The most data in one reply. A phone on a slow connection can receive this before the vault times out."""
 
 
 class PieceMark(Record, frozen=True):
-    """A place in the row of pieces."""
+    """A position in the sequence of pieces."""
 
     batch_id: Bytes16
     piece: U64
-    """0: the manifest; else the record whose index is one less, as `(RecordProof, sealed object)`."""
+    """0 for the manifest, or i + 1 for record i, which is encoded as `(RecordProof, sealed object)`."""
     offset: U64
 
 
 class FetchOwn(Record, frozen=True, tag=80):
-    """The last version of each record of the patient whose current key asks. Reply: OwnReply."""
+    """Fetch the latest version of each of the caller's own records. Needs the patient's current key. Reply:
+    OwnReply.
+    """
 
     start: PieceMark | None
 
@@ -28,4 +31,4 @@ class FetchOwn(Record, frozen=True, tag=80):
 class OwnReply(Record, frozen=True, tag=80):
     parts: tuple[tuple[PieceMark, bytes], ...]
     rest: PieceMark | None
-    """Where to ask on; None after the last part."""
+    """Where the next request should start. None after the last part."""

@@ -1,7 +1,8 @@
-"""Proof that somebody holds an object: a hash of it under a nonce that nobody knew before (F-09).
+"""Proof of possession: a holder shows that it has an object by hashing it with a fresh nonce.
 
-The key also names the holder, so the answer of one holder is of no use to another. A holder can still fetch the
-object from elsewhere when it is asked: what is proven is that it can have it now, which is what a copy is for.
+The hash key also includes the holder's id, so one holder cannot reuse another's answer. A holder could still fetch the
+object from elsewhere when challenged. The proof shows that it can produce the object now, which is what a replica is
+for.
 """
 
 from hashlib import blake2b
@@ -13,13 +14,13 @@ from p2pledger.vault.objects import ObjectStore
 
 
 def answer(nonce: bytes, holder: NodeId, name: bytes, data: bytes) -> bytes:
-    """The keyed hash of the object that this holder must answer with."""
+    """Compute the keyed hash with which this holder must answer a challenge for the object."""
     key = blake2b(encode((nonce, holder, name)), digest_size=32, person=b"p2pl/possess/1").digest()
     return blake2b(data, key=key, digest_size=32, person=b"p2pl/possess/1").digest()
 
 
 def answer_from(store: ObjectStore, nonce: bytes, holder: NodeId, name: bytes) -> bytes | None:
-    """What a holder answers out of its store; None where it cannot."""
+    """Answer a challenge from a store. Return None if the object is missing or corrupted."""
     try:
         return answer(nonce, holder, name, store.get(name))
     except Rejected:

@@ -1,8 +1,8 @@
-"""A custodian's own store and the copies at other organisations: keep, read, audit, mend (F-09).
+"""Replicate a custodian's store to other organisations, and read, audit and repair the copies.
 
-A record counts as kept once so many copies of it are durable, our own included; who was down is mended later. Reading
-goes from one copy to the next, and fails only when all have failed, naming each. A copy is checked by whoever reads
-it: contents by their name, manifests by their seal.
+A record counts as stored once the configured number of copies, including our own, is durable. Holders that were down
+are repaired later. A read tries one copy after another, and if all fail, the error names each one. Every copy is
+verified when it is read: a content object by its hash, and a manifest by decrypting it.
 """
 
 import secrets
@@ -41,30 +41,30 @@ from p2pledger.vault.wire import (
 
 _FAULTS = (Unavailable, PeerFault, Rejected, StoreError)
 Check = Callable[[bytes, bytes], bool]
-"""Whether these bytes can be those of this manifest: its owner can open the seal."""
+"""A function that tells whether some bytes are a genuine manifest for a batch id, by trying to decrypt them."""
 
 
 @dataclass(frozen=True, slots=True)
 class Kept:
-    """What became of a `keep`."""
+    """The result of `Replicas.keep`."""
 
     copies: int
-    """Durable ones of everything, our own included."""
+    """The number of complete, durable copies, including our own."""
     failures: tuple[str, ...]
-    """Who has not all of it now, and why."""
+    """One message for each holder that did not get everything."""
 
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """What an audit found at one holder."""
+    """The result of auditing one holder."""
 
     holder: str
     asked: int
     held: int
     missing: tuple[bytes, ...] = ()
-    """Not shown to be held: lost, withheld or changed."""
+    """The objects that it failed to prove: lost, withheld or altered."""
     failure: str = ""
-    """Why nothing could be asked."""
+    """Why the holder could not be audited at all, if so."""
 
     @property
     def is_good(self) -> bool:
@@ -73,19 +73,19 @@ class Finding:
 
 @dataclass(slots=True)
 class Mended:
-    """What a `repair` has done."""
+    """The result of `Replicas.repair`."""
 
     restored: int = 0
-    """Taken back into our own store."""
+    """The number of objects restored to our own store."""
     sent: dict[str, int] = field(default_factory=dict)
-    """Holder → copies that it lacked."""
+    """The number of objects sent to each holder, by name."""
     lost: list[bytes] = field(default_factory=list)
-    """Wanted, and nowhere to be had."""
+    """The wanted objects of which no copy could be obtained."""
     failures: list[str] = field(default_factory=list)
 
 
 class Replicas:
-    """One custodian's store together with those who keep copies of it."""
+    """A custodian's own store, together with the holders of its replicas."""
 
     def __init__(
         self,
@@ -96,17 +96,20 @@ class Replicas:
         copies: int,
         is_manifest: Check,
     ) -> None:
-        """`key`: our node key. Raises InvalidInput where there are fewer holders than `copies` needs."""
+        """Authenticate to holders with our node key, `key`. Raises InvalidInput if they are too few for `copies`."""
         if not 1 <= copies <= 1 + len(holders):
-            raise InvalidInput(f"{copies} copies of a record with {len(holders)} replicas beside our own store")
+            raise InvalidInput(
+                f"cannot keep {copies} copies of a record with our own store and {len(holders)} replicas: "
+                f"the number of copies must be between 1 and {1 + len(holders)}"
+            )
         self.own = own
         self.holders = tuple(holders)
         self._key, self._chain, self._copies, self._is_manifest = key, chain, copies, is_manifest
 
     async def keep(self, names: Sequence[bytes]) -> Kept:
-        """Copies of what is in our own store, at all holders that answer.
+        """Copy these objects from our own store to every holder that is reachable.
 
-        Raises Unavailable where fewer copies are durable than were promised, naming who failed.
+        Raises Unavailable, naming the holders that failed, if fewer than the required number of copies are durable.
         """
         failures: list[str] = []
 
@@ -118,17 +121,17 @@ class Replicas:
             except _FAULTS as error:
                 failures.append(_reason(holder, error))
 
-        await self._at_all(at)
+        await self._for_each_holder(at)
         copies = 1 + len(self.holders) - len(failures)
         if copies < self._copies:
             raise Unavailable(
-                f"{copies} of {self._copies} copies are durable, 'p2pledger vault repair' completes them: "
+                f"only {copies} of {self._copies} copies are durable; run 'p2pledger vault repair' to complete them: "
                 f"{'; '.join(sorted(failures))}"
             )
         return Kept(copies, tuple(sorted(failures)))
 
     async def get(self, name: bytes) -> bytes:
-        """From our own store, or else from whoever has it. Raises Unavailable naming who failed, and how."""
+        """Read an object from our own store, or else from any holder. Raises Unavailable, listing each failure."""
         try:
             return await self._own_bytes(name)
         except (Rejected, StoreError) as error:
@@ -136,20 +139,20 @@ class Replicas:
         for holder in self.holders:
             try:
                 async with self._open(holder) as connection:
-                    return self._believed(name, (await connection.ask(GetObject(name), ObjectReply)).data)
+                    return self._verified(name, (await connection.ask(GetObject(name), ObjectReply)).data)
             except _FAULTS as error:
                 failures.append(_reason(holder, error))
-        raise Unavailable(f"{Code.E_UNAVAILABLE.name}: {name.hex()} is to be had nowhere: {'; '.join(failures)}")
+        raise Unavailable(f"{Code.E_UNAVAILABLE.name}: {name.hex()} is not in any store: {'; '.join(failures)}")
 
     async def restore(self, name: bytes) -> bytes:
-        """As `get`, and our own store is mended where it lacked it."""
+        """Read an object like `get`, and write it back to our own store."""
         data = await self.get(name)
         keep = self.own.put if is_content(name) else self.own.replace
         await trio.to_thread.run_sync(keep, name, data)
         return data
 
     async def delete(self, names: Sequence[bytes]) -> None:
-        """Have copies of these nowhere any longer. Raises Unavailable naming who has not confirmed."""
+        """Delete these objects here and at all holders. Raises Unavailable, naming holders that did not confirm."""
         for name in names:
             await trio.to_thread.run_sync(self.own.delete, name)
         failures: list[str] = []
@@ -162,15 +165,15 @@ class Replicas:
             except _FAULTS as error:
                 failures.append(_reason(holder, error))
 
-        await self._at_all(at)
+        await self._for_each_holder(at)
         if failures:
             raise Unavailable(f"copies may still be there: {'; '.join(sorted(failures))}")
 
     async def audit(self, names: Sequence[bytes], sample: int, unlisted: Sequence[bytes] = ()) -> list[Finding]:
-        """Challenge every holder, our own store too, about `sample` of these at random: which of them does it hold?
+        """Check that our own store and every holder have `sample` objects, chosen at random from `names`.
 
-        `unlisted`: what our own store should have and does not name; it is asked about in any case.
-        What a holder must answer is computed from our own bytes, or from any other copy where ours is lost.
+        `unlisted` are objects that our own store should have but does not list; they are always checked. The expected
+        answers are computed from our own copy, or from any other copy if ours is lost.
         """
         certain = unlisted[:NAMES_MAX]
         count = min(sample, len(names), NAMES_MAX - len(certain))
@@ -188,7 +191,7 @@ class Replicas:
         return findings
 
     async def repair(self, wanted: Iterable[bytes]) -> Mended:
-        """Have everything `wanted` in our own store again and at every holder that answers."""
+        """Restore every `wanted` object to our own store and to every holder that is reachable."""
         names, mended = list(dict.fromkeys(wanted)), Mended()
         there = []
         for name in names:
@@ -210,9 +213,9 @@ class Replicas:
         return mended
 
     async def known(self) -> list[bytes]:
-        """Everything that anybody keeps for us; for who has lost its own store. Raises Unavailable where none answers.
+        """List every object that any holder keeps for us, to recover from the loss of our own store.
 
-        What was deleted while a holder was away is among it.
+        The list includes objects that were deleted while a holder was offline. Raises Unavailable if no holder answers.
         """
         found: dict[bytes, None] = {}
         failures = []
@@ -223,13 +226,13 @@ class Replicas:
             except _FAULTS as error:
                 failures.append(_reason(holder, error))
         if self.holders and len(failures) == len(self.holders):
-            raise Unavailable(f"no copies are to be had: {'; '.join(failures)}")
+            raise Unavailable(f"no replica could list its copies: {'; '.join(failures)}")
         return sorted(found, key=lambda name: (not is_content(name), name))
 
     # One holder
 
     async def _complete(self, holder: VaultAddress, names: Sequence[bytes]) -> int:
-        """Send what it lacks or has spoiled; how much that was."""
+        """Send a holder the objects that it lacks or has corrupted, and return how many there were."""
         sent = 0
         async with self._open(holder) as connection:
             for start in range(0, len(names), NAMES_MAX):
@@ -262,7 +265,7 @@ class Replicas:
         await connection.ask(PutObject(name, await self._own_bytes(name)), Done)
 
     async def _own_bytes(self, name: bytes) -> bytes:
-        return self._believed(name, await trio.to_thread.run_sync(self.own.get, name))
+        return self._verified(name, await trio.to_thread.run_sync(self.own.get, name))
 
     async def _from_others(self, name: bytes) -> bytes | None:
         try:
@@ -270,8 +273,8 @@ class Replicas:
         except Unavailable:
             return None
 
-    def _believed(self, name: bytes, data: bytes) -> bytes:
-        """Raises Rejected(E_COMMIT_MISMATCH) for what is not the content of this name."""
+    def _verified(self, name: bytes, data: bytes) -> bytes:
+        """Return the data after verifying that it belongs to this name. Raises Rejected(E_COMMIT_MISMATCH)."""
         if not is_content(name) and not self._is_manifest(name, data):
             raise Rejected(Code.E_COMMIT_MISMATCH, f"manifest of batch {name.hex()} was changed")
         return checked(name, data)
@@ -279,7 +282,7 @@ class Replicas:
     def _open(self, holder: VaultAddress) -> AbstractAsyncContextManager[VaultConnection]:
         return open_vault(holder, self._key, self._chain)
 
-    async def _at_all(self, work: Callable[[VaultAddress], Awaitable[None]]) -> None:
+    async def _for_each_holder(self, work: Callable[[VaultAddress], Awaitable[None]]) -> None:
         async with trio.open_nursery() as nursery:
             for holder in self.holders:
                 nursery.start_soon(partial(work, holder))

@@ -1,8 +1,9 @@
-"""The port of a vault: that of a node for its clients, with questions of its own and one of them at a time.
+"""The vault service's network port. It works like a node's client port, with its own requests and one in flight at a
+time.
 
-The service shows the organisation's node key, which callers pin from the genesis, and callers sign a hello as usual.
-Whoever proves a member's node key is that custodian; any other key is a reader's. What a reader is given is decided in
-`records/vault_service.py`.
+The service presents the organisation's node key, which callers pin from the genesis, and callers sign the usual hello.
+A caller that proves a member's node key is that custodian; any other key is treated as a reader's. What a reader may
+receive is decided in `records/vault_service.py`.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Mapping
@@ -31,14 +32,14 @@ from p2pledger.vault.wire import (
 _log = structlog.get_logger(__name__)
 
 WORK_S_MAX = 60.0
-"""For an answer to be found."""
+"""The time limit for handling one request."""
 CUSTODIAN, GATEWAY, READER = "custodian", "gateway", "reader"
 
 
-def _failed(question: Question | None, code: int, words: str) -> Answer:
+def _failed(question: Question | None, code: int, detail: str) -> Answer:
     if question is not None:
         _log.info("question_refused", question=type(question).__name__, code=code)
-    return Failed(code, words)
+    return Failed(code, detail)
 
 
 VAULT = Dialect(
@@ -56,18 +57,18 @@ VAULT = Dialect(
 SETTINGS = ClientSettings(
     sessions_max=64,
     strangers_max=48,
-    sessions_per_account_max=48,  # all gateways of a house have one account
+    sessions_per_account_max=48,  # All of an organisation's gateways share one account.
     sessions_per_stranger_max=4,
     in_flight_max=1,
     pre_auth_max=64,
     silence_s=60.0,
     out_bytes_max=2 * MEMBER_FRAME_BYTES_MAX,
-    unread_max=0,  # nothing is read from a caller that has not taken its last answer
+    unread_max=0,  # Read nothing more from a caller until it has received its last reply.
     stranger_unread_max=0,
     strangers_unread_max=128 * 1024 * 1024,
     feeds_max=0,
     member_rates=Rates(bytes_per_s=64 * 1024 * 1024, frames_per_s=5_000),
-    # A question costs us a manifest and our node a judgement; a whole chart is one question.
+    # Each request makes us read a manifest and our node evaluate an access. One request can cover a whole chart.
     stranger_rates=Rates(bytes_per_s=1024 * 1024, frames_per_s=20),
     strangers_rates=Rates(bytes_per_s=48 * 1024 * 1024, frames_per_s=960),
 )
@@ -75,13 +76,13 @@ SETTINGS = ClientSettings(
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """Who asks."""
+    """The authenticated sender of a request."""
 
     key: AccountKey
     organisation: Bytes16 | None
-    """Of a custodian; None for a reader."""
+    """The custodian's organisation; None for a reader."""
     gateway: AccountKey | None = None
-    """Whose session the question comes over, where that is a gateway's."""
+    """The gateway whose connection carried the request, if any."""
 
 
 Handler = Callable[[Caller, Question], Awaitable[Answer]]
@@ -96,9 +97,9 @@ def vault_port(
     gateways: Collection[AccountKey] = (),
     settings: ClientSettings = SETTINGS,
 ) -> ClientServer:
-    """Serves readers, custodians and gateways; `members`: node key → organisation.
+    """Create the server for readers, custodians and gateways. `members` maps node keys to organisations.
 
-    What the handler raises becomes a Failed.
+    Errors raised by the handler are sent as `Failed` replies.
     """
 
     async def answer(session: Session, question: Question) -> Answer:
@@ -112,7 +113,9 @@ def vault_port(
             raise Rejected(Code.E_BUSY, f"no answer within {WORK_S_MAX:g} s; try again later") from error
         except StoreError as error:
             _log.error("store_failed", error=str(error))
-            raise Rejected(Code.E_UNAVAILABLE, "this vault's store does not answer as it should") from error
+            raise Rejected(
+                Code.E_UNAVAILABLE, "this vault's object store has failed; its log has the details"
+            ) from error
         except Unavailable as error:
             raise Rejected(Code.E_UNAVAILABLE, str(error)) from error
 

@@ -1,7 +1,7 @@
-"""What a vault service is asked, and what it answers: one question at a time on a connection.
+"""The requests and replies of the vault service. Each connection has one request in flight at a time.
 
-Readers ask for records of an allowed access. Custodians keep copies at each other and ask only about their own. Many
-people can ask over one connection, as at a node (`network.api.InNameOf`).
+Readers fetch the records of an allowed access. Custodians store replicas with each other, and can access only their
+own. As at a node, many people can share one connection (`network.api.InNameOf`).
 """
 
 from typing import Annotated, TypeAlias
@@ -17,75 +17,78 @@ from p2pledger.vault.custodian_wire import ListAllowed, ListVersions, OfficeAnsw
 from p2pledger.vault.patient_wire import FetchOwn, OwnReply
 
 READER_FRAME_BYTES_MAX = limits.CLIENT_FRAME_BYTES_MAX
-"""A scope of 10,000 records takes 210 KB."""
+"""The largest request from a reader. A scope of 10,000 records takes 210 KB."""
 MEMBER_FRAME_BYTES_MAX = 24 * 1024 * 1024
-"""The largest sealed object, and the largest manifest."""
+"""The largest frame between members. It fits the largest encrypted object or manifest."""
 NAMES_MAX = 4_096
-"""Names in one reply or one challenge."""
+"""The most object names in one reply or challenge."""
 
 Name = Annotated[bytes, Meta(min_length=16, max_length=32)]
 
 
 class FetchRecords(Record, frozen=True, tag=1):
-    """Records of an allowed access, for its reader. Reply: RecordsReply; as many of the first ones as fit."""
+    """Fetch records of an allowed access, as its reader. Reply: RecordsReply, with as many of them as fit."""
 
     access_id: Bytes16
     salt: Bytes32
-    """Opens the scope of the access."""
+    """The salt that opens the scope commitment of the access."""
     scope: Annotated[tuple[RecordRef, ...], Meta(max_length=limits.FHIR_ENTRIES_MAX)]
     wanted: Annotated[tuple[RecordRef, ...], Meta(min_length=1, max_length=limits.RELEASE_RECORDS_MAX)]
 
 
 class PutObject(Record, frozen=True, tag=2):
-    """Keep a copy of the asking custodian's object or manifest. Reply: Done, once durable."""
+    """Store a replica of the calling custodian's object or manifest. Reply: Done, once it is durable."""
 
     name: Name
     data: bytes
 
 
 class GetObject(Record, frozen=True, tag=3):
-    """The copy of an object or manifest. Reply: ObjectReply, or Failed(E_NOT_FOUND, E_COMMIT_MISMATCH)."""
+    """Fetch the replica of an object or manifest. Reply: ObjectReply, or Failed(E_NOT_FOUND, E_COMMIT_MISMATCH)."""
 
     name: Name
 
 
 class ListNames(Record, frozen=True, tag=4):
-    """The names of the copies after one of them, in the order of a store. Reply: NamesReply."""
+    """List the names of the replicas that come after `after`, in the store's order. Reply: NamesReply."""
 
     after: Annotated[bytes, Meta(max_length=32)]
 
 
 class Prove(Record, frozen=True, tag=5):
-    """Show that these are held, by `possession.answer`. Reply: ProofsReply."""
+    """Challenge the holder to prove that it has these objects (see `possession.answer`). Reply: ProofsReply."""
 
     nonce: Bytes32
     names: Annotated[tuple[Name, ...], Meta(min_length=1, max_length=NAMES_MAX)]
 
 
 class DeleteObject(Record, frozen=True, tag=6):
-    """Keep no copy any longer. Reply: Done, also where there was none."""
+    """Delete a replica. Reply: Done, even if there was none."""
 
     name: Name
 
 
 class StandInTerms(Record, frozen=True, tag=70):
-    """Serve the asking custodian's readers from its copies, on these terms. Reply: TermsReply."""
+    """Ask the holder to act as a failover replica for the calling custodian, on these terms. Reply: TermsReply."""
 
     until_ms: U64
     gateways: tuple[AccountKey, ...]
-    """Those that may ask."""
+    """The gateways that may send requests."""
     withheld: tuple[str, ...]
-    """Records, as BATCH/INDEX, of which no reader is given anything."""
+    """Records, as BATCH/INDEX, that must not be served to any reader."""
 
 
 class BriefCards(Record, frozen=True, tag=71):
-    """Consent cards for a stand-in: (pid, that patient's row in the office's table). Reply: Done."""
+    """Give a failover replica consent cards, as (pid, the patient's row in the custodian's database). Reply: Done."""
 
     rows: tuple[tuple[Bytes16, bytes], ...]
 
 
 class BriefKeys(Record, frozen=True, tag=72):
-    """(batch, key of its manifest) for a stand-in. Reply: NamesReply, the batches after one whose keys it lacks."""
+    """Give a failover replica manifest keys, as (batch id, key).
+
+    Reply: NamesReply, with the batches after `after` whose keys it still lacks.
+    """
 
     keys: Annotated[tuple[tuple[Bytes16, Bytes32], ...], Meta(max_length=NAMES_MAX)]
     after: Annotated[bytes, Meta(max_length=32)]
@@ -95,7 +98,7 @@ ReaderQuestion: TypeAlias = FetchRecords | ListAllowed | ListVersions
 
 
 class AskStandIn(Record, frozen=True, tag=73):
-    """A reader's question about the records of another custodian, with its own reply."""
+    """Send a failover replica a reader's request about another custodian's records. Reply: that request's reply."""
 
     custodian: Bytes16
     question: ReaderQuestion
@@ -103,25 +106,25 @@ class AskStandIn(Record, frozen=True, tag=73):
 
 Briefing: TypeAlias = StandInTerms | BriefCards | BriefKeys
 CopyQuestion: TypeAlias = PutObject | GetObject | ListNames | Prove | DeleteObject
-"""Of custodians."""
+"""The requests with which custodians manage their replicas."""
 Question: TypeAlias = FetchRecords | CopyQuestion | Briefing | AskStandIn | FetchOwn | OfficeQuestion
 
 
 class Failed(Record, frozen=True, tag=21):
-    """Refused: the code, and words that name the value and the rule (never personal data)."""
+    """A refusal: the code, and a message that names the value and the rule. It never contains personal data."""
 
     code: int
     detail: str
 
 
 class RecordsReply(Record, frozen=True, tag=22):
-    """The canonical bytes of the first wanted records, in their order; ask again for the rest."""
+    """The encoded first records of `wanted`, in order. Request the rest separately."""
 
     records: Annotated[tuple[bytes, ...], Meta(min_length=1)]
 
 
 class Done(Record, frozen=True, tag=23):
-    """It is done."""
+    """The request was carried out."""
 
 
 class ObjectReply(Record, frozen=True, tag=24):
@@ -130,17 +133,17 @@ class ObjectReply(Record, frozen=True, tag=24):
 
 class NamesReply(Record, frozen=True, tag=25):
     names: tuple[Name, ...]
-    """At most NAMES_MAX; fewer: these were the last ones."""
+    """At most NAMES_MAX names. Fewer means that this is the last page."""
 
 
 class ProofsReply(Record, frozen=True, tag=26):
-    """One for each name; None: not held, or spoiled."""
+    """One proof for each name; None if the object is missing or corrupted."""
 
     proofs: tuple[Bytes32 | None, ...]
 
 
 class TermsReply(Record, frozen=True, tag=70):
-    """When the terms before these would have ended; 0 where there were none."""
+    """When the previous terms would have ended, or 0 if there were none."""
 
     earlier_until_ms: U64
 

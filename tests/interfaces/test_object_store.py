@@ -94,5 +94,5 @@ def test_what_was_deleted_is_gone(store: ObjectStore) -> None:
 
 def test_names_have_one_of_two_lengths(store: ObjectStore) -> None:
     for use in (store.get, store.has, store.delete, lambda name: store.put(name, b"")):
-        with pytest.raises(InvalidInput, match="names nothing in a vault"):
+        with pytest.raises(InvalidInput, match="is not a valid name in a vault"):
             use(b"short")

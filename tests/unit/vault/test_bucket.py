@@ -67,8 +67,8 @@ def test_a_server_that_refuses_or_is_gone_is_a_store_error(s3: S3, monkeypatch: 
 @pytest.mark.parametrize(
     ("url", "endpoint", "words"),
     [
-        ("s3:/records", "", "is not s3://BUCKET/PREFIX"),
-        ("https://records", "", "is not s3://BUCKET/PREFIX"),
+        ("s3:/records", "", "is not a bucket address of the form s3://BUCKET/PREFIX"),
+        ("https://records", "", "is not a bucket address of the form s3://BUCKET/PREFIX"),
         ("s3://records", "http://s3.example.org", "is not https"),
     ],
 )

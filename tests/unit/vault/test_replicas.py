@@ -171,7 +171,7 @@ async def test_a_replica_without_room_takes_no_copy(own: DirectoryStore, tal: Ho
 
 
 def test_more_copies_than_stores_are_not_promised(own: DirectoryStore) -> None:
-    with pytest.raises(InvalidInput, match="3 copies of a record with 0 replicas"):
+    with pytest.raises(InvalidInput, match="3 copies of a record with our own store and 0 replicas"):
         replicas(own, copies=3)
 
 
