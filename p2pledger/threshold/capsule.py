@@ -1,15 +1,17 @@
-"""The key capsule of one record: opened by x·U alone, good for its label alone.
+"""A record's key capsule: its content key, encrypted to the threshold key and bound to a label.
 
-This is TDH2 (Shoup and Gennaro 1998) as a key encapsulation:
+This is TDH2 (Shoup and Gennaro 1998), used for key encapsulation:
 
-1. The writer chooses r; U = r·B, Ū = r·B̄ (B̄: the second generator), S = r·X with X the joint key.
+1. The writer chooses r and computes U = r·B, Ū = r·B̄ and S = r·X. B̄ is the second generator and X the threshold key.
 2. K = H(S, label); wrapped = AEAD(K, content key, label).
 3. e = H(label, wrapped, U, Ū, w·B, w·B̄) and z = w + e·r with a secret nonce w. The capsule is (U, Ū, e, z, wrapped).
-4. Everybody checks e = H(label, wrapped, U, Ū, z·B − e·U, z·B̄ − e·Ū): the writer knew r, for this label and content.
-5. S = x·U opens it.
+4. Anybody can check e = H(label, wrapped, U, Ū, z·B − e·U, z·B̄ − e·Ū). This proves that the writer knew r, and made
+   the capsule for this label and content.
+5. S = x·U decrypts it.
 
-Without 4 a reader could put a foreign U into a record of its own and have it opened there: S says nothing about labels.
-CALYPSO binds its write transactions to their policies for the same reason (Kokoris-Kogias et al. 2021).
+Without step 4, an attacker could copy another record's U into a record of their own and have it decrypted there,
+because S does not depend on the label. CALYPSO binds its write transactions to their policies for the same reason
+(Kokoris-Kogias et al. 2021).
 """
 
 from typing import Annotated, Literal
@@ -44,23 +46,23 @@ CAPSULE_BYTES_MAX = 200
 
 
 class Label(Record, frozen=True):
-    """What a capsule is for. Whoever releases a share has seen that the record on the chain has this very label."""
+    """The record that a capsule is bound to. A validator derives the label from the chain before it
+    releases a share.
+    """
 
     purpose: Literal["record", "recovery"]
-    """`recovery`: a patient's root key; batch and index are zero."""
+    """`recovery` is for a patient's root key; its batch id and index are zero."""
     chain: ChainId
     custodian: Bytes16
     pid: Bytes16
     batch_id: Bytes16
     index: U64
     key_epoch: U64
-    """Of the joint key that it is sealed to, from 1; a refresh of its shares changes nothing here. 0: none, one-time
-    secrets.
-    """
+    """Epoch of the threshold key, counted from 1 and unchanged by resharing. 0 for a one-time secret."""
 
 
 class Capsule(Record, frozen=True):
-    """A content key that the holders of shares can open together."""
+    """An encrypted content key that the share holders can decrypt together."""
 
     u: Bytes32
     u_bar: Bytes32
@@ -70,7 +72,7 @@ class Capsule(Record, frozen=True):
 
 
 def seal_capsule(content_key: bytes, label: Label, joint_key: Point, random: Random) -> bytes:
-    """The capsule's bytes, which everybody can check against the label and nobody can change or move."""
+    """Encrypt a content key. Anybody can verify the capsule against its label; nobody can alter or relabel it."""
     assert len(content_key) == CONTENT_KEY_BYTES, f"a content key of {len(content_key)} bytes"
     r = random_scalar(random)
     u, u_bar = base_times(r), times(r, SECOND_GENERATOR)
@@ -81,21 +83,21 @@ def seal_capsule(content_key: bytes, label: Label, joint_key: Point, random: Ran
 
 
 def check_capsule(data: bytes, label: Label) -> Point:
-    """Its U, now known to be made for this label by somebody who knew what it seals.
+    """Verify that the capsule was made for this label by somebody who knew its secret, and return its point U.
 
-    Raises InvalidInput for bytes that are no capsule, ProofError for a capsule of another label or a changed one.
+    Raises InvalidInput if the bytes are not a capsule, and ProofError if it has another label or was altered.
     """
     capsule = decode(Capsule, data, CAPSULE_BYTES_MAX)
     e, z = as_scalar(capsule.e), as_scalar(capsule.z)
     (u, e_u), (u_bar, e_u_bar) = as_point_times(capsule.u, e), as_point_times(capsule.u_bar, e)
     first, second = minus(base_times(z), e_u), minus(times(z, SECOND_GENERATOR), e_u_bar)
     if _challenge(label, capsule.wrapped, u, u_bar, first, second) != e:
-        raise ProofError(f"the capsule was not made for record {label.batch_id.hex()}/{label.index} of this label")
+        raise ProofError(f"the capsule was not made for record {label.batch_id.hex()}/{label.index} with this label")
     return u
 
 
 def open_capsule(data: bytes, label: Label, secret: Point) -> bytes:
-    """The content key, with `secret` = x·U. Raises InvalidInput where secret, label or a byte is another."""
+    """Decrypt the content key with `secret` = x·U. Raises InvalidInput if the secret, label or capsule is wrong."""
     return decrypt_once(_key(secret, label), decode(Capsule, data, CAPSULE_BYTES_MAX).wrapped, encode(label))
 
 

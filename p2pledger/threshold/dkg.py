@@ -1,22 +1,24 @@
-"""The ceremony that makes a joint key, or new shares of one, with the chain as broadcast channel.
+"""Distributed key generation (DKG): the ceremony that creates or reshares a threshold key, with the chain as broadcast.
 
-Everything is a function of the ordered messages and of block time, so it comes out the same for all (Pedersen 1991; the
-complaints as in Gennaro, Jarecki, Krawczyk and Rabin 2007):
+The ceremony is a function of the ordered messages and of block time, so every node computes the same result. It follows
+Pedersen 1991, with complaints as in Gennaro, Jarecki, Krawczyk and Rabin 2007:
 
-1. Join: each receiver shows a fresh X25519 key. It is deleted at the end: sealed sub-shares stay on the chain for ever.
-2. Deal: each dealer commits to a polynomial and seals f(j) to every receiver j that has joined. For a new key the
+1. Join: each receiver publishes a fresh X25519 key. It deletes the private key at the end, because the encrypted
+   sub-shares stay on the chain for ever.
+2. Deal: each dealer commits to a polynomial f and encrypts f(j) to every receiver j that has joined. For a new key the
    secret is random; for a resharing it is the dealer's old share (reshare.py).
-3. Report: each receiver opens what it got, checks it against the commitments, and names the dealers that cheated it.
-4. Justify: an accused dealer shows f(j) to all. Whoever does not, or is accused by more than n − t, is excluded.
-5. QUAL, the dealers left, gives the joint commitments. A receiver stores its share, then confirms their digest; t
-   confirmations make the key active.
+3. Report: each receiver decrypts its sub-shares, checks them against the commitments, and accuses the dealers that
+   cheated.
+4. Justify: an accused dealer publishes f(j). A dealer that does not, or has more than n − t accusers, is excluded.
+5. Confirm: the remaining dealers, QUAL, determine the joint commitments. Each receiver stores its share and then
+   confirms their digest. With t confirmations the key is active.
 
-A step ends when all have spoken, or after `phase_ms` of block time if enough have. t = n − f of n: f liars can
-neither read nor stop it. A false accusation only shows the liar's own sub-share. The last dealer to speak can
-influence some bits of X (Gennaro et al.); capsules do not need X to be uniform, only nobody to know x. It does not,
-as long as one of QUAL is honest.
+A phase ends when everybody has sent their message, or after `phase_ms` of block time if enough have. With t = n − f,
+the f Byzantine validators can neither learn the secret nor stop the ceremony. A false accusation reveals only the
+accuser's own sub-share. The last dealer can bias some bits of X (Gennaro et al.). That is harmless, because capsules
+need only that nobody knows x, not that X is uniform, and nobody does as long as one dealer in QUAL is honest.
 
-A message is accepted once from each seat, and never twice: everything else is Refused.
+Each message is accepted once from each validator. Everything else raises Refused.
 """
 
 from collections.abc import Mapping
@@ -43,7 +45,7 @@ Seats = Annotated[tuple[Bytes32, ...], Meta(min_length=1, max_length=limits.VALI
 
 
 class Phase(IntEnum):
-    """What a ceremony waits for."""
+    """The phase of a ceremony."""
 
     JOIN = 1
     DEAL = 2
@@ -55,17 +57,17 @@ class Phase(IntEnum):
 
 
 class CeremonyId(Record, frozen=True):
-    """Which ceremony: every message names it, and everything sealed in it is bound to it."""
+    """Identifies a ceremony. Every message carries this id, and every encrypted sub-share is bound to it."""
 
     key_epoch: U64
     share_epoch: U64
     """0: a new key."""
     attempt: U64
-    """From 0 on; one more after each failure."""
+    """Counted from 0, and increased after each failure."""
 
 
 class SealedShare(Record, frozen=True):
-    """A sub-share as `sealing.seal` seals it, in two fields of known size (F-29: nothing free fits into them)."""
+    """A sub-share encrypted with `encryption.seal`, split into fixed-size fields so that it cannot carry free text."""
 
     ephemeral: Bytes32
     body: Annotated[bytes, Meta(min_length=SEALING_BYTES, max_length=SEALING_BYTES)]
@@ -80,36 +82,36 @@ class SealedShare(Record, frozen=True):
 
 
 class Deal(Record, frozen=True):
-    """What one dealer puts onto the chain."""
+    """What one dealer publishes on the chain."""
 
     commitments: Annotated[tuple[Bytes32, ...], Meta(min_length=1, max_length=limits.VALIDATORS_MAX)]
     boxes: Annotated[tuple[SealedShare | None, ...], Meta(min_length=1, max_length=limits.VALIDATORS_MAX)]
-    """For each receiver its sub-share; None for those who have not joined."""
+    """The encrypted sub-share for each receiver; None for receivers that have not joined."""
 
 
 class Ceremony(Record, frozen=True):
-    """How far it has come. Deals are kept beside it: they are large."""
+    """The progress of a ceremony. The deals are large, and so are stored separately."""
 
     chain: ChainId
     id: CeremonyId
     receivers: Seats
-    """Who gets a share; number i of them has index i + 1."""
+    """The validators that get a share. The one at position i has index i + 1."""
     dealers: Seats
-    """Who deals; for a resharing the holders of the source."""
+    """The validators that deal. In a resharing these are the holders of `source`."""
     threshold: Index
     """How many shares will be needed."""
     source: JointKey | None
-    """The key that is shared anew; None for a new one."""
+    """The key that is being reshared; None for a new key."""
     phase_ms: U64
     since_ms: Millis
     """Block time at which the phase began."""
     phase: Phase = Phase.JOIN
     boxes: tuple[Bytes32 | None, ...] = ()
-    """The keys of those who have joined, in the order of the receivers."""
+    """Each receiver's X25519 key, in order; None until it joins."""
     dealt: Indices = ()
     reported: Indices = ()
     complaints: tuple[tuple[Index, Index], ...] = ()
-    """(dealer, receiver), ascending."""
+    """Pairs of accused dealer and accusing receiver, in ascending order."""
     justified: tuple[tuple[Index, Index], ...] = ()
     confirmed: Indices = ()
 
@@ -120,53 +122,53 @@ class Ceremony(Record, frozen=True):
 
     @property
     def dealers_needed(self) -> int:
-        """Of a new key as many as will open it, so that one of them is honest; of an old one its threshold."""
+        """The minimum number of dealers: t for a new key, so that one is honest, or the old key's threshold."""
         return self.threshold if self.source is None else self.source.threshold
 
     @property
     def excluded(self) -> tuple[int, ...]:
-        """Dealers with an accusation that nothing answers, or with more of them than there can be liars."""
+        """The dealers with an unanswered accusation, or with more accusers than there can be Byzantine validators."""
         return tuple(dealer for dealer in self.dealt if self._is_guilty(dealer))
 
     def _is_guilty(self, dealer: int) -> bool:
         accusations = [pair for pair in self.complaints if pair[0] == dealer]
-        liars_max = len(self.receivers) - self.threshold
-        return len(accusations) > liars_max or any(pair not in self.justified for pair in accusations)
+        faulty_max = len(self.receivers) - self.threshold
+        return len(accusations) > faulty_max or any(pair not in self.justified for pair in accusations)
 
     @property
     def qualified(self) -> tuple[int, ...]:
-        """QUAL, once nobody is waited for any more."""
+        """The set QUAL of dealers that are not excluded. It is final once the justify phase is over."""
         return tuple(dealer for dealer in self.dealt if dealer not in self.excluded)
 
     @property
     def contributors(self) -> tuple[int, ...]:
-        """Whose deals make the key: all of QUAL for a new one, the set S for a resharing."""
+        """The dealers whose deals form the key: all of QUAL for a new key, or the subset S for a resharing."""
         return self.qualified if self.source is None else selected(self.qualified, self.source.threshold)
 
-    def receiver(self, seat: bytes) -> int:
-        """The index of a receiver; raises Refused(E_ROLE)."""
-        return _index(self.receivers, seat)
+    def receiver(self, validator: bytes) -> int:
+        """Return a validator's index as a receiver. Raises Refused(E_ROLE) if it is not one."""
+        return _index(self.receivers, validator)
 
-    def dealer(self, seat: bytes) -> int:
-        """The index of a dealer; raises Refused(E_ROLE)."""
-        return _index(self.dealers, seat)
+    def dealer(self, validator: bytes) -> int:
+        """Return a validator's index as a dealer. Raises Refused(E_ROLE) if it is not one."""
+        return _index(self.dealers, validator)
 
     def at(self, time_ms: int) -> "Ceremony":
-        """The ceremony as it stands at this block time, with every phase closed that is over."""
+        """Return the ceremony as of this block time, after closing every phase that is complete or has timed out."""
         ceremony = self
         while (closed := _closed(ceremony, time_ms)) is not None:
             ceremony = closed
         return ceremony
 
     def box_context(self, dealer: int, receiver: int) -> bytes:
-        """What a sub-share is sealed for: this chain, ceremony, dealer and receiver."""
+        """Return the encryption context that binds a sub-share to this chain, ceremony, dealer and receiver."""
         return tagged_hash(Domain.CEREMONY, encode((self.chain, self.id, dealer, receiver)))
 
 
-def _index(seats: Seats, seat: bytes) -> int:
-    if seat not in seats:
+def _index(validators: Seats, validator: bytes) -> int:
+    if validator not in validators:
         raise Refused(Code.E_ROLE)
-    return seats.index(seat) + 1
+    return validators.index(validator) + 1
 
 
 def begin(
@@ -178,22 +180,23 @@ def begin(
     source: tuple[JointKey, Seats] | None = None,
     phase_ms: int = limits.CEREMONY_PHASE_MS,
 ) -> Ceremony:
-    """A ceremony in which nobody has spoken; `source` is the key to be shared anew, with its holders."""
+    """Create a ceremony that nobody has joined yet. For a resharing, `source` is the key with its current holders."""
     key, dealers = (None, receivers) if source is None else source
     assert 1 <= threshold <= len(receivers), f"{threshold} of {len(receivers)}"
-    assert (key is None) == (identifier.share_epoch == 0), "the first sharing of a key is that of a new one"
+    assert (key is None) == (identifier.share_epoch == 0), "share epoch 0 is for a new key, later ones for resharing"
     return Ceremony(
         chain, identifier, receivers, dealers, threshold, key, phase_ms, time_ms, boxes=(None,) * len(receivers)
     )
 
 
-def join(ceremony: Ceremony, seat: bytes, box: bytes) -> Ceremony:
-    """A receiver shows its key.
+def join(ceremony: Ceremony, validator: bytes, box: bytes) -> Ceremony:
+    """Add a receiver's X25519 key.
 
-    Refused: E_STATE, E_ROLE, E_DUP, also for a key that another one has shown, E_FORMAT for one of small order.
+    Raises Refused with E_STATE, E_ROLE, E_FORMAT (a key of small order) or E_DUP (already joined, or another receiver's
+    key).
     """
     _require(ceremony, Phase.JOIN)
-    place = ceremony.receiver(seat) - 1
+    place = ceremony.receiver(validator) - 1
     if not is_box_key(box):
         raise Refused(Code.E_FORMAT)
     if ceremony.boxes[place] is not None or box in ceremony.boxes:
@@ -201,10 +204,10 @@ def join(ceremony: Ceremony, seat: bytes, box: bytes) -> Ceremony:
     return replace(ceremony, boxes=(*ceremony.boxes[:place], box, *ceremony.boxes[place + 1 :]))
 
 
-def deal(ceremony: Ceremony, seat: bytes, dealt: Deal) -> Ceremony:
-    """A dealer commits. Refused: E_STATE, E_ROLE, E_DUP, E_DEAL for what could be no honest deal."""
+def deal(ceremony: Ceremony, validator: bytes, dealt: Deal) -> Ceremony:
+    """Add a dealer's deal. Raises Refused with E_STATE, E_ROLE, E_DUP or E_DEAL (the deal is visibly invalid)."""
     _require(ceremony, Phase.DEAL)
-    dealer = ceremony.dealer(seat)
+    dealer = ceremony.dealer(validator)
     if dealer in ceremony.dealt:
         raise Refused(Code.E_DUP)
     if dealer not in _expected_dealers(ceremony):
@@ -225,10 +228,12 @@ def _check_deal(ceremony: Ceremony, dealer: int, dealt: Deal) -> None:
         raise Refused(Code.E_DEAL) from error
 
 
-def report(ceremony: Ceremony, seat: bytes, cheats: Indices) -> Ceremony:
-    """A receiver has looked at all it got. Refused: E_STATE, E_ROLE, E_DUP, E_FORMAT for a list that is none."""
+def report(ceremony: Ceremony, validator: bytes, cheats: Indices) -> Ceremony:
+    """Add a receiver's list of cheating dealers. Raises Refused with E_STATE, E_ROLE, E_DUP or E_FORMAT (a
+    bad list).
+    """
     _require(ceremony, Phase.REPORT)
-    receiver = ceremony.receiver(seat)
+    receiver = ceremony.receiver(validator)
     if receiver not in ceremony.joined:
         raise Refused(Code.E_ROLE)
     if receiver in ceremony.reported:
@@ -242,13 +247,14 @@ def report(ceremony: Ceremony, seat: bytes, cheats: Indices) -> Ceremony:
     )
 
 
-def justify(ceremony: Ceremony, seat: bytes, receiver: int, share: bytes, dealt: Deal) -> Ceremony:
-    """An accused dealer shows a sub-share to all; `dealt` is its own deal.
+def justify(ceremony: Ceremony, validator: bytes, receiver: int, share: bytes, dealt: Deal) -> Ceremony:
+    """Accept the sub-share that an accused dealer reveals. `dealt` is that dealer's deal.
 
-    Refused: E_STATE, E_ROLE, E_NOT_FOUND without that accusation, E_DUP, E_DEAL for what is not on its polynomial.
+    Raises Refused with E_STATE, E_ROLE, E_NOT_FOUND (no such accusation), E_DUP or E_DEAL (not on the dealer's
+    polynomial).
     """
     _require(ceremony, Phase.JUSTIFY)
-    pair = (ceremony.dealer(seat), receiver)
+    pair = (ceremony.dealer(validator), receiver)
     if pair not in ceremony.complaints:
         raise Refused(Code.E_NOT_FOUND)
     if pair in ceremony.justified:
@@ -260,10 +266,13 @@ def justify(ceremony: Ceremony, seat: bytes, receiver: int, share: bytes, dealt:
     return replace(ceremony, justified=tuple(sorted((*ceremony.justified, pair))))
 
 
-def confirm(ceremony: Ceremony, seat: bytes, digest: bytes, key: JointKey) -> Ceremony:
-    """A receiver has its share on disk; `key` is the outcome. Refused: E_STATE, E_ROLE, E_DUP, E_DEAL for another."""
+def confirm(ceremony: Ceremony, validator: bytes, digest: bytes, key: JointKey) -> Ceremony:
+    """Add a receiver's confirmation that it has stored its share of `key`, the ceremony's outcome.
+
+    Raises Refused with E_STATE, E_ROLE, E_DUP or E_DEAL (the digest is not that of `key`).
+    """
     _require(ceremony, Phase.CONFIRM)
-    receiver = ceremony.receiver(seat)
+    receiver = ceremony.receiver(validator)
     if receiver not in ceremony.joined:
         raise Refused(Code.E_ROLE)
     if receiver in ceremony.confirmed:
@@ -276,13 +285,13 @@ def confirm(ceremony: Ceremony, seat: bytes, digest: bytes, key: JointKey) -> Ce
 
 
 def outcome(ceremony: Ceremony, deals: Mapping[int, Deal]) -> JointKey:
-    """The key that QUAL makes. Raises ProofError where their commitments cancel out, which honest ones do not."""
+    """Compute the key from the contributors' deals. Raises ProofError if they cancel out, which honest deals do not."""
     dealt = {
         dealer: check_commitments(deals[dealer].commitments, ceremony.threshold) for dealer in ceremony.contributors
     }
     joint: tuple[Point, ...] = added(list(dealt.values())) if ceremony.source is None else new_commitments(dealt)
     if ceremony.source is not None and joint[0] != ceremony.source.public:
-        raise ProofError("a resharing that changes the joint key")
+        raise ProofError("the resharing would change the threshold key")
     return JointKey(ceremony.id.key_epoch, ceremony.id.share_epoch, len(ceremony.receivers), joint)
 
 
@@ -292,15 +301,15 @@ def _require(ceremony: Ceremony, phase: Phase) -> None:
 
 
 def _expected_dealers(ceremony: Ceremony) -> tuple[int, ...]:
-    """Those who may deal: of a new key the receivers that have joined, of an old one all its holders."""
+    """Return who may deal: the receivers that have joined for a new key, or all holders for a resharing."""
     return ceremony.joined if ceremony.source is None else tuple(range(1, len(ceremony.dealers) + 1))
 
 
 def _closed(ceremony: Ceremony, time_ms: int) -> Ceremony | None:
-    """The next phase if this one is over, else None.
+    """Return the ceremony in its next phase if the current one is over, else None.
 
-    It begins at the block time of the message that finds the last one over, not at the deadline: on a quiet chain
-    nobody may have had the occasion to speak in between.
+    The next phase starts at the block time of the message that finds the current one over, not at the deadline. On an
+    idle chain, nobody may have had a chance to send anything in between.
     """
     is_late = time_ms >= ceremony.since_ms + ceremony.phase_ms
     match ceremony.phase:

@@ -1,15 +1,16 @@
-"""Sealing to an X25519 key for one purpose: what is opened in another place than it was sealed for does not open.
+"""Encrypt ("seal") data to an X25519 key, bound to a context so that it cannot be decrypted in any other context.
 
 This is for shares and keys; `client/encryption.py` encrypts the content of records.
 
-1. An ephemeral pair (e, E) is made; S = X25519(e, reader).
+1. Generate an ephemeral key pair (e, E), and compute S = X25519(e, reader).
 2. key = BLAKE2b(E ‖ reader ‖ context, keyed by S), 32 bytes.
-3. sealed = E ‖ XChaCha20-Poly1305(key, nonce 0, data): each key is used once. 48 bytes more than the data.
+3. sealed = E ‖ XChaCha20-Poly1305(key, nonce 0, data). Each key is used once. The result is 48 bytes longer than the
+   data.
 
-Who seals much to one reader at a time makes 1 once (`Sealer`): the contexts differ, and so do the keys.
+To encrypt many items to one reader, a `Sealer` does step 1 only once. The contexts differ, so the keys do too.
 
-libsodium's sealed box is the same without the context, and takes its randomness from the system; here the caller
-gives it.
+libsodium's sealed box is the same construction without the context, and takes its randomness from the system. Here the
+caller supplies the randomness.
 """
 
 from nacl.bindings import (
@@ -29,12 +30,12 @@ SEALING_BYTES = 48
 _NONCE = bytes(24)
 _FIELD = 2**255 - 19
 _SENDERS_MAX = 64
-"""Whose S a key remembers: more than there are validators."""
+"""How many shared secrets a key caches. This is more than the maximum number of validators."""
 _ANY_SECRET = b"\x01" * 32
 
 
 class BoxSecret:
-    """An X25519 key pair; its text form never shows the secret."""
+    """An X25519 key pair. Its `repr` never shows the secret."""
 
     __slots__ = ("_secret", "_shared", "public")
 
@@ -48,14 +49,14 @@ class BoxSecret:
         return f"BoxSecret(public={self.public.hex()})"
 
     def open(self, sealed: bytes, context: bytes) -> bytes:
-        """What was sealed to this key in this context; raises InvalidInput for everything else."""
+        """Decrypt data that was encrypted to this key in this context. Raises InvalidInput for anything else."""
         if len(sealed) < SEALING_BYTES:
-            raise InvalidInput(f"{len(sealed)} bytes are too short to be sealed; at least {SEALING_BYTES} are needed")
+            raise InvalidInput(f"the ciphertext is too short: {len(sealed)} bytes, the minimum is {SEALING_BYTES}")
         ephemeral = sealed[:32]
         return decrypt_once(_key(self._shared_with(ephemeral), ephemeral, self.public, context), sealed[32:], b"")
 
     def _shared_with(self, ephemeral: bytes) -> bytes:
-        """S, remembered: what one sender seals at a time has one E."""
+        """Return the shared secret S. It is cached, because a sender uses one E for many items."""
         if ephemeral not in self._shared:
             if len(self._shared) == _SENDERS_MAX:
                 self._shared.clear()
@@ -64,12 +65,12 @@ class BoxSecret:
 
 
 class Sealer:
-    """Seals to one X25519 key, each time in another context; its text form never shows the secret."""
+    """Encrypts several items to one X25519 key, each in a different context. Its `repr` never shows the secret."""
 
     __slots__ = ("_ephemeral", "_shared", "_used", "reader")
 
     def __init__(self, reader: bytes, random: Random) -> None:
-        """Raises InvalidInput for bytes that cannot be such a key."""
+        """Derive the shared secret. Raises InvalidInput if `reader` is not a usable X25519 key."""
         secret = random(32)
         self.reader = reader
         self._ephemeral: bytes = crypto_scalarmult_base(secret)
@@ -80,20 +81,20 @@ class Sealer:
         return f"Sealer(reader={self.reader.hex()})"
 
     def seal(self, data: bytes, context: bytes) -> bytes:
-        """`data` for the owner of the key, in this context."""
+        """Encrypt `data` to the reader in this context, which must not have been used before."""
         key = _key(self._shared, self._ephemeral, self.reader, context)
-        assert key not in self._used, "a context that was sealed in before would use its key twice"
+        assert key not in self._used, "reusing a context would use its key twice"
         self._used.add(key)
         return self._ephemeral + encrypt_once(key, data, b"")
 
 
 def seal(reader: bytes, data: bytes, context: bytes, random: Random) -> bytes:
-    """`data` for the owner of the X25519 key `reader`; raises InvalidInput for bytes that cannot be such a key."""
+    """Encrypt `data` to the X25519 key `reader`. Raises InvalidInput if the key is not usable."""
     return Sealer(reader, random).seal(data, context)
 
 
 def is_box_key(public: bytes) -> bool:
-    """Whether something can be sealed to it: not one of the few points whose product is always the same."""
+    """Return whether this X25519 key is usable: not one of the small-order points, which give a fixed shared secret."""
     try:
         crypto_scalarmult(_ANY_SECRET, public)
     except (SodiumError, TypeError, ValueError):
@@ -102,17 +103,15 @@ def is_box_key(public: bytes) -> bool:
 
 
 def is_canonical(public: bytes) -> bool:
-    """Whether these bytes are the one encoding of their X25519 key: below the field's order, so that two names of one
-    key cannot pass for two keys.
-    """
+    """Return whether this X25519 key is canonically encoded, so that two encodings cannot pass for two keys."""
     return len(public) == 32 and int.from_bytes(public, "little") < _FIELD
 
 
 def _product(secret: bytes, other: bytes) -> bytes:
     try:
         return bytes(crypto_scalarmult(secret, other))
-    except (SodiumError, TypeError, ValueError) as error:  # all zero, as with the points of small order
-        raise InvalidInput(f"{other.hex()} is not an X25519 key to seal with") from error
+    except (SodiumError, TypeError, ValueError) as error:  # A point of small order gives an all-zero result.
+        raise InvalidInput(f"{other.hex()} is not an X25519 key that can be used for encryption") from error
 
 
 def _key(shared: bytes, ephemeral: bytes, reader: bytes, context: bytes) -> bytes:
@@ -120,13 +119,13 @@ def _key(shared: bytes, ephemeral: bytes, reader: bytes, context: bytes) -> byte
 
 
 def encrypt_once(key: bytes, data: bytes, context: bytes) -> bytes:
-    """Under a key that is never used again, hence without a nonce: 16 bytes longer than `data`."""
+    """Encrypt with a single-use key, which therefore needs no nonce. The result is 16 bytes longer than `data`."""
     return bytes(crypto_aead_xchacha20poly1305_ietf_encrypt(data, context, _NONCE, key))
 
 
 def decrypt_once(key: bytes, data: bytes, context: bytes) -> bytes:
-    """What `encrypt_once` encrypted; raises InvalidInput where key, context or a byte is another."""
+    """Decrypt the output of `encrypt_once`. Raises InvalidInput if the key, context or ciphertext is wrong."""
     try:
         return bytes(crypto_aead_xchacha20poly1305_ietf_decrypt(data, context, _NONCE, key))
     except (CryptoError, TypeError, ValueError) as error:
-        raise InvalidInput(f"{len(data)} sealed bytes do not open with this key in this context") from error
+        raise InvalidInput(f"cannot decrypt {len(data)} bytes: wrong key, wrong context or altered data") from error

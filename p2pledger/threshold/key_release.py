@@ -1,17 +1,17 @@
-"""What every way of keeping a content key with n holders can do, so that vault, node and reader know one shape only.
+"""The common interface of the schemes that share a content key among n holders, used by vaults, nodes and readers.
 
-`KeyRelease` is public: a writer wraps, anybody checks, a reader opens with the shares of any t holders. `ShareHolder`
-is one holder with its secret. Two back-ends: `long_term.LongTerm` (one joint key for all records) and
-`one_time.OneTime` (one sharing for each record); the same tests run on both.
+`KeyRelease` is the public side: a writer wraps a key, anybody checks a capsule, and a reader opens it with the shares
+of any t holders. `ShareHolder` is one holder with its secret. There are two implementations, which pass the same tests:
+`long_term.LongTerm` (one threshold key for all records) and `one_time.OneTime` (a separate sharing for each record).
 
     key = secrets.token_bytes(32)                                          # the writer
     capsule = release.wrap(key, label, secrets.token_bytes)
     sealed = holder.release(capsule, label, access, secrets.token_bytes)   # each holder, if the chain allows it
     opened = release.open(capsule, label, access, BoxSecret(ephemeral), {index: sealed, ...})   # the reader
-    opened.content_key, opened.wrong                                       # wrong: who lied
+    opened.content_key, opened.wrong                                       # wrong: who sent an invalid share
 
-A capsule is made for a `Label`, a share for an `AccessContext`; neither is of use in another place. Whether a
-share may be released is not asked here: `health/key_release/policy.py` decides that, from the holder's own final state.
+A capsule is bound to a `Label` and a share to an `AccessContext`, so neither can be reused elsewhere. Whether a share
+may be released is decided in `health/key_release/policy.py`, from the holder's own final state.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -27,11 +27,11 @@ from p2pledger.threshold.encryption import BoxSecret, Sealer
 from p2pledger.threshold.group import Random
 
 P = TypeVar("P")
-"""A share as its back-end reads it."""
+"""A decrypted share, in the form that its scheme uses."""
 
 
 class AccessContext(Record, frozen=True):
-    """For which access, and for whose key alone, a share is released."""
+    """The access for which a share is released, and the only key to which it may be encrypted."""
 
     access_id: Bytes16
     reader: Bytes32
@@ -40,48 +40,48 @@ class AccessContext(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class OpenedKey:
-    """A content key, and who sent something else than its share."""
+    """A decrypted content key, and the holders that were caught sending invalid shares."""
 
     content_key: bytes
     wrong: tuple[int, ...]
-    """Indices of the holders whose shares were found wrong, ascending; the others were enough."""
+    """The indices of those holders, in ascending order. The other holders' shares were enough."""
 
 
 class TooFewShares(Unavailable):
-    """Fewer than t shares verify; more answers may change that."""
+    """Fewer than t of the shares are valid. More replies may still make up the number."""
 
     def __init__(self, threshold: int, good: Iterable[int], missing: Iterable[int], wrong: Iterable[int]) -> None:
         self.good, self.missing, self.wrong = tuple(good), tuple(missing), tuple(wrong)
         super().__init__(
-            f"{len(self.good)} good shares, {threshold} are needed; "
-            f"nothing from holders {_listed(self.missing)}, wrong ones from {_listed(self.wrong)}"
+            f"too few valid key shares: {len(self.good)} of the {threshold} needed "
+            f"(holders that sent no share: {_listed(self.missing)}; an invalid share: {_listed(self.wrong)})"
         )
 
 
 class KeyRelease(Protocol):
-    """The public side: no secret is in it."""
+    """The public side of a key release scheme. It holds no secrets."""
 
     @property
     def threshold(self) -> int:
-        """How many holders open a capsule."""
+        """The number of holders needed to open a capsule."""
 
     @property
     def holders(self) -> tuple[int, ...]:
-        """The indices of all holders, from 1, ascending."""
+        """The indices of all holders, ascending from 1."""
 
     def wrap(self, content_key: bytes, label: Label, random: Random) -> bytes:
-        """The capsule of a content key of 32 bytes."""
+        """Encrypt a 32-byte content key into a capsule."""
 
     def check(self, capsule: bytes, label: Label) -> None:
-        """What anybody can check; raises InvalidInput or ProofError."""
+        """Verify the capsule as far as is possible without a secret. Raises InvalidInput or ProofError."""
 
     def open(
         self, capsule: bytes, label: Label, access: AccessContext, reader: BoxSecret, shares: Mapping[int, bytes]
     ) -> OpenedKey:
-        """The content key from the shares that came, by index of who sent them.
+        """Decrypt the content key from the shares received, which are keyed by holder index.
 
-        Raises TooFewShares naming who is missing and who lied, InvalidInput or ProofError for a capsule that is no
-        capsule of this label. Only as many shares are looked at as are needed.
+        Only as many shares as needed are examined. Raises TooFewShares, which lists the missing and the invalid shares,
+        or InvalidInput or ProofError if the capsule is not valid for this label.
         """
 
 
@@ -90,30 +90,30 @@ class ShareHolder(Protocol):
 
     @property
     def index(self) -> int:
-        """Which one, from 1."""
+        """The index of this holder, counted from 1."""
 
     def check(self, capsule: bytes, label: Label) -> None:
-        """That this holder could release its share of the capsule; raises InvalidInput or ProofError."""
+        """Verify that this holder could release its share of the capsule. Raises InvalidInput or ProofError."""
 
     def release(
         self, capsule: bytes, label: Label, access: AccessContext, random: Random, sealer: Sealer | None = None
     ) -> bytes:
-        """Its share, proved and sealed to the reader's key. Checks the capsule first; raises like `check`.
+        """Check the capsule, and return this holder's verifiable share, encrypted to the reader's key.
 
-        Who releases more for the same access passes one sealer to the reader's key.
+        To release several shares for one access, pass the same `sealer` each time. Raises like `check`.
         """
 
 
 def sealer_of(access: AccessContext, random: Random, sealer: Sealer | None) -> Sealer:
-    """The one that was passed, else a new one; raises InvalidInput for a reader's key that cannot be sealed to."""
+    """Return `sealer`, or a new one if it is None. Raises InvalidInput if the reader's key is not usable."""
     if sealer is None:
         return Sealer(access.reader, random)
-    assert sealer.reader == access.reader, "a share for one reader is not sealed to another"  # I-5
+    assert sealer.reader == access.reader, "a share may be encrypted only to the reader's key (I-5)"
     return sealer
 
 
 def share_context(capsule: bytes, label: Label, access: AccessContext, index: int, share_epoch: int) -> bytes:
-    """What a released share is bound to: all that names it. It is of no use in any other place."""
+    """Return the context that binds a released share to its capsule, label, access, holder and sharing."""
     return encode((label, sha256(capsule), access, index, share_epoch))
 
 
@@ -124,11 +124,11 @@ def open_with(
     verifier: Callable[[], Callable[[int, P], None]],
     unwrap: Callable[[dict[int, P]], bytes],
 ) -> OpenedKey:
-    """The content key from the first t shares that serve, in the order of their indices; raises TooFewShares.
+    """Decrypt the content key with the first t usable shares in index order. Raises TooFewShares.
 
-    At first they are only read, nothing is verified: t good ones open the capsule, and what opens is authenticated, the
-    label with it. Only if it does not open is the capsule checked (`verifier` raises what `check` does), and then each
-    share: so that honest writers and validators cost a reader nothing, and a liar is named.
+    The first attempt verifies nothing, because decryption is authenticated and covers the label. Only if it fails is
+    the capsule checked (`verifier` raises like `check`), and then each share. A reader thus pays for verification only
+    when somebody has cheated, and can then tell who it was.
     """
     readable: dict[int, P] = {}
     wrong: list[int] = []
@@ -141,12 +141,12 @@ def open_with(
             try:
                 return OpenedKey(unwrap(readable), tuple(wrong))
             except (InvalidInput, ProofError):
-                break  # one of them lies, or the capsule does
-    good, lies = _verified(release, shares, read, verifier())
+                break  # One of the shares is invalid, or the capsule is.
+    good, invalid = _verified(release, shares, read, verifier())
     if len(good) < release.threshold:
         missing = [index for index in release.holders if index not in shares]
-        raise TooFewShares(release.threshold, good, missing, lies)
-    return OpenedKey(unwrap(good), tuple(lies))
+        raise TooFewShares(release.threshold, good, missing, invalid)
+    return OpenedKey(unwrap(good), tuple(invalid))
 
 
 def _verified(
@@ -155,9 +155,9 @@ def _verified(
     read: Callable[[int, bytes], P],
     verify: Callable[[int, P], None],
 ) -> tuple[dict[int, P], list[int]]:
-    """The first t shares that verify, and the indices of those met on the way that do not."""
+    """Return the first t valid shares, and the indices of the invalid ones found on the way."""
     good: dict[int, P] = {}
-    lies: list[int] = []
+    invalid: list[int] = []
     for index in sorted(shares):
         if len(good) == release.threshold:
             break
@@ -166,15 +166,15 @@ def _verified(
             verify(index, share)
             good[index] = share
         except (InvalidInput, ProofError):
-            lies.append(index)
-    return good, lies
+            invalid.append(index)
+    return good, invalid
 
 
 def _known(index: int, release: KeyRelease) -> int:
     if index not in release.holders:
-        raise InvalidInput(f"holder {index} is none of {len(release.holders)}")
+        raise InvalidInput(f"there is no holder {index}; the holders are 1 to {len(release.holders)}")
     return index
 
 
 def _listed(indices: tuple[int, ...]) -> str:
-    return ", ".join(map(str, indices)) or "nobody"
+    return ", ".join(map(str, indices)) or "none"

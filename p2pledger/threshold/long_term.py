@@ -1,16 +1,19 @@
-"""Long-term secrets: one joint key for all records of a key epoch, its secret never in one place (after CALYPSO's LTS).
+"""Long-term secrets (after CALYPSO's LTS): one threshold key for all records of a key epoch.
 
-1. A ceremony (dkg.py) leaves X = x·B on the chain, with X_i = x_i·B of each holder, and x_i with holder i alone.
-2. A writer seals content keys to X (capsule.py).
-3. Holder i checks the capsule, computes D_i = x_i·U, proves log_B X_i = log_U D_i for this access, and seals both
-   to the reader's key. Nothing is added to U: a reader's key that is chosen to cancel something has nothing to cancel.
-   CALYPSO's published code releases x_i·(U + Xc), and with Xc = U₂ - U₁ a permitted read of one record opens another.
-4. The reader opens with x·U = Σ λ_i·D_i of any t; if that fails it verifies the proofs, names those that do not hold,
-   and opens with others.
+The private key x never exists in one place.
 
-One proof for all shares of a request would need as many multiplications, and a liar would know its coefficients in
-advance if they were the capsules' challenges. If readers asked only t holders, one slow one would delay them. With
-proofs on demand nobody could be convicted of a secret release.
+1. A ceremony (dkg.py) leaves X = x·B and each holder's X_i = x_i·B on the chain. Only holder i knows x_i.
+2. A writer encrypts content keys to X (capsule.py).
+3. Holder i checks the capsule, computes D_i = x_i·U, proves log_B X_i = log_U D_i for this access, and encrypts both to
+   the reader's key. The reader's key is not added to U, so a maliciously chosen key cannot cancel anything. (CALYPSO's
+   published code releases x_i·(U + Xc). With Xc = U₂ - U₁, permission to read one record decrypts another.)
+4. The reader decrypts with x·U = Σ λ_i·D_i from any t shares. If that fails, it verifies the proofs, notes the invalid
+   shares, and uses others.
+
+Three alternatives were rejected. One proof for all shares of a request would need as many multiplications, and if its
+coefficients were the capsules' challenges, a cheater would know them in advance. If readers asked only t holders, one
+slow holder would delay them. And if proofs were made only on demand, an unreported release could not be traced to its
+validator.
 """
 
 from collections.abc import Callable, Mapping
@@ -34,16 +37,16 @@ _SHARE_BYTES_MAX = 128
 
 
 class JointKey(Record, frozen=True):
-    """A joint key as the chain holds it: everything about it but the secret."""
+    """The public data of a threshold key, as stored on the chain."""
 
     key_epoch: U64
-    """New with each new X."""
+    """Increases with each new key X."""
     share_epoch: U64
-    """New with each new sharing of the same x."""
+    """Increases with each resharing of the same secret x."""
     holders: Annotated[int, Meta(ge=1, le=limits.VALIDATORS_MAX)]
-    """n; they have the indices 1 to n."""
+    """The number of holders, n. Their indices are 1 to n."""
     commitments: Annotated[tuple[Bytes32, ...], Meta(min_length=1, max_length=limits.VALIDATORS_MAX)]
-    """To the joint polynomial; the first one is X. As many as shares are needed."""
+    """The t commitments to the joint polynomial. The first is X."""
 
     @property
     def threshold(self) -> int:
@@ -51,17 +54,17 @@ class JointKey(Record, frozen=True):
 
     @property
     def public(self) -> bytes:
-        """X, to which capsules are sealed."""
+        """The public key X, to which capsules are encrypted."""
         return self.commitments[0]
 
     @property
     def digest(self) -> bytes:
-        """What validators confirm when they activate the key."""
+        """The hash that validators confirm when they activate the key."""
         return tagged_hash(Domain.JOINT_KEY, encode(self))
 
 
 class ReleasedShare(Record, frozen=True):
-    """What a holder seals to the reader."""
+    """The decryption share and proof that a holder encrypts to the reader."""
 
     image: Bytes32
     """D_i = x_i·U."""
@@ -69,12 +72,12 @@ class ReleasedShare(Record, frozen=True):
 
 
 class LongTerm:
-    """`KeyRelease` with a joint key."""
+    """The `KeyRelease` scheme that uses a threshold key."""
 
     def __init__(self, key: JointKey) -> None:
-        """Raises InvalidInput where a commitment is no point of the group, or more are needed than there are."""
+        """Validate the key. Raises InvalidInput for an invalid commitment or a threshold above the holder count."""
         if key.threshold > key.holders:
-            raise InvalidInput(f"{key.threshold} of {key.holders} shares can never be had")
+            raise InvalidInput(f"the threshold {key.threshold} exceeds the number of holders, {key.holders}")
         self.key = key
         self._commitments = check_commitments(key.commitments, key.threshold)
         self._public_shares: dict[int, Point] = {}
@@ -88,25 +91,25 @@ class LongTerm:
         return tuple(range(1, self.key.holders + 1))
 
     def public_share(self, index: int) -> Point:
-        """X_i; computed once, since it costs t multiplications."""
+        """Return the public share X_i. It is cached, because it takes t multiplications."""
         if index not in self._public_shares:
             self._public_shares[index] = public_share(self._commitments, index)
         return self._public_shares[index]
 
     def wrap(self, content_key: bytes, label: Label, random: Random) -> bytes:
-        """The capsule of a content key; raises InvalidInput for a label of another key epoch."""
+        """Encrypt a content key into a capsule. Raises InvalidInput if the label has another key epoch."""
         _check_epoch(label, self.key)
         return seal_capsule(content_key, label, self._commitments[0], random)
 
     def check(self, capsule: bytes, label: Label) -> None:
-        """That it was made for this label and this key epoch; raises InvalidInput or ProofError."""
+        """Verify that the capsule was made for this label and key epoch. Raises InvalidInput or ProofError."""
         _check_epoch(label, self.key)
         check_capsule(capsule, label)
 
     def open(
         self, capsule: bytes, label: Label, access: AccessContext, reader: BoxSecret, shares: Mapping[int, bytes]
     ) -> OpenedKey:
-        """The content key; raises TooFewShares, InvalidInput or ProofError."""
+        """Decrypt the content key from the shares. Raises TooFewShares, InvalidInput or ProofError."""
         _check_epoch(label, self.key)
 
         def context(index: int) -> bytes:
@@ -131,17 +134,17 @@ class LongTerm:
 
 
 class LongTermHolder:
-    """`ShareHolder` with one share of a joint key; its text form never shows it."""
+    """The `ShareHolder` with one share of a threshold key. Its `repr` never shows the share."""
 
     __slots__ = ("_index", "_public", "_release", "_secret")
 
     def __init__(self, release: LongTerm, index: int, secret: bytes) -> None:
-        """Raises ProofError where the secret is not the share of this index, InvalidInput where it is no scalar."""
+        """Validate the share. Raises InvalidInput if it is not a scalar, ProofError if it is not this index's."""
         self._secret: Scalar = as_scalar(secret)
         self._release, self._index = release, index
         self._public = base_times(self._secret)
         if index not in release.holders or self._public != release.public_share(index):
-            raise ProofError(f"not the secret of share {index} of key epoch {release.key.key_epoch}")
+            raise ProofError(f"this is not the secret of share {index} of key epoch {release.key.key_epoch}")
 
     def __repr__(self) -> str:
         return f"LongTermHolder(index={self._index})"
@@ -152,17 +155,17 @@ class LongTermHolder:
 
     @property
     def key(self) -> JointKey:
-        """Of which it holds a share."""
+        """The threshold key that the share belongs to."""
         return self._release.key
 
     def check(self, capsule: bytes, label: Label) -> None:
-        """Like everybody's check; raises InvalidInput or ProofError."""
+        """Verify the capsule, exactly as `LongTerm.check` does. Raises InvalidInput or ProofError."""
         self._release.check(capsule, label)
 
     def release(
         self, capsule: bytes, label: Label, access: AccessContext, random: Random, sealer: Sealer | None = None
     ) -> bytes:
-        """D_i with its proof, sealed to the reader's key; raises InvalidInput or ProofError."""
+        """Return D_i and its proof, encrypted to the reader's key. Raises InvalidInput or ProofError."""
         _check_epoch(label, self._release.key)
         u = check_capsule(capsule, label)
         context = share_context(capsule, label, access, self._index, self._release.key.share_epoch)
@@ -173,4 +176,4 @@ class LongTermHolder:
 
 def _check_epoch(label: Label, key: JointKey) -> None:
     if label.key_epoch != key.key_epoch:
-        raise InvalidInput(f"a label of key epoch {label.key_epoch}, this is the key of epoch {key.key_epoch}")
+        raise InvalidInput(f"the label is for key epoch {label.key_epoch}, but this key has epoch {key.key_epoch}")

@@ -1,17 +1,19 @@
-"""One-time secrets: one sharing for each record, among holders whom the writer picks (after CALYPSO's OTS).
+"""One-time secrets (after CALYPSO's OTS): each record's key is shared separately, among holders chosen by the writer.
 
-1. The writer chooses a polynomial p of degree t − 1, K = H(p(0), label), wrapped = AEAD(K, content key, label).
-2. The capsule is (number of the table, C_k = p_k·B, wrapped, and for each holder i the share p(i) sealed to its X25519
-   key for this label and table).
-3. Deposit: holder i opens its box and checks p(i)·B = Σ i^k·C_k. A record counts as deposited when t holders say so.
-4. Release: holder i checks again and seals p(i) to the reader's key.
-5. The reader interpolates p(0) from any t; if that opens nothing it checks each share in the same way, and names those
-   that are wrong.
+1. The writer chooses a polynomial p of degree t − 1. K = H(p(0), label) and wrapped = AEAD(K, content key, label).
+2. The capsule contains the table's number, the commitments C_k = p_k·B, wrapped, and for each holder i a "box": the
+   share p(i), encrypted to the holder's X25519 key and bound to this label and table.
+3. Deposit: holder i decrypts its box and checks p(i)·B = Σ i^k·C_k. A record is deposited once t holders confirm this.
+4. Release: holder i checks again, and encrypts p(i) to the reader's key.
+5. The reader interpolates p(0) from any t shares. If decryption fails, it checks each share in the same way to find the
+   invalid ones.
 
-No ceremony is needed, and the holders can be anybody: before there is a joint key, for emergencies, and for patients
-who choose their trustees. A capsule moved to another label or another table of holders opens for no holder. It names
-its table because holder 3 of one is holder 2 of another. Proofs that everybody can check (PVSS, Schoenmakers 1999)
-would cost 64 bytes per record and holder, and everybody a millisecond each.
+No ceremony is needed and anybody can be a holder, so the scheme works before there is a threshold key, in emergencies,
+and for patients who choose their own trustees. No holder can decrypt its share of a capsule that was moved to another
+label or table. A capsule names its table, because holder 3 of one table may be holder 2 of another.
+
+Publicly verifiable shares (PVSS, Schoenmakers 1999) would cost 64 bytes per record and holder, and each would take a
+millisecond to verify.
 """
 
 from collections.abc import Mapping, Sequence
@@ -33,35 +35,38 @@ from p2pledger.threshold.shamir import Polynomial, check_commitments, check_shar
 _BOX_BYTES = 32 + SEALING_BYTES
 ONE_TIME_BYTES_MAX = 128 + limits.VALIDATORS_MAX * (34 + _BOX_BYTES + 2)
 ONE_TIME_EPOCH = 0
-"""What stands for the key epoch in the labels of one-time secrets; joint keys begin at 1."""
+"""The key epoch in the labels of one-time secrets. Threshold keys start at epoch 1."""
 
 
 class OneTimeCapsule(Record, frozen=True):
-    """A content key with its own sharing."""
+    """An encrypted content key with its own encrypted shares."""
 
     table: U64
-    """Which table of holders it was made for."""
+    """The number of the table of holders that it was made for."""
     commitments: Annotated[tuple[Bytes32, ...], Meta(min_length=1, max_length=limits.VALIDATORS_MAX)]
     boxes: Annotated[
         tuple[Annotated[bytes, Meta(min_length=_BOX_BYTES, max_length=_BOX_BYTES)], ...],
         Meta(min_length=1, max_length=limits.VALIDATORS_MAX),
     ]
-    """In the order of the holders."""
+    """The encrypted shares, in the order of the holders."""
     wrapped: Annotated[bytes, Meta(min_length=WRAPPED_BYTES, max_length=WRAPPED_BYTES)]
 
 
 class OneTime:
-    """`KeyRelease` among the owners of these X25519 keys, `threshold` of whom open a capsule."""
+    """The `KeyRelease` scheme in which any `threshold` owners of the given X25519 keys can open a capsule."""
 
     def __init__(self, boxes: Sequence[bytes], threshold: int, table: int = 0) -> None:
-        """`table`: the number under which everybody knows these holders; 0 for holders of a writer's own choice.
+        """Validate the holders. `table` is the public number of this list, or 0 if the writer chose the holders.
 
-        Raises InvalidInput unless 1 ≤ threshold ≤ number of holders ≤ 50, and no holder twice.
+        Raises InvalidInput unless 1 ≤ threshold ≤ number of holders ≤ 50 and all keys are distinct.
         """
         if not 1 <= threshold <= len(boxes) <= limits.VALIDATORS_MAX:
-            raise InvalidInput(f"{threshold} of {len(boxes)} holders, at most {limits.VALIDATORS_MAX}")
+            raise InvalidInput(
+                f"cannot share a key among {threshold} of {len(boxes)} holders: the threshold must be between 1 and "
+                f"the number of holders, which is at most {limits.VALIDATORS_MAX}"
+            )
         if len(set(boxes)) != len(boxes):
-            raise InvalidInput("one key among the holders stands there twice")
+            raise InvalidInput("the same key appears twice among the holders")
         self.boxes = tuple(boxes)
         self.table = table
         self._threshold = threshold
@@ -75,7 +80,7 @@ class OneTime:
         return tuple(range(1, len(self.boxes) + 1))
 
     def wrap(self, content_key: bytes, label: Label, random: Random) -> bytes:
-        """The capsule of a content key; raises InvalidInput where a holder's key cannot be sealed to."""
+        """Encrypt a content key into a capsule. Raises InvalidInput if a holder's key is not usable."""
         assert len(content_key) == CONTENT_KEY_BYTES, f"a content key of {len(content_key)} bytes"
         secret = random_scalar(random)
         polynomial = Polynomial.through(secret, self._threshold, random)
@@ -87,13 +92,13 @@ class OneTime:
         return encode(OneTimeCapsule(self.table, polynomial.commitments(), boxes, wrapped))
 
     def check(self, capsule: bytes, label: Label) -> None:
-        """That it has the right form. That it fits the label and the shares, each holder finds for its own share."""
+        """Verify the capsule's format. Only a holder can check that its share matches the label and commitments."""
         self.parse(capsule)
 
     def open(
         self, capsule: bytes, label: Label, access: AccessContext, reader: BoxSecret, shares: Mapping[int, bytes]
     ) -> OpenedKey:
-        """The content key; raises TooFewShares, InvalidInput or ProofError."""
+        """Decrypt the content key from the shares. Raises TooFewShares, InvalidInput or ProofError."""
         parts, commitments = self.parse(capsule)
 
         def read(index: int, sealed: bytes) -> Scalar:
@@ -108,12 +113,12 @@ class OneTime:
         return open_with(self, shares, read, lambda: verify, unwrap)
 
     def parse(self, capsule: bytes) -> tuple[OneTimeCapsule, tuple[Point, ...]]:
-        """The capsule and its commitments; raises InvalidInput where it is not for these holders."""
+        """Decode the capsule and its commitments. Raises InvalidInput if it was not made for these holders."""
         parts = read_capsule(capsule)
         if parts.table != self.table:
-            raise InvalidInput(f"a capsule for table {parts.table} of holders, this is table {self.table}")
+            raise InvalidInput(f"the capsule is for table {parts.table} of holders, not table {self.table}")
         if len(parts.boxes) != len(self.boxes):
-            raise InvalidInput(f"a capsule for {len(parts.boxes)} holders, here are {len(self.boxes)}")
+            raise InvalidInput(f"the capsule is for {len(parts.boxes)} holders, but the table has {len(self.boxes)}")
         return parts, check_commitments(parts.commitments, self._threshold)
 
     def _wrapping(self, label: Label) -> bytes:
@@ -121,14 +126,14 @@ class OneTime:
 
 
 class OneTimeHolder:
-    """`ShareHolder` with one of the holders' X25519 keys."""
+    """The `ShareHolder` that has one holder's private X25519 key."""
 
     __slots__ = ("_box", "_index", "_release")
 
     def __init__(self, release: OneTime, box: BoxSecret) -> None:
-        """Raises InvalidInput where the key is none of the holders'."""
+        """Find the holder's index. Raises InvalidInput if the key is not a holder's."""
         if box.public not in release.boxes:
-            raise InvalidInput(f"key {box.public.hex()} is no holder's")
+            raise InvalidInput(f"key {box.public.hex()} does not belong to any holder")
         self._release, self._box = release, box
         self._index = release.boxes.index(box.public) + 1
 
@@ -141,17 +146,17 @@ class OneTimeHolder:
 
     @property
     def table(self) -> int:
-        """Of which table of holders it is one."""
+        """The number of the table that this holder belongs to."""
         return self._release.table
 
     def check(self, capsule: bytes, label: Label) -> None:
-        """The deposit check; raises InvalidInput or ProofError."""
+        """Decrypt this holder's share and verify it against the commitments. Raises InvalidInput or ProofError."""
         self._share(capsule, label)
 
     def release(
         self, capsule: bytes, label: Label, access: AccessContext, random: Random, sealer: Sealer | None = None
     ) -> bytes:
-        """The share, sealed to the reader's key; raises InvalidInput or ProofError."""
+        """Return this holder's share, encrypted to the reader's key. Raises InvalidInput or ProofError."""
         share = self._share(capsule, label)
         context = share_context(capsule, label, access, self._index, self.table)
         return sealer_of(access, random, sealer).seal(share, context)
@@ -162,7 +167,7 @@ class OneTimeHolder:
             opened = self._box.open(parts.boxes[self._index - 1], _box_context(label, self.table, self._index))
         except InvalidInput as error:
             raise ProofError(
-                f"box {self._index} was not sealed for record {label.batch_id.hex()}/{label.index}"
+                f"share {self._index} was not encrypted for record {label.batch_id.hex()}/{label.index}"
             ) from error
         share = as_scalar(opened)
         check_share(share, commitments, self._index)
@@ -170,7 +175,7 @@ class OneTimeHolder:
 
 
 def read_capsule(capsule: bytes) -> OneTimeCapsule:
-    """Its parts, not checked yet against any holders; raises InvalidInput where it is no one-time capsule."""
+    """Decode a one-time capsule without checking it against any holders. Raises InvalidInput."""
     return decode(OneTimeCapsule, capsule, ONE_TIME_BYTES_MAX)
 
 

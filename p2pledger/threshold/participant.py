@@ -1,8 +1,8 @@
-"""One validator's part in a ceremony, computed from one secret seed.
+"""Compute one validator's part in a DKG ceremony from a single secret seed.
 
-Everything that it says in a ceremony follows from the seed and from the chain. So the seed is all that has to be
-durable before the first word: after a crash at any moment the same words come out again, and no deal is ever made
-twice. When the ceremony is over, whoever keeps the seed deletes it; the share alone is kept.
+All of the validator's messages follow from the seed and the chain. So only the seed has to be durable before the first
+message: after a crash the same messages are produced again, and the validator never makes two different deals. When the
+ceremony is over, the caller deletes the seed and keeps only the share.
 """
 
 from collections.abc import Mapping
@@ -20,16 +20,19 @@ from p2pledger.threshold.reshare import added_scalars, new_share
 from p2pledger.threshold.shamir import Polynomial, check_commitments, check_share
 
 Justifications = Mapping[tuple[int, int], bytes]
-"""The sub-shares that dealers had to show to all, by (dealer, receiver)."""
+"""The sub-shares that dealers revealed in answer to complaints, by (dealer, receiver)."""
 
 
 class Participant:
-    """A seat's secrets in one ceremony; its text form never shows them."""
+    """A validator's secrets in one ceremony. Its `repr` never shows them."""
 
     __slots__ = ("_seed", "_share")
 
     def __init__(self, chain: ChainId, identifier: CeremonyId, seed: bytes, share: bytes | None = None) -> None:
-        """`share`: the seat's share of the source, if it deals in a resharing. Raises InvalidInput for no scalar."""
+        """Derive the ceremony's secrets from `seed`. `share` is the old share to deal in a resharing.
+
+        Raises InvalidInput if `share` is not a scalar.
+        """
         assert len(seed) == 32, "a seed has 32 bytes"
         self._seed = wide_hash(Domain.CEREMONY_SEED, encode((chain, identifier)), key=seed)
         self._share = None if share is None else as_scalar(share)
@@ -38,17 +41,17 @@ class Participant:
         return "Participant()"
 
     def can_deal(self, ceremony: Ceremony) -> bool:
-        """Whether there is something to deal: of a resharing, the old share. Without it the seat still receives."""
+        """Return whether we can deal. A resharing needs the old share; without it we still receive a new one."""
         return ceremony.source is None or self._share is not None
 
     @property
     def box(self) -> BoxSecret:
-        """The key pair to which sub-shares are sealed; its public half is what the seat joins with."""
+        """The key pair to which our sub-shares are encrypted. We join the ceremony with its public key."""
         return BoxSecret(self._random("box")(32))
 
-    def deal(self, ceremony: Ceremony, seat: bytes) -> Deal:
-        """The deal of this seat: equal for equal ceremonies."""
-        dealer, polynomial = ceremony.dealer(seat), self._polynomial(ceremony)
+    def deal(self, ceremony: Ceremony, validator: bytes) -> Deal:
+        """Compute this validator's deal. The same ceremony always gives the same deal."""
+        dealer, polynomial = ceremony.dealer(validator), self._polynomial(ceremony)
         boxes = tuple(
             None if box is None else self._sealed(ceremony, polynomial, dealer, receiver, box)
             for receiver, box in enumerate(ceremony.boxes, start=1)
@@ -61,36 +64,40 @@ class Participant:
         random = self._random("seal", encode((receiver, box)))
         return SealedShare.of(seal(box, polynomial.at(receiver), ceremony.box_context(dealer, receiver), random))
 
-    def cheats(self, ceremony: Ceremony, seat: bytes, deals: Mapping[int, Deal]) -> tuple[int, ...]:
-        """The dealers whose sub-share for this seat does not open, or is not on their polynomial."""
-        return tuple(dealer for dealer in ceremony.dealt if self._opened(ceremony, seat, dealer, deals[dealer]) is None)
+    def cheats(self, ceremony: Ceremony, validator: bytes, deals: Mapping[int, Deal]) -> tuple[int, ...]:
+        """Return the dealers whose sub-share for us cannot be decrypted or is not on their polynomial."""
+        return tuple(
+            dealer for dealer in ceremony.dealt if self._opened(ceremony, validator, dealer, deals[dealer]) is None
+        )
 
     def justification(self, ceremony: Ceremony, receiver: int) -> bytes:
-        """The sub-share of a receiver that accuses this seat, to be shown to all."""
+        """Return the sub-share that we dealt to an accusing receiver, for publication."""
         return self._polynomial(ceremony).at(receiver)
 
     def holder(
-        self, ceremony: Ceremony, seat: bytes, deals: Mapping[int, Deal], shown: Justifications
+        self, ceremony: Ceremony, validator: bytes, deals: Mapping[int, Deal], shown: Justifications
     ) -> tuple[LongTermHolder, bytes]:
-        """The seat as a holder of the new key, and its secret share, which must be durable before it is confirmed.
+        """Return our holder for the new key, and its secret share, which must be durable before we confirm.
 
-        Raises ProofError where the sub-shares do not make the share that the chain says this seat has.
+        Raises ProofError if the sub-shares do not add up to the share that the chain's commitments give this validator.
         """
-        receiver = ceremony.receiver(seat)
+        receiver = ceremony.receiver(validator)
         parts: dict[int, Scalar] = {}
         for dealer in ceremony.contributors:
-            opened = self._opened(ceremony, seat, dealer, deals[dealer])
+            opened = self._opened(ceremony, validator, dealer, deals[dealer])
             if opened is None and (dealer, receiver) in shown:
                 opened = as_scalar(shown[dealer, receiver])
             if opened is None:
-                raise ProofError(f"no good sub-share of dealer {dealer} for receiver {receiver}, and none was shown")
+                raise ProofError(
+                    f"dealer {dealer} neither dealt nor revealed a valid sub-share for receiver {receiver}"
+                )
             parts[dealer] = opened
         share = added_scalars(list(parts.values())) if ceremony.source is None else new_share(parts)
         return LongTermHolder(LongTerm(outcome(ceremony, deals)), receiver, share), share
 
-    def _opened(self, ceremony: Ceremony, seat: bytes, dealer: int, dealt: Deal) -> Scalar | None:
-        """A sub-share that is what it should be, or None."""
-        receiver = ceremony.receiver(seat)
+    def _opened(self, ceremony: Ceremony, validator: bytes, dealer: int, dealt: Deal) -> Scalar | None:
+        """Decrypt and verify one dealer's sub-share for us. Return None if it is invalid."""
+        receiver = ceremony.receiver(validator)
         sealed = dealt.boxes[receiver - 1]
         try:
             if sealed is None:
@@ -105,7 +112,7 @@ class Participant:
         random = self._random("polynomial")
         secret = random_scalar(random) if ceremony.source is None else self._share
         if secret is None:
-            raise InvalidInput(f"no share of key epoch {ceremony.id.key_epoch} to deal anew")
+            raise InvalidInput(f"cannot reshare: this validator has no share of key epoch {ceremony.id.key_epoch}")
         return Polynomial.through(secret, ceremony.threshold, random)
 
     def _random(self, use: str, detail: bytes = b"") -> Random:
@@ -113,7 +120,7 @@ class Participant:
 
 
 def seeded(seed: bytes) -> Random:
-    """A stream of bytes from up to 64 secret ones, the same each time it is made."""
+    """Return a deterministic random generator for a secret seed of up to 64 bytes."""
     numbers = count()
 
     def take(size: int) -> bytes:

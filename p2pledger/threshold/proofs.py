@@ -1,11 +1,11 @@
-"""Equal logarithms, proved without showing them (Chaum and Pedersen 1992, non-interactive by Fiat and Shamir 1986).
+"""Zero-knowledge proofs that two discrete logarithms are equal (Chaum and Pedersen 1992; Fiat and Shamir 1986).
 
-That log_B(X) = log_U(D) = x, in a context:
+To prove, non-interactively and in a given context, that log_B(X) = log_U(D) = x:
 
-1. w = a secret nonce; e = H(context, X, U, D, w·B, w·U); z = w + e·x. The proof is (e, z).
-2. It holds if e = H(context, X, U, D, z·B − e·X, z·U − e·D).
+1. Choose a secret nonce w, and compute e = H(context, X, U, D, w·B, w·U) and z = w + e·x. The proof is (e, z).
+2. The proof is valid if e = H(context, X, U, D, z·B − e·X, z·U − e·D).
 
-The context stands in the hash: a proof that was made for one access says nothing in another.
+The context is part of the hash, so a proof made for one access cannot be reused for another.
 """
 
 from p2pledger.primitives.codec import Record, encode
@@ -28,7 +28,7 @@ from p2pledger.threshold.group import (
 
 
 class EqualLogs(Record, frozen=True):
-    """The proof: challenge and answer."""
+    """The proof: a challenge and a response."""
 
     e: Bytes32
     z: Bytes32
@@ -37,19 +37,19 @@ class EqualLogs(Record, frozen=True):
 def prove_equal_logs(
     secret: Scalar, public: Point, base: Point, image: Point, context: bytes, random: Random
 ) -> EqualLogs:
-    """That `public` = secret·B and `image` = secret·base."""
+    """Prove that `public` = secret·B and `image` = secret·base."""
     w = secret_nonce(secret, encode((context, public, base, image)), random)
     e = _challenge(context, public, base, image, base_times(w), times(w, base))
     return EqualLogs(e, add(w, multiply(e, secret)))
 
 
 def check_equal_logs(proof: EqualLogs, public: Point, base: Point, image: Point, context: bytes) -> None:
-    """Raises ProofError, or InvalidInput for numbers that are no scalars, unless the proof holds."""
+    """Verify a proof. Raises ProofError if it is wrong, and InvalidInput if its numbers are not scalars."""
     e, z = as_scalar(proof.e), as_scalar(proof.z)
     first = minus(base_times(z), times(e, public))
     second = minus(times(z, base), times(e, image))
     if _challenge(context, public, base, image, first, second) != e:
-        raise ProofError(f"{image.hex()} is not proved to be of key {public.hex()}")
+        raise ProofError(f"the proof that {image.hex()} belongs to key {public.hex()} is invalid")
 
 
 def _challenge(context: bytes, public: Point, base: Point, image: Point, first: Point, second: Point) -> Scalar:

@@ -1,14 +1,15 @@
-"""One of some keys has signed, and nobody learns which (Liu, Wei and Wong 2004, in the group of Ed25519).
+"""Linkable ring signatures, which prove that one of several keys signed without revealing which.
 
-The keys are P_0 … P_n-1 with P_i = x_i·B, the signer's is P_s. A *context* is hashed to a point H whose logarithm
-nobody knows, and the signer shows its tag T = x_s·H. One key makes one tag in a context, so that a second signature is
-seen; tags of two contexts have nothing in common that others could find.
+This is the scheme of Liu, Wei and Wong 2004, in the group of Ed25519. The keys are P_0 … P_n-1 with P_i = x_i·B, and
+the signer's is P_s. A *context* is hashed to a point H whose logarithm nobody knows, and the signer publishes the tag T
+= x_s·H. A key has exactly one tag per context, so a second signature in that context is detected. Tags from different
+contexts cannot be linked.
 
-1. w = a secret nonce; c_s+1 = H(message, w·B, w·H).
-2. Around the ring from s + 1 back to s: z_i is random, c_i+1 = H(message, z_i·B + c_i·P_i, z_i·H + c_i·T).
-3. z_s = w − c_s·x_s closes it. The signature is (T, c_0, z_0 … z_n-1).
+1. Choose a secret nonce w, and compute c_s+1 = H(message, w·B, w·H).
+2. Go round the ring from s + 1 back to s: z_i is random, and c_i+1 = H(message, z_i·B + c_i·P_i, z_i·H + c_i·T).
+3. z_s = w − c_s·x_s closes the ring. The signature is (T, c_0, z_0 … z_n-1).
 
-It holds if the second step, done for all keys from c_0 on, ends at c_0 again.
+A signature is valid if step 2, applied to all keys starting from c_0, arrives at c_0 again.
 """
 
 from collections.abc import Sequence
@@ -40,11 +41,11 @@ from p2pledger.threshold.group import (
 )
 
 KEYS_MAX = 16
-"""Each costs whoever checks a quarter of a millisecond."""
+"""The largest ring. Each key adds about a quarter of a millisecond to verification."""
 
 
 class RingSignature(Record, frozen=True):
-    """Of one of some keys; who checks it knows them, in their order."""
+    """A signature by one key of a ring. The verifier must know the keys and their order."""
 
     tag: Bytes32
     start: Bytes32
@@ -52,9 +53,9 @@ class RingSignature(Record, frozen=True):
 
 
 def ring_sign(key: SigningKey, keys: Sequence[bytes], context: bytes, message: bytes, random: Random) -> RingSignature:
-    """Sign as one of `keys`; raises InvalidInput where `key` is none of them, or another is no point."""
+    """Sign as one of `keys`. Raises InvalidInput if `key` is not among them, or if one of them is not a valid point."""
     if key.public not in keys:
-        raise InvalidInput(f"key {key.public.hex()} is none of the {len(keys)} that may sign")
+        raise InvalidInput(f"key {key.public.hex()} is not one of the {len(keys)} keys that may sign")
     ring, place, secret = [as_point(one) for one in keys], list(keys).index(key.public), secret_scalar(key)
     base = hashed_point(Domain.RING_TAG, context)
     tag = times(secret, base)
@@ -73,9 +74,9 @@ def ring_sign(key: SigningKey, keys: Sequence[bytes], context: bytes, message: b
 
 
 def check_ring(signature: RingSignature, keys: Sequence[bytes], context: bytes, message: bytes) -> None:
-    """Raises ProofError, or InvalidInput for what is no point or scalar, unless one of `keys` has signed."""
+    """Verify that one of `keys` signed. Raises ProofError, or InvalidInput for an invalid point or scalar."""
     if len(signature.answers) != len(keys):
-        raise ProofError(f"{len(signature.answers)} answers for {len(keys)} keys")
+        raise ProofError(f"the ring signature has {len(signature.answers)} answers for {len(keys)} keys")
     ring, tag = [as_point(one) for one in keys], as_point(signature.tag)
     base = hashed_point(Domain.RING_TAG, context)
     statement = encode((message, tuple(ring), base, tag))
@@ -83,11 +84,11 @@ def check_ring(signature: RingSignature, keys: Sequence[bytes], context: bytes, 
     for answer, public in zip(signature.answers, ring, strict=True):
         current = _around(statement, as_scalar(answer), current, public, base, tag)
     if current != start:
-        raise ProofError(f"none of {len(keys)} keys has signed this")
+        raise ProofError(f"the ring signature was not made by any of the {len(keys)} keys")
 
 
 def secret_scalar(key: SigningKey) -> Scalar:
-    """The number by which an Ed25519 key pair's public key is a multiple of the base (RFC 8032, 5.1.5)."""
+    """Return the scalar x of an Ed25519 key pair whose public key is x·B (RFC 8032, 5.1.5)."""
     digest = bytearray(sha512(key.seed).digest()[:32])
     digest[0] &= 0xF8
     digest[31] = digest[31] & 0x7F | 0x40

@@ -1,11 +1,12 @@
 """Shamir's secret sharing with Feldman's commitments.
 
 1. The dealer chooses a polynomial p of degree t − 1 with p(0) the secret, and publishes C_k = p_k·B (Feldman 1987).
-2. The share of index i, from 1 on, is p(i).
-3. Whoever holds a share checks p(i)·B = Σ i^k·C_k, and so that it is of the same polynomial as everybody's.
-4. Any t shares give p(0) = Σ λ_i·p(i) (Lagrange); the same coefficients work on points p(i)·U (Shamir 1979).
+2. The share with index i, counted from 1, is p(i).
+3. Each holder checks p(i)·B = Σ i^k·C_k, which shows that all shares lie on the same polynomial.
+4. Any t shares give p(0) = Σ λ_i·p(i) (Lagrange). The same coefficients work on the points p(i)·U (Shamir 1979).
 
-Fewer than t shares say nothing about the secret: for each value of it there is a polynomial through them.
+Fewer than t shares reveal nothing about the secret, because for every possible secret some polynomial passes through
+them.
 """
 
 from collections.abc import Mapping, Sequence
@@ -34,7 +35,7 @@ _ONE = public_scalar(1)
 
 
 class Polynomial:
-    """A secret polynomial; its text form never shows it."""
+    """A secret polynomial. Its `repr` never shows the coefficients."""
 
     __slots__ = ("_coefficients",)
 
@@ -47,11 +48,11 @@ class Polynomial:
 
     @staticmethod
     def through(secret: Scalar, threshold: int, random: Random) -> "Polynomial":
-        """Random but for its value at 0; `threshold` of its shares give the secret."""
+        """Generate a random polynomial with p(0) = `secret`, such that `threshold` shares recover the secret."""
         return Polynomial((secret, *(random_scalar(random) for _ in range(threshold - 1))))
 
     def at(self, index: int) -> Scalar:
-        """The share of an index, 1 or more."""
+        """Return the share for an index, which must be at least 1."""
         x = public_scalar(index)
         *rest, value = self._coefficients
         for coefficient in reversed(rest):
@@ -59,19 +60,19 @@ class Polynomial:
         return value
 
     def commitments(self) -> tuple[Point, ...]:
-        """C_0 … C_(t−1), to be published."""
+        """Return the public commitments C_0 … C_(t−1)."""
         return tuple(base_times(coefficient) for coefficient in self._coefficients)
 
 
 def check_commitments(data: Sequence[bytes], threshold: int) -> tuple[Point, ...]:
-    """The commitments of a polynomial; raises InvalidInput unless they are `threshold` points of the group."""
+    """Validate encoded commitments. Raises InvalidInput unless they are `threshold` points of the group."""
     if len(data) != threshold:
-        raise InvalidInput(f"{len(data)} commitments to a polynomial of threshold {threshold}")
+        raise InvalidInput(f"got {len(data)} commitments, but a threshold of {threshold} needs exactly {threshold}")
     return tuple(as_point(point) for point in data)
 
 
 def public_share(commitments: Sequence[Point], index: int) -> Point:
-    """p(index)·B, from the commitments alone; raises ProofError where it is the identity."""
+    """Compute p(index)·B from the commitments. Raises ProofError if it is the identity."""
     x = public_scalar(index)
     *rest, value = commitments
     for commitment in reversed(rest):
@@ -80,13 +81,13 @@ def public_share(commitments: Sequence[Point], index: int) -> Point:
 
 
 def check_share(share: Scalar, commitments: Sequence[Point], index: int) -> None:
-    """Raises ProofError unless `share` is that of `index` on the committed polynomial."""
+    """Verify that `share` is the committed polynomial's value at `index`. Raises ProofError."""
     if base_times(share) != public_share(commitments, index):
         raise ProofError(f"share {index} is not on the committed polynomial")
 
 
 def lagrange(indices: Sequence[int]) -> dict[int, Scalar]:
-    """λ_i for each index, so that p(0) = Σ λ_i·p(i). Raises InvalidInput for an index that stands there twice."""
+    """Return the λ_i for each index, such that p(0) = Σ λ_i·p(i). Raises InvalidInput for a duplicate index."""
     if len(set(indices)) != len(indices):
         raise InvalidInput(f"indices {sorted(indices)} are not distinct")
     return dict(_coefficients(tuple(indices)))
@@ -94,12 +95,12 @@ def lagrange(indices: Sequence[int]) -> dict[int, Scalar]:
 
 @lru_cache(maxsize=64)
 def _coefficients(indices: tuple[int, ...]) -> tuple[tuple[int, Scalar], ...]:
-    """All public, and the same for each record that the same holders open."""
+    """Compute the Lagrange coefficients. They are public, and cached because the same holders open many records."""
     return tuple((index, _coefficient(index, indices)) for index in indices)
 
 
 def _coefficient(index: int, indices: Sequence[int]) -> Scalar:
-    """Π j/(j − i) over the other indices; all of it public."""
+    """Return Π j/(j − i) over the other indices j. All values are public."""
     numerator, denominator = _ONE, _ONE
     own = public_scalar(index)
     for other in indices:
@@ -110,7 +111,7 @@ def _coefficient(index: int, indices: Sequence[int]) -> Scalar:
 
 
 def combine(shares: Mapping[int, Scalar]) -> Scalar:
-    """p(0) from exactly threshold-many shares by index; of wrong shares, something else."""
+    """Recover p(0) from exactly t shares, keyed by index. Wrong shares give a wrong result, not an error."""
     value: Scalar | None = None
     for index, coefficient in lagrange(tuple(shares)).items():
         part = multiply(coefficient, shares[index])
@@ -121,7 +122,7 @@ def combine(shares: Mapping[int, Scalar]) -> Scalar:
 
 
 def combine_points(shares: Mapping[int, bytes]) -> Point:
-    """p(0)·U from exactly threshold-many p(i)·U by index; raises InvalidInput where one is no point of the group."""
+    """Recover p(0)·U from exactly t points p(i)·U, keyed by index. Raises InvalidInput for an invalid point."""
     if not shares:
         raise InvalidInput("no shares to combine")
     coefficients = lagrange(tuple(shares))

@@ -108,7 +108,7 @@ def test_a_one_time_capsule_is_moved_to_another_label(without: Without) -> None:
         shares = keepers.shares(foreign)  # what holders say who do not look: the shares are the same for all labels
         assert keepers.release.open(foreign, LABEL, ACCESS, READER, shares).content_key == CONTENT_KEY
     for holder in keepers.holders:
-        with pytest.raises(ProofError, match="not sealed for"):
+        with pytest.raises(ProofError, match="not encrypted for"):
             holder.release(foreign, moved, ACCESS, random_of("release"))
 
 
@@ -144,7 +144,7 @@ def test_a_validator_lies_about_its_share(without: Without) -> None:
     liar = _lying_share(keepers, sealed)
     with (
         without(proofs.check_equal_logs, "if _challenge(context, public, base, image, first, second) != e"),
-        pytest.raises(InvalidInput, match="do not open"),
+        pytest.raises(InvalidInput, match="cannot decrypt"),
     ):
         keepers.release.open(sealed, LABEL, ACCESS, READER, {**shares, 1: liar})
     opened = keepers.release.open(sealed, LABEL, ACCESS, READER, {**shares, 1: liar})
@@ -170,7 +170,7 @@ def test_a_holder_of_one_time_shares_lies(without: Without) -> None:
     shares = {**keepers.shares(sealed), 1: liar}
     with (
         without(shamir.check_share, "if base_times(share) != public_share(commitments, index)"),
-        pytest.raises(InvalidInput, match="do not open"),
+        pytest.raises(InvalidInput, match="cannot decrypt"),
     ):
         keepers.release.open(sealed, LABEL, ACCESS, READER, shares)
     assert keepers.release.open(sealed, LABEL, ACCESS, READER, shares).wrong == (1,)
@@ -260,7 +260,7 @@ def test_a_dealer_cheats_one_receiver_and_does_not_answer(without: Without) -> N
     """If it stayed, its victim would have no share: with f silent ones beside it, nobody opens anything."""
     with without(dkg.Ceremony.qualified.fget, "dealer not in self.excluded"):  # type: ignore[attr-defined]
         stage = cheated()
-        with pytest.raises(ProofError, match="none was shown"):
+        with pytest.raises(ProofError, match="neither dealt nor revealed"):
             stage.run()
     assert cheated().run().ceremony.phase == Phase.ACTIVE
 

@@ -139,7 +139,7 @@ def test_a_sealer_uses_no_key_twice_and_serves_no_other_reader(keepers: Keepers,
         sealer.seal(b"other", b"context")
     assert repr(sealer) == f"Sealer(reader={READER.public.hex()})"
     other = AccessContext(ACCESS.access_id, BoxSecret(sha256(b"another reader")).public)
-    with pytest.raises(AssertionError, match="another"):
+    with pytest.raises(AssertionError, match="only to the reader"):
         keepers.holders[0].release(capsule, LABEL, other, random, sealer)
 
 
@@ -191,7 +191,7 @@ def test_a_writer_who_wraps_nonsense_hurts_itself_alone() -> None:
     keepers = long_term(4)
     other = long_term(5)
     capsule = other.release.wrap(CONTENT_KEY, LABEL, random_of("writer"))  # sealed to another joint key
-    with pytest.raises(InvalidInput, match="do not open"):
+    with pytest.raises(InvalidInput, match="cannot decrypt"):
         keepers.release.open(capsule, LABEL, ACCESS, READER, keepers.shares(capsule))
 
 
