@@ -1,7 +1,7 @@
-"""What the health layer has of the chain before, when a new one goes on from it (docs/protocol.md, L4).
+"""Carry the health state over to a new chain during chain recovery (docs/protocol.md, L4).
 
-People, consents, logs and records stay as they are. Joint keys and deposit tables end: no t of their holders are left,
-and what was sealed to them names the old chain.
+Identities, consents, logs and records are kept unchanged. Threshold keys and deposit tables are dropped: fewer than t
+of their holders are left, and the capsules encrypted to them are bound to the old chain's id.
 """
 
 from dataclasses import dataclass
@@ -35,7 +35,7 @@ _ENDED = (
 
 @dataclass(frozen=True, slots=True)
 class Shut:
-    """What nobody can open on the new chain until its custodians have sealed it anew."""
+    """Counts of what readers cannot decrypt on the new chain until the custodians have re-encrypted it."""
 
     records: int
     batches: int
@@ -43,7 +43,10 @@ class Shut:
 
 
 def shut_by_refounding(state: StateView) -> Shut:
-    """By the old chain's state. Where there is a joint key all records count: nobody knows which are sealed to it."""
+    """Count, from the old chain's state, the records that chain recovery makes unreadable.
+
+    If there is a threshold key, all records count, because the chain does not know which ones are encrypted to it.
+    """
     joint_keys = len(threshold_key_contracts.active_keys(state))
     prefix = state_keys.BATCH if joint_keys else state_keys.DEPOSITED
     batches = [batch_of(identifier, state) for identifier in {key[1:17] for key, _ in state.scan(prefix)}]
@@ -51,7 +54,7 @@ def shut_by_refounding(state: StateView) -> Shut:
 
 
 def continuing_writes(founding: Founding, state: StateView) -> Writes:
-    """New members enter the directory, the chain's parameters are those of its genesis, shared keys are gone."""
+    """Return the writes that add new members, set the new genesis parameters, and delete all shared keys."""
     changed = Overlay(state)
     for card in founding.genesis.cards:
         changed.apply(_member(card, founding.header.height, changed))
@@ -61,18 +64,26 @@ def continuing_writes(founding: Founding, state: StateView) -> Writes:
 
 
 def _member(card: Card, height: Height, state: StateView) -> Writes:
-    """Raises InvalidInput for a card of another than the organisation that the directory has, or with its old keys."""
+    """Return the writes that add the organisation on a member card to the directory, unless it is already there.
+
+    Raises InvalidInput if the card conflicts with the directory, for example because it carries outdated keys.
+    """
     wanted = Organisation(card.organisation, card.name, card.kind, card.account, card.box, is_active=True)
     known = directory.organisation_of(card.organisation, state)
     if known is not None:
         theirs = (known.name, known.kind, known.account, known.box)
         if theirs != (wanted.name, wanted.kind, wanted.account, wanted.box):
-            raise InvalidInput(f"the card of {card.name!r} is not as the old chain's directory has {known.name!r}")
+            raise InvalidInput(
+                f"the member card of {card.name!r} does not match the old chain's entry for {known.name!r}: "
+                "its name, kind, account key and encryption key must all be the same"
+            )
         return {}
     try:
         directory.require_fresh_key(card.account, state)
     except Refused as error:
-        raise InvalidInput(f"the account key of {card.name!r} is or was somebody else's on the old chain") from error
+        raise InvalidInput(
+            f"the account key of {card.name!r} was already used on the old chain: make a member card with a new key"
+        ) from error
     if state.get(state_keys.organisation_name(card.name)) is not None:
         raise InvalidInput(f"the old chain has another organisation called {card.name!r}")
     opened = ledger_keys.open_account(card.account, state)

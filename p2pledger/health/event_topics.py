@@ -1,6 +1,7 @@
-"""Which events concern a patient enough to be told, and whose they are (F-08, F-15): pure functions over events.
+"""Classify events for the event feed: which topics an event belongs to, and which person it concerns.
 
-What is not named here is not told to anybody: who registered whom at which organisation is no news for a feed.
+Events that are not listed here are not published in any feed. For example, subscribers do not learn who registered whom
+at which organisation.
 """
 
 from collections.abc import Mapping
@@ -22,10 +23,16 @@ from p2pledger.health.registry import AnyEvent
 from p2pledger.primitives.ids import Bytes16
 
 Topic = Literal["access", "consent", "break-glass", "recovery", "release", "erasure", "integrity"]
-"""`access`: every decision, broken glass too; `consent`: proxies and deaths too, as they change who may; `recovery`:
-whatever gives a person another key, and whatever its guardians do; `release`: a validator says that its shares of a
-permitted access have left; `erasure`: what is to be erased, what the custodian says to it, and who has certified it;
-`integrity`: somebody was given other bytes of a record than were committed to."""
+"""What a feed subscriber can ask for.
+
+- `access`: every access decision, including emergency accesses.
+- `consent`: consents, and also proxies and deaths, because they change who may read.
+- `break-glass`: emergency accesses, their reviews and rate alerts.
+- `recovery`: every change of a person's key, and everything that guardians do.
+- `release`: a validator reports that it has released key shares for an allowed access.
+- `erasure`: erasure requests, the custodian's decisions, and the holders' certificates.
+- `integrity`: somebody received a record that does not match its commitment.
+"""
 
 _TOPICS: Mapping[type, frozenset[Topic]] = {
     AccessDecided: frozenset({"access"}),
@@ -57,7 +64,7 @@ _NONE: frozenset[Topic] = frozenset()
 
 
 def topics_of(event: AnyEvent) -> frozenset[Topic]:
-    """What an event is about; empty for what no feed tells."""
+    """Return the topics of an event. The set is empty for events that are not published in feeds."""
     found = _TOPICS.get(type(event), _NONE)
     if isinstance(event, AccessDecided) and event.purpose == "BTG":
         return found | {"break-glass"}
@@ -65,7 +72,7 @@ def topics_of(event: AnyEvent) -> frozenset[Topic]:
 
 
 def person_of(event: AnyEvent) -> Bytes16 | None:
-    """The patient (or other person) whom an event is about; None where it is about no person."""
+    """Return the did of the patient or other person whom an event concerns, or None if there is none."""
     for name in ("pid", "did", "subject"):
         found = getattr(event, name, None)
         if found is not None:

@@ -1,9 +1,11 @@
-"""All that members and patients can ask of the health layer under any rules, and all that its receipts report.
+"""The complete list of health operations and events across all protocol versions, and how to decode them.
 
-Each topic owns its operations, events and contracts; which of them a chain has is for its rules to say (`rules/`). A
-kind is told apart by a number (`tag`) that never changes. No field can hold free text: there are fixed-size bytes,
-numbers, codes from closed lists, and the public names of organisations (F-29). Whatever describes a person stays
-outside and is named here by a hash or a random handle.
+Each topic's module defines its own operations, events and contracts, and `rules/` says which of them a protocol version
+has. Each kind is identified by a number (`tag`) that never changes.
+
+No field can hold free text. There are only fixed-size byte strings, numbers, codes from closed lists, and the public
+names of organisations. Anything that describes a person stays off the chain, and is referred to by a hash or a random
+handle.
 """
 
 from collections.abc import Iterable
@@ -102,7 +104,7 @@ Operation: TypeAlias = (
     | trials.AnalysisRun
 )
 AnyOperation: TypeAlias = Operation | ValidatorEvidence | governance.Operation
-"""What transactions of this chain consist of: the health layer's operations and the ledger's own."""
+"""Every operation that a transaction can contain: the health application's and the ledger's own."""
 
 Event: TypeAlias = (
     directory.OrganisationRegistered
@@ -158,11 +160,11 @@ Event: TypeAlias = (
     | trials.StudyChanged
 )
 AnyEvent: TypeAlias = Event | EquivocationRecorded | governance.Event
-"""What receipts of this chain report: the health layer's events and the ledger's own."""
+"""Every event that a receipt can contain: the health application's and the ledger's own."""
 
 
 class Kinds:
-    """Some kinds of operations, and how a transaction that consists of them is read."""
+    """A decoder for transactions that may contain only the given kinds of operation."""
 
     def __init__(self, kinds: Iterable[type[Record]]) -> None:
         known = tuple(kinds)
@@ -170,9 +172,9 @@ class Kinds:
         self._tags = frozenset(kind.__struct_config__.tag for kind in known)
 
     def decode(self, data: bytes) -> tuple[AnyOperation, ...]:
-        """The operations whose canonical bytes are `data`.
+        """Decode the canonical encoding of a transaction's operations.
 
-        Raises Rejected: E_UNKNOWN_KIND (judged by the first operation), E_FORMAT, E_TOO_LARGE, E_ALONE.
+        Raises Rejected with E_UNKNOWN_KIND (if the first operation is unknown), E_FORMAT, E_TOO_LARGE or E_ALONE.
         """
         try:
             operations = decode(self._operations, data, limits.TRANSACTION_BYTES_MAX)
@@ -190,23 +192,28 @@ class Kinds:
 
 def _check_together(operations: tuple[AnyOperation, ...]) -> None:
     if not operations:
-        raise Rejected(Code.E_FORMAT, "a transaction without operations")
+        raise Rejected(Code.E_FORMAT, "the transaction has no operations")
     if len(operations) > limits.OPERATIONS_MAX:
         raise Rejected(Code.E_TOO_LARGE, f"{len(operations)} operations, the limit is {limits.OPERATIONS_MAX}")
     if len(operations) > 1 and consent_contracts.AccessRequest in map(type, operations):
-        raise Rejected(Code.E_ALONE, f"an access request among {len(operations)} operations; it must travel alone")
+        raise Rejected(
+            Code.E_ALONE, f"the transaction has {len(operations)} operations, but an access request must be sent alone"
+        )
 
 
 _ALL = Kinds(get_args(AnyOperation))
 
 
 def decode_operations(data: bytes) -> tuple[AnyOperation, ...]:
-    """`Kinds.decode` for who reads transactions and judges none: whichever rules they fall under."""
+    """Decode a transaction's operations, whichever protocol version they belong to.
+
+    This is for programs that read transactions without executing them. Raises like `Kinds.decode`.
+    """
     return _ALL.decode(data)
 
 
 def _first_tag(data: bytes) -> int | None:
-    """The number of the first operation, from the heads of the two arrays around it; None if it is not there."""
+    """Return the first operation's tag by skipping the two array headers before it, or None if there is none."""
     rest = _after_array_head(data)
     rest = None if rest is None else _after_array_head(rest)
     return rest[0] if rest and rest[0] < 0x80 else None
@@ -221,6 +228,6 @@ def _after_array_head(data: bytes) -> bytes | None:
 
 
 def decode_event(data: bytes) -> AnyEvent:
-    """The event whose canonical bytes are `data`; raises InvalidInput."""
+    """Decode the canonical encoding of an event. Raises InvalidInput."""
     event: AnyEvent = decode(AnyEvent, data, limits.STATE_VALUE_BYTES_MAX)  # type: ignore[arg-type]
     return event

@@ -1,4 +1,7 @@
-"""Where the health layer keeps its state: one prefix byte a kind, all from 0x10 on (the ledger's own are below).
+"""The layout of the health application's state, with one function to build each kind of key.
+
+Each kind has its own prefix byte, from 0x10 up; lower prefixes belong to the ledger. Sizes in brackets are in bytes,
+‖ is concatenation and BE is big-endian.
 
 | prefix | key                               | value                                             |
 |--------|-----------------------------------|---------------------------------------------------|
@@ -6,63 +9,63 @@
 | 0x11   | SHA-256 of an organisation's name | its id                                            |
 | 0x12   | account key (32)                  | KeyOwner: whose key it is or was                  |
 | 0x13   | did (16)                          | Identity                                          |
-| 0x14   | did (16) ‖ role, filled to 16     | Credential                                        |
+| 0x14   | did (16) ‖ role, padded to 16     | Credential                                        |
 | 0x15   | –                                 | Rules: the health parameters of the chain         |
-| 0x16   | did or organisation (16) ‖ number (4, BE) | KeyPeriod: one of its keys, from 1         |
-| 0x20   | batch (16)                        | Batch                                             |
-| 0x22   | pid (16) ‖ batch (16) ‖ index (8, BE) ‖ account key (32) | Alert: bytes that are not the record's |
-| 0x23   | batch (16) ‖ index (8, BE)        | Version: of a record that has several             |
+| 0x16   | did or organisation (16) ‖ number (4, BE) | KeyPeriod: one key of its history          |
+| 0x20   | batch (16)                        | RecordedBatch                                     |
+| 0x22   | pid (16) ‖ batch (16) ‖ index (8, BE) ‖ account key (32) | Alert: a report of an altered record |
+| 0x23   | batch (16) ‖ index (8, BE)        | Version: only if there are several                |
 | 0x24   | record handle (16)                | the handle of its first version                   |
 | 0x30   | pid (16) ‖ consent (16)           | Consent                                           |
 | 0x31   | consent (16)                      | its pid                                           |
-| 0x32   | pid (16)                          | Holdings: how many consents it has, of what size  |
+| 0x32   | pid (16)                          | Holdings: number and total size of its consents   |
 | 0x33   | pid (16) ‖ did (16)               | Proxy                                             |
-| 0x34   | did (16) ‖ pid (16)               | empty: for whom somebody is or was a proxy        |
+| 0x34   | did (16) ‖ pid (16)               | empty: index of the patients of a proxy           |
 | 0x35   | pid (16)                          | Deceased                                          |
 | 0x40   | access (16)                       | Access: the request with its decision             |
 | 0x41   | access (16)                       | BrokenGlass: an emergency access and its review   |
-| 0x42   | due (8, BE) ‖ access (16)         | empty: reviews that are due                       |
+| 0x42   | due (8, BE) ‖ access (16)         | empty: index of open reviews                      |
 | 0x43   | organisation (16)                 | Rate: allowed accesses in a window                |
 | 0x44   | did (16)                          | Rate                                              |
 | 0x45   | account key (32)                  | Refusals in a window                              |
 | 0x46   | organisation (16)                 | OfflineHead: its anchored emergency openings      |
 | 0x50   | pid (16)                          | LogHead: counts and hashes of the last lines      |
 | 0x51   | pid (16) ‖ sequence (8, BE)       | LogLine, as hashed                                |
-| 0x52   | pid (16) ‖ sequence (8, BE)       | ReleaseLine: a report about its keys, as hashed   |
+| 0x52   | pid (16) ‖ sequence (8, BE)       | ReleaseLine, as hashed                            |
 | 0x60   | number (8, BE)                    | Approved: a pruning                               |
 | 0x61   | –                                 | how many prunings were approved                   |
 | 0x70   | key epoch (8) ‖ share epoch (8)   | Ceremony: the newest attempt at this sharing      |
 | 0x71   | the same ‖ dealer (1)             | Deal                                              |
-| 0x72   | the same ‖ dealer ‖ receiver      | the sub-share that the dealer had to show         |
-| 0x73   | the same                          | JointKey: what the ceremony has led to            |
-| 0x74   | key epoch (8)                     | ActiveKey: the newest sharing of a joint key      |
+| 0x72   | the same ‖ dealer ‖ receiver      | the sub-share that the dealer revealed            |
+| 0x73   | the same                          | JointKey: the result of the ceremony              |
+| 0x74   | key epoch (8)                     | ActiveKey: the newest sharing of a threshold key  |
 | 0x75   | –                                 | the newest key epoch                              |
-| 0x76   | access (16) ‖ validator (32)      | Reported: how many of its shares have left        |
+| 0x76   | access (16) ‖ validator (32)      | Reported: how many shares it has released         |
 | 0x77   | validator (32)                    | Announced: its deposit key                        |
-| 0x78   | table number (8)                  | DepositTable: the deposit keys as they stood then |
+| 0x78   | table number (8)                  | DepositTable: a snapshot of the deposit keys      |
 | 0x79   | –                                 | the newest table's number                         |
-| 0x7A   | batch (16) ‖ validator (32)       | Deposited: of which records it has its shares     |
+| 0x7A   | batch (16) ‖ validator (32)       | AcknowledgedBatch: the records it acknowledged    |
 | 0x7B   | custodian (16)                    | TableUse: how many of its records need each table |
-| 0x80   | pid (16)                          | Guardianship: who guards a patient                |
-| 0x81   | recovery (16)                     | Recovery                                          |
-| 0x88   | erasure (16)                      | Erasure: a request, what was decided, who certified |
-| 0x89   | due (8, BE) ‖ erasure (16)        | empty: requests that are not finished             |
+| 0x80   | pid (16)                          | Guardianship: a patient's guardians               |
+| 0x81   | recovery (16)                     | PatientRecovery                                   |
+| 0x88   | erasure (16)                      | Erasure: request, decision and certificates       |
+| 0x89   | due (8, BE) ‖ erasure (16)        | empty: index of unfinished requests               |
 | 0x8A   | batch (16)                        | ErasedOf: its records that are erased             |
-| 0x8B   | pid (16) ‖ erasure (16)           | empty: the requests about a patient               |
+| 0x8B   | pid (16) ‖ erasure (16)           | empty: index of a patient's requests              |
 | 0x8C   | custodian (16) ‖ holder (16)      | Holder: who keeps replicas for a custodian        |
-| 0x90   | account key (32)                  | TradeKey: one that hides which member it is       |
-| 0x91   | tag (32)                          | empty: the member's number is used in its period  |
-| 0x92   | product (16)                      | the maker's id                                    |
+| 0x90   | account key (32)                  | TradeKey: a member's anonymous key for trade      |
+| 0x91   | tag (32)                          | empty: this ring signature tag has been used      |
+| 0x92   | product (16)                      | the manufacturer's id                             |
 | 0x93   | lot (8)                           | Lot                                               |
 | 0x94   | pack (8)                          | Pack                                              |
 | 0x95   | pack (8) ‖ lot (8)                | how many units of the lot are in it (4, BE)       |
-| 0x96   | lot (8) ‖ pack (8)                | empty: a pack that is in no other has some of it  |
+| 0x96   | lot (8) ‖ pack (8)                | empty: index of outermost packs with this lot     |
 | 0x97   | unit (16)                         | Unit                                              |
-| 0xA0   | gateway (16)                      | VitalsGateway: where its anchors end              |
-| 0xB0   | study (16)                        | Study: its phase, and how much there is of it     |
+| 0xA0   | gateway (16)                      | VitalsGateway: the head of its chain of anchors   |
+| 0xB0   | study (16)                        | Study: its phase and counters                     |
 | 0xB1   | study (16) ‖ number (4, BE)       | StudyVersion, from 1                              |
-| 0xB2   | study (16) ‖ number (4, BE)       | RecordedCut: its data at a time                   |
-| 0xB3   | study (16) ‖ number (4, BE)       | RecordedRun: an analysis of them                  |
+| 0xB2   | study (16) ‖ number (4, BE)       | RecordedCut: a data cut                           |
+| 0xB3   | study (16) ‖ number (4, BE)       | RecordedRun: an analysis                          |
 """
 
 from p2pledger.primitives.crypto import sha256
@@ -148,7 +151,7 @@ def identity(did: bytes) -> bytes:
 
 
 def credentials(did: bytes) -> bytes:
-    """The prefix of all credentials of an identity."""
+    """Return the prefix of all credentials of an identity."""
     return CREDENTIAL + did
 
 
@@ -157,7 +160,7 @@ def credential(did: bytes, role: str) -> bytes:
 
 
 def key_periods(identifier: bytes) -> bytes:
-    """The prefix of all keys that an identity or an organisation has had."""
+    """Return the prefix of the key history of an identity or organisation."""
     return KEY_PERIOD + identifier
 
 
@@ -170,7 +173,7 @@ def batch(identifier: bytes) -> bytes:
 
 
 def integrity_alerts(pid: bytes) -> bytes:
-    """The prefix of all alerts about a patient's records."""
+    """Return the prefix of all integrity alerts about a patient's records."""
     return INTEGRITY_ALERT + pid
 
 
@@ -179,7 +182,7 @@ def integrity_alert(pid: bytes, batch_id: bytes, index: int, author: bytes) -> b
 
 
 def versions(batch_id: bytes) -> bytes:
-    """The prefix of all records of a batch that have several versions."""
+    """Return the prefix of the version entries of a batch's records."""
     return VERSION + batch_id
 
 
@@ -192,7 +195,7 @@ def first_version(handle: bytes) -> bytes:
 
 
 def consents(pid: bytes) -> bytes:
-    """The prefix of all consents of a patient."""
+    """Return the prefix of all consents of a patient."""
     return CONSENT + pid
 
 
@@ -209,7 +212,7 @@ def consent_count(pid: bytes) -> bytes:
 
 
 def proxies(pid: bytes) -> bytes:
-    """The prefix of all proxies of a patient."""
+    """Return the prefix of all proxies of a patient."""
     return PROXY + pid
 
 
@@ -258,7 +261,7 @@ def log_head(pid: bytes) -> bytes:
 
 
 def log_lines(pid: bytes) -> bytes:
-    """The prefix of a patient's log lines."""
+    """Return the prefix of a patient's access log."""
     return LOG_LINE + pid
 
 
@@ -267,7 +270,7 @@ def log_line(pid: bytes, sequence: int) -> bytes:
 
 
 def release_lines(pid: bytes) -> bytes:
-    """The prefix of all reports about released keys to a patient's records."""
+    """Return the prefix of a patient's release log."""
     return RELEASE_LINE + pid
 
 
@@ -292,7 +295,7 @@ def ceremony(identifier: CeremonyId) -> bytes:
 
 
 def deals(identifier: CeremonyId) -> bytes:
-    """The prefix of all deals of a sharing."""
+    """Return the prefix of all deals of a sharing."""
     return DEAL + _sharing(identifier)
 
 
@@ -301,7 +304,7 @@ def deal(identifier: CeremonyId, dealer: int) -> bytes:
 
 
 def shown_shares(identifier: CeremonyId) -> bytes:
-    """The prefix of all sub-shares that were shown in a sharing."""
+    """Return the prefix of all sub-shares that dealers revealed in a sharing."""
     return SHOWN_SHARE + _sharing(identifier)
 
 
@@ -318,7 +321,7 @@ def joint_key(key_epoch: int) -> bytes:
 
 
 def releases(access_id: bytes) -> bytes:
-    """The prefix of all reports about an access."""
+    """Return the prefix of all release reports for an access."""
     return RELEASED + access_id
 
 
@@ -335,7 +338,7 @@ def deposit_table(number: int) -> bytes:
 
 
 def deposits(batch_id: bytes) -> bytes:
-    """The prefix of all acknowledgements of a batch."""
+    """Return the prefix of all deposit acknowledgements for a batch."""
     return DEPOSITED + batch_id
 
 
@@ -368,7 +371,7 @@ def erased(batch_id: bytes) -> bytes:
 
 
 def patient_erasures(pid: bytes) -> bytes:
-    """The prefix of all requests for erasure about a patient."""
+    """Return the prefix of all erasure requests for a patient."""
     return PATIENT_ERASURE + pid
 
 
@@ -377,7 +380,7 @@ def patient_erasure(pid: bytes, identifier: bytes) -> bytes:
 
 
 def holders(custodian: bytes) -> bytes:
-    """The prefix of all who keep replicas for a custodian."""
+    """Return the prefix of all replica holders of a custodian."""
     return HOLDER + custodian
 
 
@@ -406,7 +409,7 @@ def pack(handle: bytes) -> bytes:
 
 
 def contents(pack: bytes) -> bytes:
-    """The prefix of all lots in a pack."""
+    """Return the prefix of all lots in a pack."""
     return CONTENT + pack
 
 
@@ -415,7 +418,7 @@ def content(pack: bytes, lot: bytes) -> bytes:
 
 
 def lot_packs(lot: bytes) -> bytes:
-    """The prefix of all outermost packs that have some of a lot."""
+    """Return the prefix of all outermost packs that contain units of a lot."""
     return LOT_PACK + lot
 
 

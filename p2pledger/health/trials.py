@@ -1,11 +1,13 @@
-"""Clinical trials that say beforehand what they will measure (F-50 to F-53).
+"""The contracts for clinical trials, which must register what they will measure before they have results.
 
     draft ─▶ registered ─▶ enrolling ─▶ locked ─▶ unblinded ─▶ reported
-             every later change of the outcomes is a version of its own, with the phase in which it was made
 
-What is measured stands here as salted commitments: rivals read nothing, and whoever gets the papers checks that they
-are those of that day. Nothing is ever replaced, and the study's own value counts all versions, data cuts and analyses,
-so that none can be left out. A study's sponsor acts for it; other members only see when.
+Each later change to the outcomes is a new version, recorded with the phase in which it was made.
+
+The design is stored as salted commitments. Competitors learn nothing from them, while anybody who is given the study's
+documents can check that they are the ones registered at the time. Nothing is ever overwritten, and the study's state
+value counts all versions, data cuts and analyses, so none can be left out. Only the sponsor acts for a study; other
+members see only when it does. All operations need protocol version 2.
 """
 
 from itertools import pairwise
@@ -28,96 +30,122 @@ Phase = Literal["registered", "enrolling", "locked", "unblinded", "reported"]
 PHASES: tuple[Phase, ...] = ("registered", "enrolling", "locked", "unblinded", "reported")
 OutcomeRole = Literal["primary", "secondary", "exploratory"]
 OUTCOMES_MAX = 256
-"""A large trial has sixty."""
+"""The most outcomes in one study. A large trial has about sixty."""
 
 
 class Endpoint(Record, frozen=True):
-    """One thing that a study measures."""
+    """One outcome that a study measures."""
 
     outcome: Handle
-    """The same in all versions."""
+    """The outcome's handle, which stays the same in all versions."""
     role: OutcomeRole
     terms: Bytes32
-    """A salted commitment to its name, measure, time and population."""
+    """Salted commitment to its name, measure, time frame and population."""
 
 
 Endpoints = Annotated[tuple[Endpoint, ...], Meta(min_length=1, max_length=OUTCOMES_MAX)]
-"""By `outcome`, ascending."""
+"""In ascending order of `outcome`."""
 
 
 class Design(Record, frozen=True):
-    """What a study says of itself."""
+    """A study's protocol, analysis plan and outcomes."""
 
     protocol: Bytes32
-    """A salted commitment, as the next one."""
+    """Salted commitment to the study protocol."""
     plan: Bytes32
-    """Of the statistical analysis."""
+    """Salted commitment to the statistical analysis plan."""
     endpoints: Endpoints
 
 
 class StudyRegister(Record, frozen=True, tag=90):
-    """A member is the sponsor of a new study."""
+    """Register a study. The sender, an active organisation, becomes its sponsor.
+
+    Refused with E_ROLE (the sender is not an active organisation), E_DUP (the study id has been used) or E_FORMAT (the
+    endpoints are not strictly ascending).
+    """
 
     study: Bytes16
     design: Design
 
 
 class StudyAmend(Record, frozen=True, tag=91):
-    """The sponsor changes the design, and says why and who has approved it."""
+    """Add a new version of a study's design, with the reason and the approval.
+
+    Sent by the sponsor. The chain records the phase, and leaves it to readers to assess whether the change came too
+    late.
+
+    Refused with E_NOT_FOUND, E_ROLE (the sender is not the sponsor), E_FORMAT (the endpoints are not strictly
+    ascending), E_STATE (the study has been reported) or E_DUP (the design is the same as the previous version).
+    """
 
     study: Bytes16
     design: Design
     reason: Bytes32
-    """A salted commitment, as the next one."""
+    """Salted commitment to the reason for the amendment."""
     approval: Bytes32
-    """Of the ethics committee."""
+    """Salted commitment to the ethics committee's approval."""
 
 
 class StudyAdvance(Record, frozen=True, tag=92):
-    """The study enters its next phase."""
+    """Move a study to its next phase.
+
+    Sent by the sponsor. Refused with E_NOT_FOUND, E_ROLE (the sender is not the sponsor) or E_STATE (`phase` is not the
+    next one).
+    """
 
     study: Bytes16
     phase: Phase
 
 
 class DataCut(Record, frozen=True, tag=93):
-    """All data of the study as they are now, row by row."""
+    """Commit to all of a study's current data, row by row.
+
+    Sent by the sponsor. A cut made after the database lock is accepted, and recorded with that phase.
+
+    Refused with E_NOT_FOUND, E_ROLE (the sender is not the sponsor), E_WINDOW (enrolment has not started, or the study
+    has been reported) or E_FORMAT (rows without participants, or participants without rows).
+    """
 
     study: Bytes16
     root: Bytes32
-    """Over the salted rows."""
+    """Merkle root of the salted rows."""
     rows: U64
     participants: U64
     withdrawn: U64
-    """Who had consented once and is not in it."""
+    """The number of people who once consented but are not included."""
 
 
 class AnalysisRun(Record, frozen=True, tag=94):
-    """A program was run on a data cut."""
+    """Record that a program was run on a data cut.
+
+    Sent by the sponsor. Refused with E_NOT_FOUND (no such study or cut), E_ROLE (the sender is not the sponsor) or
+    E_STATE (the study has been reported).
+    """
 
     study: Bytes16
     cut: Annotated[int, Meta(ge=1)]
+    """The number of the data cut, counted from 1."""
     code: Bytes32
     """Hash of the program's files."""
     environment: Bytes32
-    """Hash of what it ran with."""
+    """Hash of the environment that the program ran in."""
     output: Bytes32
-    """A salted commitment."""
+    """Salted commitment to the output."""
 
 
 class StudyChanged(Record, frozen=True, tag=90):
-    """A study was registered, amended, moved on, or has new data or results."""
+    """A study was registered, amended or advanced, or has a new data cut or analysis."""
 
     study: Bytes16
     sponsor: Bytes16
     phase: Phase
     what: Literal["registered", "amended", "advanced", "cut", "analysed"]
     number: U64
-    """Of the version, cut or analysis."""
+    """The number of the version, cut or analysis."""
 
 
 class Study(Record, frozen=True):
-    """Where a study is, and how much there is of it."""
+    """The state value of a study: its phase, and its numbers of versions, data cuts and analyses."""
 
     sponsor: Bytes16
     phase: Phase
@@ -127,11 +155,11 @@ class Study(Record, frozen=True):
 
 
 class StudyVersion(Record, frozen=True):
-    """A design as it was said at a time."""
+    """One version of a study's design, and when it was recorded."""
 
     design: Design
     phase: Phase
-    """In which the study was."""
+    """The study's phase at the time."""
     height: Height
     time_ms: Millis
     reason: Bytes32 | None = None
@@ -139,7 +167,7 @@ class StudyVersion(Record, frozen=True):
 
 
 class RecordedCut(Record, frozen=True):
-    """A data cut with its time."""
+    """A data cut, and when it was recorded."""
 
     cut: DataCut
     phase: Phase
@@ -148,7 +176,7 @@ class RecordedCut(Record, frozen=True):
 
 
 class RecordedRun(Record, frozen=True):
-    """An analysis with its time."""
+    """An analysis, and when it was recorded."""
 
     run: AnalysisRun
     phase: Phase
@@ -157,25 +185,28 @@ class RecordedRun(Record, frozen=True):
 
 
 def study_of(identifier: bytes, state: StateView) -> Study | None:
-    """None for an unknown one."""
+    """Return the study with this id, or None."""
     data = state.get(state_keys.study(identifier))
     return None if data is None else decode_study(data)
 
 
 def decode_study(data: bytes) -> Study:
-    """From its state value; raises InvalidInput, as those below."""
+    """Decode the state value of a study. Raises InvalidInput."""
     return decode(Study, data, 128)
 
 
 def decode_version(data: bytes) -> StudyVersion:
+    """Decode the state value of a study version. Raises InvalidInput."""
     return decode(StudyVersion, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def decode_cut(data: bytes) -> RecordedCut:
+    """Decode the state value of a data cut. Raises InvalidInput."""
     return decode(RecordedCut, data, 256)
 
 
 def decode_run(data: bytes) -> RecordedRun:
+    """Decode the state value of an analysis. Raises InvalidInput."""
     return decode(RecordedRun, data, 256)
 
 
@@ -183,11 +214,11 @@ def decode_run(data: bytes) -> RecordedRun:
 
 
 def register(operation: StudyRegister, call: Call, state: StateView) -> Outcome:
-    """Register a study. Refused: E_ROLE for all but active members, E_DUP, E_FORMAT (order)."""
+    """Execute `StudyRegister`; see that class for the refusal codes."""
     sponsor = directory.require_organisation(call, state)
     if study_of(operation.study, state) is not None:
         raise Refused(Code.E_DUP)
-    _demand_order(operation.design)
+    _require_ascending(operation.design)
     study = Study(sponsor.id, "registered", 1)
     version = StudyVersion(operation.design, study.phase, call.height, call.time_ms)
     return _changed(
@@ -196,13 +227,9 @@ def register(operation: StudyRegister, call: Call, state: StateView) -> Outcome:
 
 
 def amend(operation: StudyAmend, call: Call, state: StateView) -> Outcome:
-    """Add a version; the chain does not judge when, readers do.
-
-    Refused: E_NOT_FOUND, E_ROLE unless by the sponsor, E_FORMAT (order), E_STATE once it is reported, E_DUP where
-    nothing differs from the version before.
-    """
+    """Execute `StudyAmend`; see that class for the refusal codes."""
     study = _own_study(operation.study, call, state)
-    _demand_order(operation.design)
+    _require_ascending(operation.design)
     if study.phase == "reported":
         raise Refused(Code.E_STATE)
     before = state.get(state_keys.study_version(operation.study, study.versions))
@@ -218,7 +245,7 @@ def amend(operation: StudyAmend, call: Call, state: StateView) -> Outcome:
 
 
 def advance(operation: StudyAdvance, call: Call, state: StateView) -> Outcome:
-    """Enter the next phase. Refused: E_NOT_FOUND, E_ROLE, E_STATE for any other phase."""
+    """Execute `StudyAdvance`; see that class for the refusal codes."""
     study = _own_study(operation.study, call, state)
     reached = PHASES.index(study.phase) + 1
     if PHASES[reached : reached + 1] != (operation.phase,):
@@ -227,11 +254,7 @@ def advance(operation: StudyAdvance, call: Call, state: StateView) -> Outcome:
 
 
 def cut(operation: DataCut, call: Call, state: StateView) -> Outcome:
-    """Commit to the data of now.
-
-    Refused: E_NOT_FOUND, E_ROLE, E_FORMAT for rows of nobody, E_WINDOW before anybody was enrolled and once it is
-    reported. Data that come after the lock stand there with that phase.
-    """
+    """Execute `DataCut`; see that class for the refusal codes."""
     study = _own_study(operation.study, call, state)
     if study.phase in ("registered", "reported"):
         raise Refused(Code.E_WINDOW)
@@ -244,7 +267,7 @@ def cut(operation: DataCut, call: Call, state: StateView) -> Outcome:
 
 
 def analyse(operation: AnalysisRun, call: Call, state: StateView) -> Outcome:
-    """Note an analysis. Refused: E_NOT_FOUND (also for an unknown cut), E_ROLE, E_STATE once it is reported."""
+    """Execute `AnalysisRun`; see that class for the refusal codes."""
     study = _own_study(operation.study, call, state)
     if study.phase == "reported":
         raise Refused(Code.E_STATE)
@@ -265,7 +288,7 @@ def _own_study(identifier: bytes, call: Call, state: StateView) -> Study:
     return study
 
 
-def _demand_order(design: Design) -> None:
+def _require_ascending(design: Design) -> None:
     if any(a.outcome >= b.outcome for a, b in pairwise(design.endpoints)):
         raise Refused(Code.E_FORMAT)
 

@@ -1,8 +1,9 @@
-"""How a chain of rules 1 goes on to rules 2 (A1).
+"""Upgrade a chain from protocol version 1 to version 2 (docs/protocol.md, A1).
 
-Rules 1 have no operation for it, and nodes of release 0.1.0 refuse what they do not know. But each of them carries out
-a `Prune`, keeps 16 free bytes of it in the state, and takes nothing out for a kind that no operation has. The state
-names the transaction that brought it; who signed that, the ledger knows.
+Protocol version 1 has no upgrade operation, and nodes of release 0.1.0 refuse operations that they do not know. The
+upgrade therefore uses a special `Prune` as a marker. Every node executes it and stores its 16-byte subject in the
+state, and it removes nothing, because it names a kind that no operation has. The state records the transaction that
+carried the marker, and the ledger knows who signed that transaction.
 """
 
 from functools import lru_cache
@@ -21,13 +22,17 @@ _NO_OPERATION = 127
 
 @lru_cache(maxsize=8)
 def marker(chain: ChainId, rules: int) -> Prune:
-    """What a majority of the organisations approves, and the nodes sign that will never vote by older rules."""
+    """Return the `Prune` that marks an upgrade to protocol version `rules`.
+
+    A majority of the organisations approves it. A node signs it to promise that it will not go on voting under an older
+    version.
+    """
     return Prune(Height(1), (_NO_OPERATION,), sha256(b"p2pl/rules" + chain + bytes([rules]))[:16])
 
 
 @remembered
 def _approvals(wanted: Prune, state: StateView) -> tuple[Approved, ...]:
-    """All that were approved, in their order."""
+    """Return all approved prunings that match this marker, in order."""
     found = (pruning.approved(number, state) for number in range(1, pruning.count(state) + 1))
     return tuple(
         one
@@ -37,13 +42,17 @@ def _approvals(wanted: Prune, state: StateView) -> tuple[Approved, ...]:
 
 
 def quoted(state: StateView) -> frozenset[Height]:
-    """Where such approvals stand."""
+    """Return the heights of the blocks that contain approved upgrade markers."""
     found = (pruning.approved(number, state) for number in range(1, pruning.count(state) + 1))
     return frozenset(one.height for one in found if one is not None and one.kinds == (_NO_OPERATION,))
 
 
 def next_charter(state: StateView, past: Past) -> NextCharter | None:
-    """That of the next rules, from the height on at which the nodes of a quorum of seats had signed."""
+    """Return the epoch configuration for the next protocol version, or None if too few nodes have signed.
+
+    It takes effect just over two windows after the approval with which the signing nodes reached a quorum of
+    validators.
+    """
     present = past.charter
     rules, validators = present.rules + 1, present.validators
     signers: set[NodeId] = set()

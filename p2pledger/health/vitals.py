@@ -1,8 +1,8 @@
-"""Anchors of vital signs: what monitors have sent in a minute, before anybody could change it (F-42).
+"""The contract that anchors vital signs: a hash of each minute's samples, so that later changes can be detected.
 
-The samples stay in the house. A gateway commits each minute to all of its streams at once, so that the ledger carries
-one value a minute for fifty beds as for one. Its anchors are numbered and chained: one that is left out shows, and a
-gateway that was copied shows as soon as both copies speak.
+The samples stay in the hospital. A vitals collector (here called a gateway) commits to all of its streams at once, so
+the ledger carries one value per minute, whether for one bed or for fifty. Its anchors are numbered and hash-chained. A
+missing anchor is therefore visible, and so is a cloned gateway as soon as both copies send anchors.
 """
 
 from msgspec.structs import replace
@@ -19,40 +19,52 @@ from p2pledger.state.view import StateView
 AHEAD_MS_MAX = 120_000
 """How far a gateway's clock may be ahead of block time."""
 SPEAKERS = frozenset({"device", "service"})
+"""The kinds of identity that may send anchors for their organisation."""
 
 
 class VitalsAnchor(Record, frozen=True, tag=110):
-    """What a gateway has received since its last anchor."""
+    """Commit to the samples that a gateway has received since its last anchor (protocol version 2).
+
+    Sent by an organisation, or by one of its services or devices. A gap in the numbers is recorded rather than refused,
+    so that the samples that do exist can still be anchored.
+
+    Refused with:
+    - E_ROLE: any other sender, or the gateway belongs to another organisation.
+    - E_FORMAT: the times are in the wrong order, or `number` is 0.
+    - E_NOT_YET: the samples are dated in the future.
+    - E_DUP: `number` is not higher than that of the last anchor.
+    - E_STATE: `previous` is not the hash of the previous anchor.
+    """
 
     gateway: Bytes16
-    """Chosen by its house, at random."""
+    """A random id, chosen by the gateway's organisation."""
     number: U64
-    """From 1."""
+    """Counted from 1."""
     previous: Bytes32
-    """Hash of the anchor before; zeros for the first."""
+    """Hash of the previous anchor; zeros for the first."""
     root: Bytes32
-    """Over the salted minutes of its streams."""
+    """Merkle root over each stream's salted minute of samples."""
     streams: U64
     samples: U64
     missing: U64
-    """Samples that were expected and never came."""
+    """The number of samples that were expected but never arrived."""
     first_ms: Millis
     last_ms: Millis
 
 
 class VitalsAnchored(Record, frozen=True, tag=110):
-    """A gateway's samples are fixed; with its receipt this proves each of them."""
+    """A gateway anchored its samples. With the receipt, each of those samples can be proven."""
 
     gateway: Bytes16
     organisation: Bytes16
     number: U64
     root: Bytes32
     skipped: U64
-    """Anchors that were left out before this one."""
+    """The number of anchors that were left out just before this one."""
 
 
 class VitalsGateway(Record, frozen=True):
-    """Where a gateway's chain of anchors ends."""
+    """The state value of a gateway: the head of its chain of anchors."""
 
     organisation: Bytes16
     count: U64
@@ -61,29 +73,24 @@ class VitalsGateway(Record, frozen=True):
 
 
 def gateway_of(identifier: bytes, state: StateView) -> VitalsGateway | None:
-    """None for one that has never spoken."""
+    """Return a gateway's state, or None if it has never sent an anchor."""
     data = state.get(state_keys.vitals_gateway(identifier))
     return None if data is None else decode_gateway(data)
 
 
 def decode_gateway(data: bytes) -> VitalsGateway:
-    """From its state value; raises InvalidInput."""
+    """Decode the state value of a gateway. Raises InvalidInput."""
     return decode(VitalsGateway, data, 128)
 
 
 def anchor_hash(operation: VitalsAnchor) -> Bytes32:
-    """What the next anchor names this one by."""
+    """Return the hash that the next anchor carries in `previous`."""
     return Bytes32(tagged_hash(Domain.VITALS, encode(operation)))
 
 
 def anchor(operation: VitalsAnchor, call: Call, state: StateView) -> Outcome:
-    """Fix a minute.
-
-    Refused: E_ROLE for all but a house and its services and devices, or another house's gateway; E_FORMAT for times in
-    the wrong order; E_NOT_YET for samples from the future; E_DUP for a number that was used; E_STATE where the anchor
-    before is another. A number that was left out is noted, not refused: samples that exist are worth more.
-    """
-    organisation = _house_of(call, state)
+    """Execute `VitalsAnchor`; see that class for the refusal codes."""
+    organisation = _organisation_of_sender(call, state)
     if not operation.first_ms <= operation.last_ms or not operation.number:
         raise Refused(Code.E_FORMAT)
     if operation.last_ms > call.time_ms + AHEAD_MS_MAX:
@@ -101,7 +108,7 @@ def anchor(operation: VitalsAnchor, call: Call, state: StateView) -> Outcome:
     return Outcome({state_keys.vitals_gateway(operation.gateway): encode(reached)}, [encode(event)])
 
 
-def _house_of(call: Call, state: StateView) -> Bytes16:
+def _organisation_of_sender(call: Call, state: StateView) -> Bytes16:
     organisation = directory.organisation_by_key(call.author, state)
     if organisation is not None and organisation.is_active:
         return organisation.id

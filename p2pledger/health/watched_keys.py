@@ -1,4 +1,7 @@
-"""Which state keys concern a patient or an auditor. No contract asks this, so it is the same under all rules."""
+"""List the state keys that concern a patient or an auditor, so that clients can fetch them in bulk.
+
+No contract uses this module, so it is the same in all protocol versions.
+"""
 
 from collections.abc import Iterator
 from heapq import merge
@@ -13,14 +16,14 @@ from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.state.view import StateView
 
 DUE_MAX = 5_000
-"""Open reviews, and open erasures, of the whole consortium that are searched for those of one organisation."""
+"""How many of the consortium's open reviews, and how many open erasures, are searched for one organisation's."""
 
 
 def of_patient(pid: bytes, state: StateView) -> Iterator[bytes]:
-    """The keys of what stands about a patient, and of what its device needs to act.
+    """Yield the state keys of a patient's data, and of what the patient's device needs in order to act.
 
-    The count proves that no consent is left out. The state counts neither proxies nor erasures. Erasures come last,
-    because only they have no bound.
+    The consent count lets the client prove that no consent is missing; there is no such count for proxies or erasures.
+    Erasures come last, because only their number is unlimited.
     """
     yield from (
         state_keys.RULES,
@@ -42,7 +45,7 @@ def of_patient(pid: bytes, state: StateView) -> Iterator[bytes]:
 
 
 def may_read(account: AccountKey, key: bytes, state: StateView) -> bool:
-    """As `queries.may_read_state`, and patients may read the reviews of emergency accesses to their records."""
+    """Extend `queries.may_read_state`: patients may also read the reviews of emergency accesses to their records."""
     if queries.may_read_state(account, key, state):
         return True
     used = break_glass.broken_glass_of(key[1:], state) if key[:1] == state_keys.BROKEN_GLASS else None
@@ -50,7 +53,7 @@ def may_read(account: AccountKey, key: bytes, state: StateView) -> bool:
 
 
 def audited_by(account: AccountKey, time_ms: int, state: StateView) -> Bytes16 | None:
-    """The organisation whose auditor has this key at this block time."""
+    """Return the organisation for which this key has a valid auditor's credential at this block time, or None."""
     identity = directory.identity_by_key(account, state)
     if identity is None or directory.is_stopped(identity, state):
         return None
@@ -59,20 +62,23 @@ def audited_by(account: AccountKey, time_ms: int, state: StateView) -> Bytes16 |
 
 
 def of_organisation(organisation: bytes, state: StateView) -> Iterator[bytes]:
-    """The keys of the reviews and erasures that wait for an organisation, the first due first."""
+    """Yield the state keys of the reviews and erasures that await an organisation, earliest deadline first."""
     for _, found in merge(_reviews(organisation, state), _erasures(organisation, state)):
         yield from found
 
 
 def has_unsearched(state: StateView) -> bool:
-    """Whether more is open than `of_organisation` looks at."""
+    """Return whether more reviews or erasures are open than `of_organisation` searches."""
     return any(
         list(islice(state.scan(due), DUE_MAX, DUE_MAX + 1)) for due in (state_keys.REVIEW_DUE, state_keys.ERASURE_DUE)
     )
 
 
 def _reviews(organisation: bytes, state: StateView) -> Iterator[tuple[int, list[bytes]]]:
-    """The review's own key is last, so that a reply that is cut never has it without what explains it."""
+    """Yield the deadline and the state keys of each review that awaits the organisation.
+
+    The review's own key comes last, so that a truncated reply never has a review without the values that explain it.
+    """
     for used in islice(break_glass.pending(state), DUE_MAX):
         if organisation in (used.organisation, queries.custodian_of(used.pid, state)):
             signers = map(state_keys.key_owner, used.signers)

@@ -1,8 +1,9 @@
-"""The rules of a chain, by number: which operations there are, and what runs each. Released ones never change.
+"""The protocol versions ("rules"): which operations each one has, and which contract executes each operation.
 
-A contract is a function beside its operation, in `health/`. Rules are a table of them, so two versions of a contract
-stand side by side, and none asks which rules hold. Every block is executed by the rules of its own epoch,
-which `chain/epoch_config.py` knows.
+A released version never changes. A contract is a function defined next to its operation in `health/`, and a protocol
+version is a table of contracts. Two versions of a contract can thus exist side by side, and no contract has to ask
+which version is in force. Every block is executed under the protocol version of its own epoch
+(`chain/epoch_config.py`).
 """
 
 from collections.abc import Mapping
@@ -12,10 +13,10 @@ from p2pledger.primitives.codec import Record
 from p2pledger.rules import one, two
 
 KNOWN: Rulebook = {1: one.RULES, 2: two.RULES}
-"""Those that a chain can have."""
+"""The protocol versions that this release can execute, by number."""
 _CONTRACTS: Mapping[int, Contracts] = {1: one.CONTRACTS, 2: two.CONTRACTS}
 
 
 def have(rules: int, operation: type[Record]) -> bool:
-    """Whether a chain with the rules of this number can carry out such an operation; later ones as the newest here."""
+    """Return whether protocol version `rules` has this operation. Unknown later versions are treated as the newest."""
     return operation in _CONTRACTS[min(rules, max(_CONTRACTS))]

@@ -1,4 +1,7 @@
-"""Rules 1, of release 0.1.0. They are closed: the topics' tables of contracts are theirs, and what is new is not."""
+"""Protocol version 1, from release 0.1.0.
+
+This version is closed. It consists of the `CONTRACTS` tables of the modules listed here, so never add to those tables.
+"""
 
 from collections.abc import Set as AbstractSet
 
@@ -41,14 +44,14 @@ CONTRACTS: Contracts = {kind: contract for topic in _TOPICS for kind, contract i
 
 
 class FirstApplication(HealthApplication):
-    """Whose members can go on to rules 2, and change nothing else of their charter."""
+    """The application for protocol version 1, whose only possible reconfiguration is the upgrade to version 2."""
 
     def quoted(self, state: StateView) -> AbstractSet[Height]:
-        """Where organisations and nodes have signed for later rules."""
+        """Return the heights at which organisations and nodes have signed for an upgrade."""
         return upgrade.quoted(state)
 
     def next_charter(self, state: StateView, past: Past) -> NextCharter | None:
-        """That of rules 2, once the members have adopted them."""
+        """Return the epoch configuration for protocol version 2, once the members have adopted it."""
         return upgrade.next_charter(state, past)
 
 

@@ -1,4 +1,4 @@
-"""Rules 2: those of rules 1 with what is added or replaced here. Release 0.2.0 closed them."""
+"""Protocol version 2: version 1 with the contracts that are added or replaced here. Release 0.2.0 closed it."""
 
 from collections.abc import Sequence
 
@@ -24,37 +24,37 @@ from p2pledger.state.view import StateView, Writes
 
 
 class GovernedApplication(HealthApplication):
-    """Whose members can change their charter."""
+    """The application for protocol version 2, in which members can vote to change the epoch configuration."""
 
     def genesis_writes(self, founding: Founding) -> Writes:
-        """As before, and the first charter."""
+        """Return the initial state of version 1, plus the first epoch configuration."""
         return {**super().genesis_writes(founding), **epoch_configs.founding_writes(founding)}
 
     def opening_writes(self, state: StateView) -> Writes:
-        """What rules 1 have not counted."""
+        """Return the writes for an upgrade from version 1: the counts that it did not keep."""
         return {**super().opening_writes(state), **deposit_usage.opening_writes(state)}
 
     def continuing_writes(self, founding: Founding, state: StateView) -> Writes:
-        """New members, the parameters of the new genesis, and no shared keys."""
+        """Return the writes for chain recovery: add members, set the new parameters, delete shared keys."""
         return chain_recovery.continuing_writes(founding, state)
 
     def epoch_writes(self, charter: Charter, state: StateView) -> Writes:
-        """The parameters that contracts read, and a deposit table of those who have seats."""
+        """Return the writes for a new epoch: its parameters, and a deposit table without former validators."""
         return {**parameters.genesis_writes(charter.parameters), **deposit_usage.table_of_epoch(charter, state)}
 
     def opens_account(self, operations: Sequence[Record], call: Call, state: StateView) -> bool:
-        """As before, and a member's key for trading opens its own."""
+        """Extend version 1: a member's trade key may also open its own account."""
         first = operations[0] if operations else None
         if isinstance(first, TradeKeyOpen):
             return len(operations) == 1 and bool(trade_keys.open_key(first, call, state).writes)
         return super().opens_account(operations, call, state)
 
     def may_send(self, author: AccountKey, state: StateView) -> bool:
-        """As before, and who trades."""
+        """Extend version 1: trade keys may also send transactions."""
         return super().may_send(author, state) or trade_keys.may_trade(author, state)
 
     def next_charter(self, state: StateView, past: Past) -> NextCharter | None:
-        """What the members have adopted last."""
+        """Return the epoch configuration that the members have adopted most recently."""
         return epoch_configs.adopted(state)
 
 
@@ -74,7 +74,7 @@ CONTRACTS: Contracts = {
 
 
 def rules_with(periods: Periods) -> GovernedApplication:
-    """These rules with other times for proposals: for trials."""
+    """Return protocol version 2 with other time periods for proposals, for use in tests."""
     return GovernedApplication({**CONTRACTS, **Governance(Organisations(), periods).contracts})
 
 

@@ -1,8 +1,8 @@
-"""What follows broken glass: the alert, the review within its time, and how often a house breaks it (F-15, F-16).
+"""Follow up on emergency ("break the glass") accesses: raise an alert, track the review, and monitor the rate.
 
-Each use enters a list in the order in which reviews are due, so that overdue ones are found without reading anything
-else; a review takes it off. Allowed accesses are counted by organisation and by person in windows of block time. When
-an organisation breaks the glass too often in a window, its next use reports it to the consortium, once a window.
+Each emergency access enters an index sorted by review deadline, so overdue reviews can be found without scanning
+anything else. A review removes the entry. Allowed accesses are also counted per organisation and per person, in windows
+of block time. If an organisation breaks the glass too often, the consortium is alerted, at most once per window.
 """
 
 from collections.abc import Iterator
@@ -22,12 +22,22 @@ from p2pledger.state.view import StateView
 
 
 class BtgReview(Record, frozen=True, tag=31):
-    """The reader's organisation, or the patient's custodian, says whether the glass was broken for good reason."""
+    """Record whether an emergency access was justified. A late review is accepted and marked as late.
+
+    Sent by the reader's organisation, the patient's custodian, or an auditor of either, but never by anyone who signed
+    the access itself.
+
+    Refused with:
+    - E_NOT_FOUND: there is no emergency access with this id.
+    - E_STATE: the access has already been reviewed.
+    - E_ROLE: the sender may not review this access.
+    - E_CONSENT_INCOMPLETE: `note_commit` is all zeros.
+    """
 
     access_id: Bytes16
     verdict: Verdict
     note_commit: Bytes32
-    """Of the written findings."""
+    """Commitment to the reviewer's written findings."""
 
 
 class BreakGlassReviewed(Record, frozen=True, tag=31):
@@ -40,30 +50,35 @@ class BreakGlassReviewed(Record, frozen=True, tag=31):
 
 
 class BreakGlassUsed(Record, frozen=True, tag=32):
-    """Alert: somebody read in an emergency, without a consent (F-15). The patient and its custodian should know."""
+    """Alert for the patient and the custodian: a reader was given emergency access without a consent."""
 
     access_id: Bytes16
     pid: Bytes16
     organisation: Bytes16
+    """The reader's organisation."""
     sequence: U64
-    """Of the line in the patient's log."""
+    """Number of the line in the patient's access log."""
     review_due_ms: Millis
+    """The block time from which the review is overdue."""
 
 
 class BreakGlassRateExceeded(Record, frozen=True, tag=33):
-    """An organisation breaks the glass so often that the consortium should talk about it (F-16)."""
+    """Alert for the consortium: an organisation's emergency accesses have reached the alarm threshold."""
 
     organisation: Bytes16
     window: U64
+    """Number of the counting window: block time divided by `break_glass_window_ms`."""
     broken: U64
+    """The organisation's emergency accesses in this window."""
     accesses: U64
+    """All of the organisation's allowed accesses in this window."""
 
 
 _ZERO = bytes(32)
 
 
 class Review(Record, frozen=True):
-    """What a review found."""
+    """The result of reviewing an emergency access."""
 
     reviewer: AccountKey
     verdict: Verdict
@@ -73,65 +88,66 @@ class Review(Record, frozen=True):
 
 
 class BrokenGlass(Record, frozen=True):
-    """One emergency access as it stands in the state."""
+    """The state value of one emergency access, with its review once there is one."""
 
     access_id: Bytes16
     pid: Bytes16
     organisation: Bytes16
-    """The reader's."""
+    """The reader's organisation."""
     signers: tuple[AccountKey, ...]
-    """The reader and who signed with it: none of them may review."""
+    """The reader and the cosigners of the request. None of them may review it."""
     due_ms: Millis
-    """From this instant on the review is overdue."""
+    """The block time from which the review is overdue."""
     review: Review | None = None
 
 
 class Rate(Record, frozen=True):
-    """Allowed accesses in one window of block time, and how many of them broke the glass."""
+    """The number of allowed accesses in one window of block time, and how many of them were emergency accesses."""
 
     window: U64 = 0
     accesses: U64 = 0
     broken: U64 = 0
     is_reported: bool = False
+    """Whether `BreakGlassRateExceeded` has already been emitted for this window."""
 
 
 class Use(Value, frozen=True):
-    """An access that was allowed, and whose it was."""
+    """An allowed access, with the did of its reader."""
 
     request: AccessRequest
     did: bytes
     sequence: int
-    """Of its line in the patient's log."""
+    """Number of its line in the patient's access log."""
 
     @property
     def is_broken_glass(self) -> bool:
         return self.request.purpose == "BTG"
 
 
-# Looking up
+# Queries
 
 
 def broken_glass_of(access_id: bytes, state: StateView) -> BrokenGlass | None:
-    """One emergency access by id."""
+    """Return the emergency access with this id, or None."""
     data = state.get(state_keys.broken_glass(access_id))
     return None if data is None else decode_broken_glass(data)
 
 
 def decode_broken_glass(data: bytes) -> BrokenGlass:
-    """An emergency access from its state value; raises InvalidInput."""
+    """Decode the state value of an emergency access. Raises InvalidInput."""
     return decode(BrokenGlass, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def pending(state: StateView) -> Iterator[BrokenGlass]:
-    """Those without a review, the one that is due first first."""
+    """Yield the emergency accesses that have not been reviewed, earliest deadline first."""
     for key, _ in state.scan(state_keys.REVIEW_DUE):
         found = broken_glass_of(key[-16:], state)
-        assert found is not None, "the list of reviews names an access that is not there"
+        assert found is not None, "the review index refers to a missing access"
         yield found
 
 
 def overdue(time_ms: int, state: StateView) -> Iterator[BrokenGlass]:
-    """Those that should have been reviewed by this block time."""
+    """Yield the emergency accesses whose review is overdue at this block time."""
     for used in pending(state):
         if used.due_ms > time_ms:
             return
@@ -139,7 +155,10 @@ def overdue(time_ms: int, state: StateView) -> Iterator[BrokenGlass]:
 
 
 def rate_of(key: bytes, time_ms: int, state: StateView) -> Rate:
-    """How often, in the window of this block time; `key` is `keys.organisation_rate` or `keys.person_rate`."""
+    """Return the access counts for the window that contains this block time.
+
+    `key` comes from `state_keys.organisation_rate` or `state_keys.person_rate`.
+    """
     return _rate_in(parameters.of(state).break_glass_window(time_ms), state.get(key))
 
 
@@ -152,7 +171,7 @@ def _rate_in(window: int, data: bytes | None) -> Rate:
 
 
 def allowed(use: Use, call: Call, state: StateView) -> Outcome:
-    """What an allowed access of one of an organisation's people adds: counts, and for broken glass the alert."""
+    """Count an allowed access by a staff member. For an emergency access, also open a review and raise alerts."""
     chain = parameters.of(state)
     request, events = use.request, []
     person, key = state_keys.person_rate(use.did), state_keys.organisation_rate(request.organisation)
@@ -180,7 +199,7 @@ def _counted(window: int, data: bytes | None, is_broken: bool) -> Rate:
 
 
 def review(operation: BtgReview, call: Call, state: StateView) -> Outcome:
-    """Close a review, late ones too. Refused: E_NOT_FOUND, E_STATE, E_ROLE, E_CONSENT_INCOMPLETE."""
+    """Execute `BtgReview`; see that class for the refusal codes."""
     used = broken_glass_of(operation.access_id, state)
     if used is None:
         raise Refused(Code.E_NOT_FOUND)
@@ -202,15 +221,15 @@ def review(operation: BtgReview, call: Call, state: StateView) -> Outcome:
 
 
 def _may_review(used: BrokenGlass, call: Call, state: StateView) -> bool:
-    """The reader's house and the patient's custodian may, themselves or by an auditor of theirs."""
+    """Return whether the author is the reader's organisation, the patient's custodian, or an auditor of either."""
     patient = directory.identity_of(used.pid, state)
-    assert patient is not None, "glass was broken over a patient who is not there"
-    houses = {used.organisation, patient.organisation}
+    assert patient is not None, "an emergency access refers to an unregistered patient"
+    reviewers = {used.organisation, patient.organisation}
     organisation = directory.organisation_by_key(call.author, state)
     if organisation is not None:
-        return organisation.is_active and organisation.id in houses
+        return organisation.is_active and organisation.id in reviewers
     identity = directory.identity_by_key(call.author, state)
-    if identity is None or identity.is_suspended or identity.organisation not in houses:
+    if identity is None or identity.is_suspended or identity.organisation not in reviewers:
         return False
     held = credentials.credentials_of(identity.did, state)
     return any(credential.role == "auditor" and credential.is_valid(call.time_ms) for credential in held)

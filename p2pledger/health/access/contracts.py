@@ -1,7 +1,8 @@
-"""Access requests: is the reader who it says, what do the patient's consents say, and the line that remains.
+"""The contract for access requests: authenticate the reader, evaluate the patient's consents, and log the decision.
 
-A denial is a success of the contract: it is written down like a permission (F-01). Refused, and so without a line,
-are only requests that cannot be about anything: an unknown patient, a used id, a key that is not the reader's.
+A denial is a successful transaction, and is logged like a permission. Only requests that cannot be decided at all are
+refused, and so leave no line in the log: for example, an unknown patient, a reused id or an invalid proof of
+possession.
 """
 
 from collections.abc import Sequence
@@ -30,17 +31,18 @@ from p2pledger.state.view import StateView
 
 
 class AccessDecided(Record, frozen=True, tag=30):
-    """An access was allowed or denied; either way the patient's log has a line about it (F-01)."""
+    """An access was allowed or denied. In both cases a line was added to the patient's access log."""
 
     access_id: Bytes16
     pid: Bytes16
     decision: int
-    """A `Code`: OK = ALLOWED; any other: DENIED for that reason."""
+    """A `Code`. OK means allowed; any other code is the reason for the denial."""
     basis: BasisKind
     consent_id: Bytes16 | None
+    """The consent that decided the request, if `basis` is "consent"."""
     purpose: Purpose
     sequence: U64
-    """Of the line in the patient's log."""
+    """Number of the line in the patient's access log."""
     line_hash: Bytes32
 
     @property
@@ -49,7 +51,7 @@ class AccessDecided(Record, frozen=True, tag=30):
 
 
 class Access(Record, frozen=True):
-    """A decided access, for those who release shares."""
+    """The state value of a decided access request. Validators consult it before they release key shares."""
 
     request: AccessRequest
     author: AccountKey
@@ -58,21 +60,21 @@ class Access(Record, frozen=True):
     basis: BasisKind
     consent_id: Bytes16 | None
     cosigners: tuple[AccountKey, ...] = ()
-    """Who has signed the request too: broken glass is judged by them again before each release."""
+    """The cosigners of the request. For an emergency access they are checked again before each release."""
 
 
 def request_access(operation: AccessRequest, call: Call, state: StateView) -> Outcome:
-    """Decide and write it down; refused as `require_askable` says."""
+    """Execute `AccessRequest`: decide the request and log the decision. Refuses like `require_askable`."""
     require_askable(operation, call, state)
     decision = evaluate(operation, call.author, call.time_ms, state, call.cosigners)
     return written_down(operation, decision, call, state)
 
 
 def require_askable(operation: AccessRequest, call: Call, state: StateView) -> None:
-    """Demand a request that can be decided.
+    """Check that the request can be decided.
 
-    Raises Refused: E_QUOTA (too many refusals lately), E_NOT_FOUND (unknown pid), E_DUP (used id), E_POP, E_FORMAT
-    (months).
+    Raises Refused with E_QUOTA (too many recent refusals), E_NOT_FOUND (unknown patient), E_DUP (the access id has been
+    used), E_FORMAT (the months are in the wrong order) or E_POP (invalid proof of possession).
     """
     is_used_up = quotas.is_used_up(call.author, call.time_ms, state)
     if is_used_up and not is_emergency((operation,), call.author, call.time_ms, state):
@@ -89,7 +91,7 @@ def require_askable(operation: AccessRequest, call: Call, state: StateView) -> N
 
 
 def proof_in(operation: AccessRequest, chain: ChainId, author: AccountKey) -> Check:
-    """That the author has the ephemeral key made for this request."""
+    """Return the signature check which proves that the author chose the ephemeral key for this request."""
     ephemeral, scope = operation.reader_eph_x25519, operation.scope_commit
     return author, pop_bytes(chain, ephemeral, operation.access_id, scope), operation.pop
 
@@ -97,10 +99,10 @@ def proof_in(operation: AccessRequest, chain: ChainId, author: AccountKey) -> Ch
 def evaluate(
     request: AccessRequest, author: AccountKey, time_ms: int, state: StateView, cosigners: Sequence[AccountKey] = ()
 ) -> Decision:
-    """The decision on this state at this block time; changes nothing, and counts no use."""
+    """Decide a request against this state at this block time, without changing anything or counting a use."""
     patient = directory.identity_of(request.pid, state)
     if patient is not None and patient.key == author:
-        return _of_owner(request, time_ms, state)
+        return _decide_for_patient(request, time_ms, state)
     if request.purpose in proxies.READING and _is_proxy(request, author, time_ms, state):
         return Decision(Code.OK, "proxy")
     reader = reader_of(request, author, time_ms, state, cosigners)
@@ -110,10 +112,11 @@ def evaluate(
     return evaluator.decide(request, reader, consents_for(request, state), setting)
 
 
-def _of_owner(request: AccessRequest, time_ms: int, state: StateView) -> Decision:
-    """F-12: patients read their own without anybody's leave, as patients and as nothing else.
+def _decide_for_patient(request: AccessRequest, time_ms: int, state: StateView) -> Decision:
+    """Decide a patient's request for their own records.
 
-    F-25: not with a key that guardians call stolen.
+    Patients need no consent, but must give the purpose PATRQT. They cannot read while their guardians have frozen the
+    key as stolen.
     """
     if guardian_state.is_frozen(request.pid, time_ms, state):
         return Decision(Code.E_FROZEN, "none")
@@ -125,14 +128,14 @@ def _of_owner(request: AccessRequest, time_ms: int, state: StateView) -> Decisio
 
 
 def _is_proxy(request: AccessRequest, author: AccountKey, time_ms: int, state: StateView) -> bool:
-    """F-30: whether the author may read for the patient, from the house that it belongs to."""
+    """Return whether the author is a proxy who may read for the patient, and named their own organisation."""
     identity = directory.identity_by_key(author, state)
-    is_at_home = identity is not None and identity.organisation == request.organisation
-    return is_at_home and proxies.acting(request.pid, author, "read", time_ms, state) is not None
+    is_own_organisation = identity is not None and identity.organisation == request.organisation
+    return is_own_organisation and proxies.acting(request.pid, author, "read", time_ms, state) is not None
 
 
 def is_emergency(operations: Sequence[Record], author: AccountKey, time_ms: int, state: StateView) -> bool:
-    """Whether this is broken glass by somebody who may break it: no quota stands in its way."""
+    """Return whether all operations are emergency requests by an authorised reader, which no quota may block."""
     for operation in operations:
         if not isinstance(operation, AccessRequest) or operation.purpose != "BTG":
             return False
@@ -145,10 +148,11 @@ def is_emergency(operations: Sequence[Record], author: AccountKey, time_ms: int,
 def reader_of(
     request: AccessRequest, author: AccountKey, time_ms: int, state: StateView, cosigners: Sequence[AccountKey] = ()
 ) -> Reader | Code:
-    """What the directory proves about the author, or why it may not read at all: the code of the denial.
+    """Return the author's attributes according to the directory, or the denial code if the author may not read at all.
 
-    E_UNKNOWN_ACTOR where the key is no current key of one of that organisation's people, E_SUSPENDED where person or
-    organisation is not active, E_CREDENTIAL without a credential that is valid at this time.
+    The code is E_UNKNOWN_ACTOR if the key is not the current key of a staff member of the named organisation,
+    E_SUSPENDED if the person or the organisation is suspended, and E_CREDENTIAL if the person has no credential that is
+    valid at this time.
     """
     person = _employee(author, state)
     if person is None:
@@ -168,13 +172,13 @@ def reader_of(
 
 
 class _Employee(Value, frozen=True):
-    """What the directory says of one of an organisation's people, whatever the time."""
+    """The directory's data on a staff member. It does not depend on the time, so it can be cached."""
 
     identity: Identity
     organisation: Organisation
     held: tuple[Credential, ...]
     reader: Reader
-    """While all of these are valid."""
+    """The reader's attributes at times when every credential in `held` is valid."""
 
 
 @remembered
@@ -200,7 +204,7 @@ def _reader(identity: Identity, valid: Sequence[Credential]) -> Reader:
 
 
 def _is_colleague(key: AccountKey, reader: Identity, time_ms: int, state: StateView) -> bool:
-    """F-15: whether a cosigner is the reader's house itself, or another of its people with a valid credential."""
+    """Return whether a cosigner is the reader's organisation, or a colleague there with a valid credential."""
     organisation = directory.organisation_by_key(key, state)
     if organisation is not None:
         return organisation.is_active and organisation.id == reader.organisation
@@ -212,7 +216,7 @@ def _is_colleague(key: AccountKey, reader: Identity, time_ms: int, state: StateV
 
 
 def consents_for(request: AccessRequest, state: StateView) -> list[Consent]:
-    """Those that can matter: the named one, or all where none is named or glass is broken."""
+    """Return the consents to evaluate: the named one, or all of them if none is named or it is an emergency."""
     if request.basis is None or request.purpose == "BTG":
         return consent_contracts.load_all(request.pid, state)
     named = consent_contracts.load(request.pid, request.basis, state)
@@ -220,7 +224,7 @@ def consents_for(request: AccessRequest, state: StateView) -> list[Consent]:
 
 
 def written_down(request: AccessRequest, decision: Decision, call: Call, state: StateView) -> Outcome:
-    """The line of the patient's log, and what follows from the decision."""
+    """Return the outcome of a decision: the log line, the stored access, the updated counters and the events."""
     identity = directory.identity_by_key(call.author, state)
     before, code = log.head(request.pid, state), int(decision.code)
     line = log.LogLine(
@@ -262,30 +266,30 @@ def written_down(request: AccessRequest, decision: Decision, call: Call, state: 
     if identity is None or decision.basis in ("owner", "proxy"):
         return Outcome(writes, [encode(event)])
     use = break_glass.allowed(break_glass.Use(request, identity.did, line.sequence), call, state)
-    writes.update(_use(request, decision, state))
+    writes.update(_consent_use_writes(request, decision, state))
     writes.update(use.writes)
     return Outcome(writes, [encode(event), *use.events])
 
 
-def _use(request: AccessRequest, decision: Decision, state: StateView) -> dict[bytes, bytes | None]:
-    """Count an allowed access under its consent; a consent without a limit is left as it is."""
+def _consent_use_writes(request: AccessRequest, decision: Decision, state: StateView) -> dict[bytes, bytes | None]:
+    """Return the writes that count one use of the consent. Consents without a use limit are not updated."""
     if decision.consent_id is None:
         return {}
     basis = consent_contracts.load(request.pid, decision.consent_id, state)
-    assert basis is not None, "a decision rests on a consent that is there"
+    assert basis is not None, "a decision refers to a missing consent"
     if not basis.terms.max_uses:
         return {}
     return {state_keys.consent(request.pid, decision.consent_id): encode(consent_contracts.used(basis))}
 
 
 def access_of(access_id: bytes, state: StateView) -> Access | None:
-    """A decided access by id."""
+    """Return the decided access with this id, or None."""
     data = state.get(state_keys.access(access_id))
     return None if data is None else decode_access(data)
 
 
 def decode_access(data: bytes) -> Access:
-    """The state value under `keys.access`."""
+    """Decode the state value under `state_keys.access`."""
     return decode(Access, data, limits.STATE_VALUE_BYTES_MAX)
 
 

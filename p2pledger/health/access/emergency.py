@@ -1,10 +1,13 @@
-"""Emergency capsules that were opened while there was no quorum: the deferred, mandatory line in the log (F-17).
+"""Log emergency capsules that were opened offline, while the chain had no quorum.
 
-Offline nobody can ask the chain, and hiding an allergy would cost more than it protects. So the opening is judged by
-nobody, and accounted for by everybody afterwards: it becomes a line of the patient's log like broken glass, with the
-alert and a review that is due, and is counted with it. Entries of a house form a chain with a counter: one cannot be
-left out or changed once a later one is here. An entry at the end that never comes is seen only where the house's own
-journal is looked at; see docs/threats.md.
+During an outage nobody can ask the chain, and withholding an allergy would do more harm than disclosing it. The opening
+therefore needs no approval, but it must be reported ("anchored") afterwards. It is then treated like any other
+emergency access: it adds a line to the patient's log, raises an alert, needs a review, and counts towards the
+organisation's rate.
+
+An organisation's entries are numbered and hash-chained, so none can be omitted or changed once a later one is on the
+ledger. If the last entries are never reported, only an inspection of the organisation's own journal of openings will
+show it (docs/threats.md).
 """
 
 from msgspec.structs import replace
@@ -24,72 +27,86 @@ from p2pledger.state.view import StateView
 
 
 class OfflineOpening(Record, frozen=True):
-    """One opening, as it was written down before anything was shown: an entry in a house's own chain of them."""
+    """An entry in an organisation's hash chain of offline openings, written before any data is shown."""
 
     organisation: Bytes16
     number: U64
-    """From 1, without gaps."""
+    """Position in the organisation's chain, counted from 1 without gaps."""
     previous: Bytes32
-    """Hash of the entry before; zeros for the first."""
+    """Hash of the previous entry; zeros for the first."""
     access_id: Bytes16
     pid: Bytes16
     capsule: Bytes32
     """Hash of the capsule that was opened."""
     opened_ms: Millis
-    """By the house's own clock."""
+    """When the capsule was opened, by the organisation's own clock."""
     reader: AccountKey
-    """Who opened it."""
+    """The key of the person who opened it."""
     reason_commit: Bytes32
+    """Commitment to the written reason."""
 
     @property
     def hash(self) -> Bytes32:
-        """What the next entry names this one by."""
+        """The hash that the next entry carries in `previous`."""
         return tagged_hash(Domain.OFFLINE_OPENING, encode(self))
 
 
 class EmergencyAnchor(Record, frozen=True, tag=37):
-    """The reader's organisation brings an opening onto the chain, in the order in which they happened."""
+    """Add an offline opening to the patient's access log.
+
+    Sent by the reader's organisation, in the order in which the openings happened.
+
+    Refused with:
+    - E_ROLE: the sender is not the organisation named in the opening.
+    - E_NOT_FOUND: there is no such patient.
+    - E_DUP: the access id has been used, for example because the opening is already anchored.
+    - E_STATE: this is not the next entry in the organisation's chain.
+    - E_CONSENT_INCOMPLETE: `reason_commit` is all zeros.
+    - E_FORMAT: the opening is dated in the future.
+    - E_POP: the signature is not the reader's.
+    - E_UNKNOWN_ACTOR: the reader's key never belonged to a staff member of the organisation.
+    """
 
     opening: OfflineOpening
     signature: Signature
-    """The reader's, over the entry."""
+    """The reader's signature over the entry; see `sign_opening`."""
 
 
 class EmergencyAnchored(Record, frozen=True, tag=37):
-    """An emergency capsule that was opened without the ledger is on it now (F-17)."""
+    """An emergency capsule that was opened offline has now been recorded on the ledger."""
 
     access_id: Bytes16
     pid: Bytes16
     organisation: Bytes16
     number: U64
-    """Of the house's openings."""
+    """Position in the organisation's chain of openings."""
     sequence: U64
-    """Of the line in the patient's log."""
+    """Number of the line in the patient's access log."""
     opened_ms: Millis
-    """By the house's clock."""
+    """When the capsule was opened, by the organisation's own clock."""
     is_late: bool
-    """Whether it should have been here earlier."""
+    """Whether it was anchored more than a day after the opening."""
 
 
 def opening_bytes(chain: ChainId, opening: OfflineOpening) -> bytes:
-    """What a reader signs before an emergency capsule is opened."""
+    """Return the bytes that a reader signs before an emergency capsule is opened."""
     return signed_bytes(Domain.OFFLINE_OPENING, chain, encode(opening))
 
 
 def sign_opening(reader: SigningKey, chain: ChainId, opening: OfflineOpening) -> Signature:
-    """The reader's signature over its entry."""
+    """Sign an entry with the reader's key."""
     return reader.sign(opening_bytes(chain, opening))
 
 
 ANCHOR_WITHIN_MS = 24 * 3600 * 1000
-"""A house anchors an opening within a day of it; until it has, it opens nothing further."""
+"""An organisation must anchor an opening within a day. Once one is overdue, it opens no more capsules."""
 CLOCK_AHEAD_MS_MAX = 10 * 60 * 1000
-"""How far a house's clock may have been ahead of block time."""
+"""How far an organisation's clock may be ahead of block time."""
 _ZERO = bytes(32)
 
 
 class OfflineHead(Record, frozen=True):
-    """Where a house's chain of openings ends on the ledger."""
+    """The head of an organisation's chain of anchored openings."""
 
     count: U64
     hash: Bytes32
@@ -99,33 +116,28 @@ EMPTY = OfflineHead(0, Bytes32(bytes(32)))
 
 
 def offline_head(organisation: bytes, state: StateView) -> OfflineHead:
-    """How many openings of a house are anchored, and the last one's hash."""
+    """Return the number of openings that an organisation has anchored, and the hash of the last one."""
     data = state.get(state_keys.offline_head(organisation))
     return EMPTY if data is None else decode_offline_head(data)
 
 
 def decode_offline_head(data: bytes) -> OfflineHead:
-    """A head from its state value; raises InvalidInput."""
+    """Decode the state value under `state_keys.offline_head`. Raises InvalidInput."""
     return decode(OfflineHead, data, 64)
 
 
 def anchor(operation: EmergencyAnchor, call: Call, state: StateView) -> Outcome:
-    """Write an opening into the patient's log.
-
-    Refused: E_ROLE unless by the house itself, E_NOT_FOUND (no such patient), E_DUP (anchored already), E_STATE (not
-    the entry that follows), E_CONSENT_INCOMPLETE (no reason), E_FORMAT (a time to come), E_POP (not the reader's
-    signature), E_UNKNOWN_ACTOR (the key was never one of the house's people).
-    """
+    """Execute `EmergencyAnchor`; see that class for the refusal codes."""
     opening = operation.opening
-    house = directory.require_organisation(call, state)
-    if house.id != opening.organisation:
+    organisation = directory.require_organisation(call, state)
+    if organisation.id != opening.organisation:
         raise Refused(Code.E_ROLE)
     patient = directory.identity_of(opening.pid, state)
     if patient is None or patient.kind != "patient":
         raise Refused(Code.E_NOT_FOUND)
     if access_contracts.access_of(opening.access_id, state) is not None:
         raise Refused(Code.E_DUP)
-    before = offline_head(house.id, state)
+    before = offline_head(organisation.id, state)
     if (opening.number, opening.previous) != (before.count + 1, before.hash):
         raise Refused(Code.E_STATE)
     if opening.reason_commit == _ZERO:
@@ -134,11 +146,11 @@ def anchor(operation: EmergencyAnchor, call: Call, state: StateView) -> Outcome:
         raise Refused(Code.E_FORMAT)
     if not verify(opening.reader, opening_bytes(call.chain, opening), operation.signature):
         raise Refused(Code.E_POP)
-    return _written_down(opening, _reader_of(opening, state), call, state)
+    return _log_opening(opening, _reader_of(opening, state), call, state)
 
 
 def _reader_of(opening: OfflineOpening, state: StateView) -> Bytes16:
-    """The did whose key it is or was: a credential that has ended since is for the review to judge."""
+    """Return the did that owns or owned the reader's key. Whether its credential was valid is left to the review."""
     owner = directory.key_owner(opening.reader, state)
     identity = None if owner is None else directory.identity_of(owner.id, state)
     if identity is None or identity.kind == "patient" or identity.organisation != opening.organisation:
@@ -146,7 +158,7 @@ def _reader_of(opening: OfflineOpening, state: StateView) -> Bytes16:
     return identity.did
 
 
-def _written_down(opening: OfflineOpening, did: Bytes16, call: Call, state: StateView) -> Outcome:
+def _log_opening(opening: OfflineOpening, did: Bytes16, call: Call, state: StateView) -> Outcome:
     before = log.head(opening.pid, state)
     line = log.LogLine(
         pid=opening.pid,
@@ -170,7 +182,7 @@ def _written_down(opening: OfflineOpening, did: Bytes16, call: Call, state: Stat
         reason_commit=opening.reason_commit,
     )
     request = _as_request(opening)
-    # Kept as decided otherwise than OK: what was opened offline releases no shares, and its id is used up.
+    # Store the access with a code other than OK: its id is used up, but no shares may be released for it.
     kept = Access(request, opening.reader, call.height, int(Code.E_OFFLINE_UNANCHORED), "btg", None, (call.author,))
     signers = replace(call, cosigners=(*call.cosigners, opening.reader))
     use = break_glass.allowed(break_glass.Use(request, did, line.sequence), signers, state)
@@ -197,7 +209,7 @@ def _written_down(opening: OfflineOpening, did: Bytes16, call: Call, state: Stat
 
 
 def _as_request(opening: OfflineOpening) -> AccessRequest:
-    """The opening in the terms of broken glass, which counts and reviews it."""
+    """Express the opening as an emergency access request, so that `break_glass` can count it and track its review."""
     return AccessRequest(
         access_id=opening.access_id,
         organisation=opening.organisation,

@@ -1,8 +1,8 @@
-"""A patient's access log: one line per decision, each naming the hash of the one before.
+"""A patient's access log: a hash chain with one line per decision.
 
-The head, which stands in the state under its own key, has the count and the last hash. Who holds the lines and a
-proof of the head knows that none is missing, added or changed up to the height of the proof. The same head ends a
-second chain of lines: what validators report of the keys that they have released for these accesses (`release_log`).
+The log's head holds the line count and the last hash, and has its own state key. With the lines and a proof of the
+head, a client can check that no line was removed, added or changed up to the height of the proof. The same head also
+ends a second hash chain, which holds the validators' reports of released key shares (`key_release/release_log.py`).
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -19,13 +19,13 @@ from p2pledger.state.view import StateView
 
 
 class LogLine(Record, frozen=True):
-    """Who asked for what, when and why, and what the answer was."""
+    """One line of the access log: who asked for what, when and why, and what was decided."""
 
     pid: Bytes16
     sequence: U64
-    """From 1."""
+    """Line number, counted from 1."""
     previous: Bytes32
-    """Hash of the line before; zeros for the first."""
+    """Hash of the previous line; zeros for the first."""
     height: Height
     time_ms: Millis
     transaction: TransactionId
@@ -33,52 +33,52 @@ class LogLine(Record, frozen=True):
     reader: AccountKey
     """The key that signed the request."""
     actor: Bytes16 | None
-    """The identity behind it; None where the directory knew none."""
+    """The did that owns that key; None if the directory has no such identity."""
     organisation: Bytes16
-    """As the request named it; proven where the decision is OK."""
+    """The organisation named in the request. For a denied request this is only a claim."""
     purpose: Purpose
     decision: int
-    """A `Code`; OK = ALLOWED."""
+    """A `Code`. OK means allowed; any other code is the reason for the denial."""
     basis: BasisKind
     consent_id: Bytes16 | None
     compartments: Compartments
     labels: Labels
-    """Sensitive labels among what was asked for."""
+    """The sensitive labels of the requested records."""
     n_records: U64
     scope_commit: Bytes32
-    """Opens to the list of records (F-08)."""
+    """Commitment to the list of requested records."""
     reason_commit: Bytes32 | None
-    """Opens to the written reason, where there was one."""
+    """Commitment to the written reason, if one was given."""
 
 
 class LogHead(Record, frozen=True):
-    """Where a log ends."""
+    """The head of a patient's access log and release log."""
 
     count: U64
     hash: Bytes32
-    """Of the last line; zeros where there is none."""
+    """Hash of the last line of the access log; zeros if the log is empty."""
     releases: U64 = 0
-    """How many lines the reports about released keys have (`release_log`)."""
+    """Number of lines in the release log."""
     releases_hash: Bytes32 = bytes(32)
-    """Of the last one of them."""
+    """Hash of the last line of the release log."""
 
 
 EMPTY = LogHead(0, bytes(32))
 
 
 def line_hash(line: LogLine) -> Bytes32:
-    """What the next line and the head name this line by."""
+    """Return the hash by which the next line and the head refer to this line."""
     return tagged_hash(Domain.LOG_LINE, encode(line))
 
 
 def head(pid: bytes, state: StateView) -> LogHead:
-    """Where a patient's log ends now."""
+    """Return the current head of a patient's log."""
     data = state.get(state_keys.log_head(pid))
     return EMPTY if data is None else decode_head(data)
 
 
 def append(line: LogLine, before: LogHead) -> tuple[dict[bytes, bytes | None], Bytes32]:
-    """The writes that add `line`, which must follow the head, and its hash."""
+    """Return the writes that append `line` after the head `before`, and the line's hash."""
     assert (line.sequence, line.previous) == (before.count + 1, before.hash), "a log line must follow the last one"
     data = encode(line)
     hashed = tagged_hash(Domain.LOG_LINE, data)
@@ -87,17 +87,17 @@ def append(line: LogLine, before: LogHead) -> tuple[dict[bytes, bytes | None], B
 
 
 def lines(pid: bytes, state: StateView, first: int = 1, last: int | None = None) -> list[bytes]:
-    """The canonical bytes of a patient's lines `first` to `last`, both included; to the end where `last` is None."""
+    """Return the encoded lines `first` to `last` inclusive, or to the end of the log if `last` is None."""
     return list(_lines(pid, state, first, last))
 
 
 def page(pid: bytes, state: StateView, first: int, bytes_max: int) -> list[bytes]:
-    """The lines from `first` on that fit into so many bytes together; the first one always fits."""
+    """Return as many encoded lines from `first` on as fit in `bytes_max`. The first line is always included."""
     return fitting(_lines(pid, state, first, None), bytes_max)
 
 
 def fitting(lines: Iterable[bytes], bytes_max: int) -> list[bytes]:
-    """Those that fit into so many bytes together, one at least where there is any."""
+    """Return as many leading lines as fit in `bytes_max`. The first line is always included."""
     found: list[bytes] = []
     room = bytes_max
     for data in lines:
@@ -109,7 +109,7 @@ def fitting(lines: Iterable[bytes], bytes_max: int) -> list[bytes]:
 
 
 def line_at(pid: bytes, sequence: int, state: StateView) -> bytes | None:
-    """The canonical bytes of one line."""
+    """Return one encoded line, or None if the log is shorter."""
     return state.get(state_keys.log_line(pid, sequence))
 
 
@@ -118,7 +118,7 @@ def _lines(pid: bytes, state: StateView, first: int, last: int | None) -> Iterat
 
 
 def numbered(prefix: bytes, state: StateView, first: int, last: int | None) -> Iterator[bytes]:
-    """What stands under a prefix and the sequences `first` to `last`, both included; to the end where that is None."""
+    """Yield the values under `prefix` numbered `first` to `last` inclusive, or to the end if `last` is None."""
     for key, data in state.scan(prefix, state_keys.log_sequence(first)):
         if last is not None and int.from_bytes(key[-8:], "big") > last:
             return
@@ -126,19 +126,20 @@ def numbered(prefix: bytes, state: StateView, first: int, last: int | None) -> I
 
 
 def decode_line(data: bytes) -> LogLine:
-    """A line from its canonical bytes; raises InvalidInput."""
+    """Decode a log line. Raises InvalidInput."""
     return decode(LogLine, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def decode_head(data: bytes) -> LogHead:
-    """A head from its state value; raises InvalidInput."""
+    """Decode the state value under `state_keys.log_head`. Raises InvalidInput."""
     return decode(LogHead, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def check_lines(pid: bytes, data: Sequence[bytes], proven: LogHead, after: LogHead = EMPTY) -> list[LogLine]:
-    """The lines, if they are exactly those of this patient that lead from `after` to `proven`; raises ProofError.
+    """Decode the lines and verify that they are exactly this patient's lines between the heads `after` and `proven`.
 
-    With the default these are all lines that were ever written up to the height at which the head was proven.
+    By default the check starts at the beginning of the log, and so shows that the log is complete up to the height at
+    which the head was proven. Raises ProofError.
     """
     checked = []
     count, previous = after.count, after.hash
@@ -148,11 +149,11 @@ def check_lines(pid: bytes, data: Sequence[bytes], proven: LogHead, after: LogHe
         except InvalidInput as error:
             raise ProofError(f"line {count + 1} of the access log: {error}") from error
         if line.pid != pid:
-            raise ProofError(f"line {count + 1} is of the log of {line.pid.hex()}, not of {pid.hex()}")
+            raise ProofError(f"line {count + 1} belongs to the log of {line.pid.hex()}, not {pid.hex()}")
         if (line.sequence, line.previous) != (count + 1, previous):
             raise ProofError(f"line {line.sequence} of the access log does not follow line {count}")
         checked.append(line)
         count, previous = line.sequence, line_hash(line)
     if (count, previous) != (proven.count, proven.hash):
-        raise ProofError(f"the access log ends at line {count}, the proven head at line {proven.count}")
+        raise ProofError(f"the access log ends at line {count}, but its proven head is at line {proven.count}")
     return checked

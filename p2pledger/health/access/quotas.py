@@ -1,8 +1,8 @@
-"""What keeps one key from filling blocks and logs: refusals are counted by key and window of block time (F-16, F-73).
+"""Limit refusals per key and window of block time, so that one key cannot fill blocks and access logs.
 
-A refusal is a denied access or a failed transaction. Who has used up the quota of a window is turned away until the
-next one, before anything is written. It is a person's own quota: nobody else's requests are touched, and breaking the
-glass is left open to those who may. Organisations answer with their name and are not counted.
+A refusal is a denied access or a failed transaction. A key that has used up its quota is turned away, before anything
+is written, until the next window. The quota is per person, so nobody else is affected, and authorised readers can still
+break the glass. Organisations have no quota, because they are publicly accountable for what they send.
 """
 
 from p2pledger.health import parameters, state_keys
@@ -13,14 +13,14 @@ from p2pledger.state.view import StateView, Writes
 
 
 class Refusals(Record, frozen=True):
-    """How many refusals a key has drawn in one window."""
+    """The number of refusals counted against a key in one window."""
 
     window: U64
     count: U64
 
 
 def refusals_of(author: AccountKey, time_ms: int, state: StateView) -> Refusals:
-    """The refusals of a key in the window of this block time."""
+    """Return a key's refusals in the window that contains this block time."""
     return _refusals_in(parameters.of(state).refusals_window(time_ms), author, state)
 
 
@@ -31,7 +31,10 @@ def _refusals_in(window: int, author: AccountKey, state: StateView) -> Refusals:
 
 
 def is_used_up(author: AccountKey, time_ms: int, state: StateView) -> bool:
-    """Whether this key may draw no more refusals in this window. Who never drew one may: a quota is 1 at least."""
+    """Return whether this key has used up its quota for the current window.
+
+    A key that was never refused has not, because a quota is at least 1.
+    """
     if state.get(state_keys.refusals(author)) is None:
         return False
     chain = parameters.of(state)
@@ -39,7 +42,7 @@ def is_used_up(author: AccountKey, time_ms: int, state: StateView) -> bool:
 
 
 def counted(author: AccountKey, time_ms: int, state: StateView) -> Writes:
-    """The writes that count one more refusal of a person's key."""
+    """Return the writes that count one more refusal against a person's key."""
     if directory.identity_by_key(author, state) is None:
         return {}
     before = refusals_of(author, time_ms, state)

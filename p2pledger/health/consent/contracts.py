@@ -1,4 +1,7 @@
-"""Consents: the noun as it stands in the state, and the contracts that grant and revoke. `evaluator` judges by them."""
+"""Consents and access requests as data, and the contracts that grant and revoke consents.
+
+`evaluator` decides access requests against the consents.
+"""
 
 from functools import lru_cache
 from typing import Annotated, Literal
@@ -36,71 +39,104 @@ from p2pledger.state.view import StateView
 
 
 class PolicyException(Record, frozen=True):
-    """Where the opposite of a consent's base holds. What is left open is that of the base."""
+    """An exception to a consent: it denies within a permitting consent, and permits within a denying one.
+
+    A field that is left at its default does not narrow the exception, so the consent's own limit applies.
+    """
 
     actor_commits: Annotated[tuple[Bytes32, ...], Meta(max_length=16)] = ()
-    """Empty: everybody whom the base means."""
+    """The actors to whom the exception applies. Empty: every actor of the consent."""
     purposes: Annotated[tuple[Purpose, ...], Meta(max_length=16)] = ()
-    """Empty: all purposes of the base."""
+    """Empty: every purpose of the consent."""
     compartments: Annotated[tuple[Handle, ...], Meta(max_length=64)] | None = None
-    """None: all compartments of the base."""
+    """None: every compartment of the consent."""
     labels: Annotated[tuple[Handle, ...], Meta(max_length=32)] | None = None
-    """Sensitive labels. None: whatever they are; empty, for a permitting one only: no sensitive record."""
+    """Sensitive labels. None: any labels. Empty (only in a permitting exception): no sensitive records."""
     months: Months | None = None
     classes: Annotated[tuple[Handle, ...], Meta(max_length=64)] | None = None
-    """None: all classes of the base."""
+    """None: every resource class of the consent."""
     records: Annotated[tuple[Handle, ...], Meta(max_length=64)] = ()
-    """What lies in one of the named records, authors or encounters; all three empty: whatever is asked for."""
+    """A record matches if it is listed here, or if its author or encounter is listed below.
+
+    If all three lists are empty, every record matches.
+    """
     authors: Annotated[tuple[Handle, ...], Meta(max_length=64)] = ()
     encounters: Annotated[tuple[Handle, ...], Meta(max_length=64)] = ()
 
 
 class ConsentGrant(Record, frozen=True, tag=20):
-    """A patient's consent: who may read what, what for and until when."""
+    """Grant a consent, which says who may read which of a patient's records, for what purposes and for how long.
+
+    Sent by the patient, or by a proxy with the power to consent. docs/consents.md explains how consents are evaluated.
+
+    Refused with:
+    - E_NOT_FOUND, E_NOT_OWNER, E_SUSPENDED, E_DECEASED: in the capacity "patient", the patient is unknown, is not the
+      sender, is suspended or has died.
+    - E_CAPACITY: the sender is not currently a proxy in this capacity, or the consent would outlast the proxy's powers.
+    - E_FROZEN: guardians have frozen the patient's key.
+    - E_CONSENT_INCOMPLETE: the document, the evidence or a required purpose is missing, a period is empty, an exception
+      denies nothing, or `btg` and `btg_commits` disagree.
+    - E_BTG_FORBIDDEN: BTG is listed as a purpose. Use `btg` to control emergency access.
+    - E_DUP: the consent id has been used.
+    - E_QUOTA: the patient's consents would exceed the limit on their number or total size.
+    """
 
     consent_id: Bytes16
     pid: Bytes16
     capacity: Capacity
+    """The capacity in which the sender consents."""
     base: Literal["permit", "deny"]
+    """Whether the consent permits or denies what it describes. Its exceptions do the opposite."""
     actor_commits: Annotated[tuple[Bytes32, ...], Meta(max_length=64)]
-    """Salted commitments, opened by who asks; empty: any reader with a valid credential."""
+    """Salted commitments to the actors; a reader opens one. Empty: any reader with a valid credential."""
     purposes: Annotated[tuple[Purpose, ...], Meta(max_length=64)]
-    """Empty in a denying base only: every purpose."""
+    """May be empty only in a denying consent, and then means every purpose."""
     compartments: Compartments | None
-    """None: all."""
+    """None: every compartment."""
     months: Months | None
+    """The months of the records covered. None: every month."""
     valid_from_ms: Millis
     valid_to_ms: Millis
-    """The first instant at which it has expired (F-03)."""
+    """End of the validity period, exclusive, in block time."""
     max_uses: Annotated[int, Meta(ge=0, le=2**32 - 1)]
-    """Accesses allowed under it; 0: any number."""
+    """How many accesses the consent allows. 0: unlimited."""
     exceptions: Annotated[tuple[PolicyException, ...], Meta(max_length=16)]
     btg: BreakGlass
+    """Who may break the glass while this consent is in force."""
     doc_commit: Bytes32
-    """Of the sealed consent document."""
+    """Commitment to the encrypted consent document."""
     evidence_commit: Bytes32
-    """Of the sealed evidence of the ceremony."""
+    """Commitment to the encrypted evidence of how the consent was given."""
     labels: Labels | None = None
-    """Sensitive labels that it extends to. None: all; empty: no sensitive record."""
+    """The sensitive labels that the consent covers. None: all of them. Empty: no sensitive records."""
     classes: Classes | None = None
-    """None: all."""
+    """None: every resource class."""
     records: Records = ()
-    """It extends to what lies in one of the named records, authors or encounters; all three empty: to everything."""
+    """A record is covered if it is listed here, or if its author or encounter is listed below.
+
+    If all three lists are empty, they do not limit the consent.
+    """
     authors: Authors = ()
     encounters: Encounters = ()
     btg_commits: Annotated[tuple[Bytes32, ...], Meta(max_length=16)] = ()
-    """With `btg` "named": the actors who alone may break the glass."""
+    """If `btg` is "named": commitments to the only actors who may break the glass."""
 
 
 class ConsentRevoke(Record, frozen=True, tag=21):
-    """The patient, or who acts for it, takes a consent back, from this block on (F-06)."""
+    """Revoke a consent, with effect from this block.
+
+    Sent by the patient, or by a proxy with the power to consent.
+
+    Refused with E_NOT_FOUND (no such consent), E_NOT_OWNER (the sender may not act for the patient), E_SUSPENDED or
+    E_STATE (already revoked).
+    """
 
     consent_id: Bytes16
     reason: RevokeReason
 
 
 class ActorOpening(Record, frozen=True):
-    """Opens an actor commitment: as whom the reader asks."""
+    """The opening of an actor commitment. It names the person, organisation, role or group that the reader asks as."""
 
     salt: Bytes32
     kind: ActorKind
@@ -109,76 +145,92 @@ class ActorOpening(Record, frozen=True):
 
 
 class AccessRequest(Record, frozen=True, tag=30):
-    """May I read? It travels alone, and its answer is an event whichever way it goes."""
+    """Ask for access to a patient's records.
+
+    Sent by the reader, as the only operation of its transaction. The decision is reported in an `AccessDecided` event
+    and added to the patient's access log. A denial is still a successful transaction.
+
+    Refused, without a line in the log, with:
+    - E_QUOTA: the sender has had too many refusals in the current window.
+    - E_NOT_FOUND: there is no such patient.
+    - E_DUP: the access id has been used.
+    - E_FORMAT: the months are in the wrong order.
+    - E_POP: the proof of possession is invalid.
+    """
 
     access_id: Bytes16
     organisation: Bytes16
-    """The reader's."""
+    """The reader's organisation."""
     pid: Bytes16
     basis: Bytes16 | None
-    """The consent to be judged by; None: any of the patient's."""
+    """The id of the consent to evaluate. None: consider all of the patient's consents."""
     purpose: Purpose
     actor_opening: ActorOpening | None
+    """Shows that a consent names this reader. None: rely on consents for any reader, or on the default policy."""
     scope_commit: Bytes32
-    """Of the salted list of record references."""
+    """Salted commitment to the list of requested records."""
     n_records: Count
     compartments: Annotated[tuple[Handle, ...], Meta(min_length=1, max_length=256)]
     labels: Labels
-    """The sensitive labels among what is asked for."""
+    """The sensitive labels of the requested records."""
     months: Months | None
     """None: any month."""
     reader_eph_x25519: Bytes32
+    """The reader's ephemeral public key, to which validators encrypt their key shares."""
     pop: Bytes64
-    """The author's signature over this key, this access and this scope: nobody else's key gets the shares."""
+    """Proof of possession: the sender's signature over the ephemeral key, the access id and the scope.
+
+    It ensures that the shares go only to a key that the reader chose.
+    """
     not_after_ms: Millis
-    """No release after this, whatever the consent says."""
+    """No shares are released from this time on, even if the consent is still in force."""
     reason_commit: Bytes32 | None = None
-    """Of the written reason; needed to break the glass."""
+    """Commitment to the written reason. Required to break the glass."""
     classes: Classes = ()
-    """The classes of all that is asked for; empty: not said, so possibly any."""
+    """The resource classes of all requested records. Empty: unspecified, so they could be any."""
     records: Records = ()
-    """The handles of all records that are asked for; empty: not said."""
+    """The handles of all requested records. Empty: unspecified."""
     authors: Authors = ()
-    """The authors of all that is asked for; empty: not said."""
+    """The authors of all requested records. Empty: unspecified."""
     encounters: Encounters = ()
-    """The encounters of all that is asked for; empty: not said."""
+    """The encounters of all requested records. Empty: unspecified."""
 
 
 def role_handle(role: Role) -> Handle:
-    """The public handle of a role: its code, filled up with zeros."""
+    """Return the public handle of a role: its code, padded with zeros."""
     return role.encode().ljust(16, b"\0")
 
 
 def actor_commit(opening: ActorOpening) -> Bytes32:
-    """The commitment to an actor that a consent carries."""
+    """Return the commitment by which a consent names an actor."""
     return _committed(opening)
 
 
 @lru_cache(REMEMBERED)
 def _committed(opening: ActorOpening) -> Bytes32:
-    """Remembered: the same few ask again and again."""
+    """Compute an actor commitment. Cached, because the same few readers ask repeatedly."""
     return Bytes32(tagged_hash(Domain.ACTOR, encode(opening)))
 
 
 def pop_bytes(chain: ChainId, ephemeral: bytes, access_id: bytes, scope_commit: bytes) -> bytes:
-    """What a reader signs to bind its ephemeral key to one access (R1)."""
+    """Return the bytes that a reader signs to bind an ephemeral key to one access (docs/records.md, R1)."""
     return signed_bytes(Domain.ACCESS_POP, chain, encode((ephemeral, access_id, scope_commit)))
 
 
 def sign_pop(reader: SigningKey, chain: ChainId, ephemeral: bytes, access_id: bytes, scope_commit: bytes) -> Signature:
-    """The proof of possession of an access request."""
+    """Sign the proof of possession for an access request."""
     return reader.sign(pop_bytes(chain, ephemeral, access_id, scope_commit))
 
 
 class ConsentGranted(Record, frozen=True, tag=20):
-    """A consent stands."""
+    """A consent was granted."""
 
     consent_id: Bytes16
     pid: Bytes16
 
 
 class ConsentRevoked(Record, frozen=True, tag=21):
-    """A consent was taken back."""
+    """A consent was revoked."""
 
     consent_id: Bytes16
     pid: Bytes16
@@ -189,30 +241,26 @@ _ZERO = bytes(32)
 
 
 class Consent(Record, frozen=True):
-    """A consent as it stands in the state."""
+    """The state value of a consent."""
 
     terms: ConsentGrant
     granted: Height
     uses: U64 = 0
-    """Accesses allowed under it so far."""
+    """Accesses allowed under this consent so far. Counted only if it has a use limit."""
     revoked: Height | None = None
     revoke_reason: RevokeReason | None = None
 
     def is_in_force(self, time_ms: int) -> bool:
-        """Whether it holds at this block time: its first instant is in, its last is out (F-03)."""
+        """Return whether the consent is unrevoked and this block time is in its period (end exclusive)."""
         return self.revoked is None and self.terms.valid_from_ms <= time_ms < self.terms.valid_to_ms
 
 
 def grant(operation: ConsentGrant, call: Call, state: StateView) -> Outcome:
-    """Enter a consent.
-
-    Refused: E_NOT_FOUND, E_NOT_OWNER, E_CAPACITY, E_DECEASED, E_FROZEN, E_CONSENT_INCOMPLETE, E_BTG_FORBIDDEN, E_DUP,
-    E_QUOTA.
-    """
+    """Execute `ConsentGrant`; see that class for the refusal codes."""
     until_ms = proxies.require_capacity(operation.pid, operation.capacity, call, state)
     guardian_state.require_thawed(operation.pid, call.time_ms, state)
     _check_terms(operation)
-    if until_ms is not None and operation.valid_to_ms > until_ms:  # F-30: it ends with the proxy, as at majority
+    if until_ms is not None and operation.valid_to_ms > until_ms:  # It must not outlast the proxy's powers.
         raise Refused(Code.E_CAPACITY)
     if state.get(state_keys.consent_pid(operation.consent_id)) is not None:
         raise Refused(Code.E_DUP)
@@ -231,7 +279,7 @@ def grant(operation: ConsentGrant, call: Call, state: StateView) -> Outcome:
 
 
 def _check_terms(terms: ConsentGrant) -> None:
-    """F-07: a consent names its document, its ceremony, its time and what it is for; nothing is dropped silently."""
+    """Refuse a consent that lacks its document, evidence, period or purpose, or has a part that would be ignored."""
     exceptions = terms.exceptions
     if _ZERO in (terms.doc_commit, terms.evidence_commit) or terms.valid_to_ms <= terms.valid_from_ms:
         raise Refused(Code.E_CONSENT_INCOMPLETE)
@@ -251,18 +299,18 @@ def _check_terms(terms: ConsentGrant) -> None:
 
 
 def _denies_nothing(exception: PolicyException) -> bool:
-    """An empty list would name nothing to deny, which nobody who writes it down can mean."""
+    """Return whether a deny exception has an empty list. It would match nothing, which must be a mistake."""
     return () in (exception.labels, exception.classes, exception.compartments)
 
 
 def revoke(operation: ConsentRevoke, call: Call, state: StateView) -> Outcome:
-    """End a consent from this block on (F-06). Refused: E_NOT_FOUND, E_NOT_OWNER, E_SUSPENDED, E_STATE."""
+    """Execute `ConsentRevoke`; see that class for the refusal codes."""
     pid = state.get(state_keys.consent_pid(operation.consent_id))
     if pid is None:
         raise Refused(Code.E_NOT_FOUND)
     proxies.require_any_capacity(pid, call, state)
     consent = load(pid, operation.consent_id, state)
-    assert consent is not None, "the index names a consent that is not there"
+    assert consent is not None, "the consent index refers to a missing consent"
     if consent.revoked is not None:
         raise Refused(Code.E_STATE)
     ended = replace(consent, revoked=call.height, revoke_reason=operation.reason)
@@ -273,36 +321,39 @@ def revoke(operation: ConsentRevoke, call: Call, state: StateView) -> Outcome:
 
 
 def used(consent: Consent) -> Consent:
-    """The consent after one more allowed access."""
+    """Return the consent with one more use counted."""
     return replace(consent, uses=consent.uses + 1)
 
 
 def load(pid: bytes, consent_id: bytes, state: StateView) -> Consent | None:
-    """A consent of this patient, or None."""
+    """Return the patient's consent with this id, or None."""
     data = state.get(state_keys.consent(pid, consent_id))
     return None if data is None else decode_again(Consent, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def load_all(pid: bytes, state: StateView) -> list[Consent]:
-    """All consents of a patient, ended ones too, by id."""
+    """Return all of a patient's consents, including ended ones, sorted by id."""
     return [decode_consent(data) for _, data in state.scan(state_keys.consents(pid))]
 
 
 def decode_consent(data: bytes) -> Consent:
-    """A consent from its state value; raises InvalidInput."""
+    """Decode the state value of a consent. Raises InvalidInput."""
     consent: Consent = decode_again(Consent, data, limits.STATE_VALUE_BYTES_MAX)
     return consent
 
 
 class Holdings(Record, frozen=True):
-    """How many consents a patient has, ended ones too, and their bytes: what a request without a name must read."""
+    """The number and total size in bytes of a patient's consents, including ended ones.
+
+    Both are limited, because a request that names no consent has to read them all.
+    """
 
     count: U64
     size: U64
 
 
 def holdings_of(pid: bytes, state: StateView) -> Holdings:
-    """What a patient's consents amount to, as they were granted."""
+    """Return the number of a patient's consents, and their total size when they were granted."""
     data = state.get(state_keys.consent_count(pid))
     return Holdings(0, 0) if data is None else decode(Holdings, data, 32)
 

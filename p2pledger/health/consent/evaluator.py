@@ -1,22 +1,24 @@
-"""How consents are judged: `decide`, the one place where an access is allowed or denied by them.
+"""Evaluate an access request against a patient's consents. `decide` is the only place where this is done.
 
-The contract, the client and the tests call it. It is a pure function of the request, the reader's proven attributes,
-the patient's consents and the setting: the chain's default policy, block time, and whether the patient has died.
-The rules are in docs/consents.md; the reference in the tests says the same in sets.
+The contract, the client and the tests all call `decide`. It is a pure function of the request, the reader's verified
+attributes, the patient's consents, the chain's default policy, block time, and whether the patient has died. The rules
+are explained in docs/consents.md, and the tests compare this code with an independent, set-based evaluator.
 
-- A named consent is judged alone, and among several reasons the first of revoked, expired, not yet, actor, purpose,
-  scope, label, uses is given. One that does not exist, or is another patient's, is no consent.
-- Without a name the candidates are the patient's consents that mean this actor. A deny exception of one that is in
-  force and covers the request wins; then any that permits; then the first reason. Ended consents stay candidates, so
-  that neither revoking nor shortening one hands the request over to a laxer default policy (I-7).
-- Without candidates the chain's default policy decides, one of the four of IHE PCF. `basic-normal` permits treatment
-  to clinical roles, `all-normal` every purpose, both only for requests that name no sensitive label;
-  `break-glass-only` and `deny` permit nothing here. After a death both permit HDECD and nothing else (F-30).
-- What a request does not say may be anything: a consent that is limited to some authors does not cover a request
-  without any, and a deny exception about an author does.
-- Breaking the glass is not a matter of consent purposes, and of no default policy either: a member of a break-glass
-  group who gives a reason may, with a colleague's signature, unless a consent in force says never, or names others.
-  PCF's `deny` would refuse it where no consent is on file; here an emergency is worth more (0.8).
+- If the request names a consent, only that consent is evaluated. If there are several reasons to deny, the first of
+  these is reported: revoked, expired, not yet valid, actor, purpose, scope, label, uses. A consent that does not exist
+  or belongs to another patient gives E_NO_CONSENT.
+- Otherwise the candidates are all of the patient's consents that apply to this actor. A matching deny exception in a
+  consent that is in force wins; next, any consent that permits; failing that, the first reason to deny is reported.
+  Ended consents remain candidates, so that revoking or shortening a consent never exposes the patient to a more
+  permissive default policy (invariant I-7).
+- If there are no candidates, the chain's default policy decides. It is one of the four in IHE PCF. `basic-normal`
+  permits treatment for clinical roles and `all-normal` permits every purpose, in both cases only for requests without
+  sensitive labels. After the patient's death these two permit only HDECD. `break-glass-only` and `deny` permit nothing.
+- An attribute that the request omits could have any value. For example, if a request names no author, a consent limited
+  to certain authors does not cover it, and a deny exception for one author does.
+- Breaking the glass depends neither on a consent's purposes nor on the default policy. A member of a break-glass group
+  may do it with a reason and a colleague's signature, unless a consent in force forbids it or reserves it for other
+  actors. PCF's `deny` policy would refuse it when there is no consent on file; we deliberately put the emergency first.
 """
 
 from collections.abc import Iterator, Sequence
@@ -45,7 +47,7 @@ _ZERO = bytes(32)
 
 
 class Reader(Value, frozen=True):
-    """What the directory proves about who asks, at block time."""
+    """The reader's attributes, as verified against the directory at block time."""
 
     did: bytes
     organisation: bytes
@@ -53,11 +55,11 @@ class Reader(Value, frozen=True):
     groups: tuple[Handle, ...]
     may_break_glass: bool
     has_second_factor: bool = False
-    """A colleague has signed the request, too."""
+    """Whether a colleague or the reader's organisation has cosigned the request."""
 
 
 class Setting(Value, frozen=True):
-    """Where and when a request is judged."""
+    """The circumstances in which a request is evaluated."""
 
     default_policy: DefaultPolicy
     time_ms: int
@@ -66,7 +68,7 @@ class Setting(Value, frozen=True):
 
 
 class Decision(Value, frozen=True):
-    """OK means ALLOWED, any other code DENIED for that reason."""
+    """The result of an evaluation. The code OK means allowed; any other code is the reason for the denial."""
 
     code: Code
     basis: BasisKind
@@ -74,7 +76,7 @@ class Decision(Value, frozen=True):
 
 
 class _Scope(Protocol):
-    """What consents and their exceptions have in common: parts of a chart."""
+    """The fields, common to consents and their exceptions, that select part of a patient's chart."""
 
     @property
     def compartments(self) -> tuple[Handle, ...] | None: ...
@@ -91,7 +93,7 @@ class _Scope(Protocol):
 
 
 def decide(request: AccessRequest, reader: Reader, consents: Sequence[Consent], setting: Setting) -> Decision:
-    """Judge a request by the patient's consents; see the module's text for the rules."""
+    """Decide a request from the patient's consents. The module docstring has the rules."""
     own = [consent for consent in consents if consent.terms.pid == request.pid]
     actor = presented_actor(request.actor_opening, reader)
     if request.purpose == "BTG":
@@ -122,7 +124,7 @@ def _by_candidates(
     verdicts = denials or [
         (judge(consent, request, actor, time_ms), consent.terms.consent_id) for consent in candidates
     ]
-    code, consent_id = min(verdicts)  # OK is 0, codes follow their precedence; of equals the lowest id
+    code, consent_id = min(verdicts)  # OK is 0 and codes are in order of precedence; ties go to the lowest id.
     return Decision(code, "consent", consent_id)
 
 
@@ -143,7 +145,7 @@ def _by_default(request: AccessRequest, reader: Reader, setting: Setting) -> Dec
 def _break_glass(
     request: AccessRequest, reader: Reader, actor: Bytes32 | None, own: Sequence[Consent], setting: Setting
 ) -> Decision:
-    """F-15; the alert and the review are `break_glass`'s."""
+    """Decide an emergency request. The alert and the review are handled in `access/break_glass.py`."""
     if setting.is_deceased:
         return Decision(Code.E_DECEASED, "none")
     said = [consent.terms for consent in own if consent.is_in_force(setting.time_ms)]
@@ -164,7 +166,7 @@ def _break_glass(
 
 
 def judge(consent: Consent, request: AccessRequest, actor: Bytes32 | None, time_ms: int) -> Code:
-    """What one consent alone says: OK, or the first reason against it in the order of precedence."""
+    """Evaluate a single consent. Return OK, or the reason to deny that has the highest precedence."""
     terms = consent.terms
     if consent.revoked is not None:
         return Code.E_REVOKED
@@ -187,7 +189,7 @@ def judge(consent: Consent, request: AccessRequest, actor: Bytes32 | None, time_
 
 
 def presented_actor(opening: ActorOpening | None, reader: Reader) -> Bytes32 | None:
-    """The commitment that the reader may open: only to somebody or something that it really is."""
+    """Return the actor commitment that the reader opens, or None unless the reader really is that actor."""
     if opening is None:
         return None
     match opening.kind:
@@ -210,11 +212,11 @@ def _serves(granted: Sequence[Purpose], asked: Purpose) -> bool:
     return not granted or asked in granted or any(covers(purpose, asked) for purpose in granted)
 
 
-# What lies in a scope, and what touches it
+# Containment and overlap of scopes
 
 
 def _holds(scope: _Scope, request: AccessRequest) -> bool:
-    """Whether all that is asked for lies inside, whatever its labels."""
+    """Return whether everything requested lies within the scope, ignoring labels."""
     return (
         _is_inside(request.compartments, scope.compartments)
         and _is_inside(request.classes, scope.classes)
@@ -236,28 +238,33 @@ def _named(scope: _Scope | AccessRequest) -> tuple[tuple[Handle, ...], ...]:
 
 
 def _names(scope: _Scope, request: AccessRequest) -> bool:
-    """Whether all that is asked for is named: any of record, author and encounter is enough, as in FHIR."""
+    """Return whether the scope's lists cover the request. As in FHIR, a match by record, author or
+    encounter suffices.
+    """
     if not (scope.records or scope.authors or scope.encounters):
         return True
     pairs = zip(_named(scope), _named(request), strict=True)
     return any(_is_inside(asked, limit) for limit, asked in pairs if limit)
 
 
-def _touches(exception: PolicyException, base: _Scope, request: AccessRequest) -> bool:
-    """Whether anything that is asked for may lie in the exception, and in the base that it is an exception from."""
+def _overlaps(exception: PolicyException, base: _Scope, request: AccessRequest) -> bool:
+    """Return whether any requested record could lie within both the exception and its consent."""
     return (
         _shares(request.compartments, base.compartments, exception.compartments)
         and _shares(request.classes or None, base.classes, exception.classes)
         and _shares_month(request.months, base.months, exception.months)
-        and _shares_named(_named(request), _one_by_one(base), _one_by_one(exception))
+        and _shares_named(_named(request), _alternatives(base), _alternatives(exception))
     )
 
 
 _Named = tuple[Sequence[Handle] | None, ...]
 
 
-def _one_by_one(scope: _Scope) -> list[_Named]:
-    """A scope that names something as scopes of which each is limited in one way; one without limits if it does not."""
+def _alternatives(scope: _Scope) -> list[_Named]:
+    """Split a scope into alternatives that are each limited by one list: records, authors or encounters.
+
+    A scope without such lists gives a single, unlimited alternative.
+    """
     records, authors, encounters = _named(scope)
     by_one: list[_Named] = [(records, None, None), (None, authors, None), (None, None, encounters)]
     return [limits for limits in by_one if any(limits)] or [(None, None, None)]
@@ -282,7 +289,10 @@ def _shares_month(*ranges: Months | None) -> bool:
 
 
 def _refusal(terms: ConsentGrant, request: AccessRequest, actor: Bytes32 | None) -> Code | None:
-    """One level, as in PCF: a permitting base less what its exceptions deny, a denying one plus what they permit."""
+    """Return the reason why labels or exceptions deny the request, or None.
+
+    As in PCF there is one level of exceptions: they subtract from a permitting consent and add to a denying one.
+    """
     is_labelled = terms.labels is None or set(request.labels) <= set(terms.labels)
     own = [] if is_labelled else [Code.E_LABEL]
     if terms.base == "permit" and not terms.exceptions:
@@ -296,19 +306,22 @@ def _refusal(terms: ConsentGrant, request: AccessRequest, actor: Bytes32 | None)
 
 
 def _denying(terms: ConsentGrant, request: AccessRequest, actor: Bytes32 | None) -> Iterator[Code]:
-    """For each deny exception that any part of the request falls under, the reason it gives."""
+    """Yield the denial code of each deny exception that matches any part of the request."""
     for exception in terms.exceptions:
         if (
             _means(exception.actor_commits, actor)
             and _serves(exception.purposes, request.purpose)
-            and _touches(exception, terms, request)
+            and _overlaps(exception, terms, request)
             and (exception.labels is None or not set(exception.labels).isdisjoint(request.labels))
         ):
             yield Code.E_SCOPE if exception.labels is None else Code.E_LABEL
 
 
 def _why_not_permitted(exception: PolicyException, request: AccessRequest, actor: Bytes32 | None) -> Code | None:
-    """None where the whole request falls under this permit exception; E_LABEL where only a label stands outside."""
+    """Return None if this permit exception covers the whole request.
+
+    Otherwise return E_LABEL if only a label is not covered, and E_SCOPE in all other cases.
+    """
     if not (
         _means(exception.actor_commits, actor)
         and _serves(exception.purposes, request.purpose)
@@ -321,7 +334,10 @@ def _why_not_permitted(exception: PolicyException, request: AccessRequest, actor
 
 
 def _denial(consent: Consent, request: AccessRequest, actor: Bytes32 | None, time_ms: int) -> Code | None:
-    """The reason of a deny exception that overrules other consents: in force, and for this actor and purpose."""
+    """Return the code of a deny exception that overrides other consents, or None.
+
+    The exception must match the request, and its consent must be in force and cover the purpose.
+    """
     terms = consent.terms
     is_about_this = terms.base == "permit" and consent.is_in_force(time_ms) and _serves(terms.purposes, request.purpose)
     return min(_denying(terms, request, actor), default=None) if is_about_this else None

@@ -1,9 +1,9 @@
-"""Who may act for a patient, until when, and what a death changes (F-30).
+"""Proxies, who may act for a patient for a limited time, and the effects of a patient's death.
 
-A patient names an attorney itself. Parents and guardians, and attorneys of who can no longer say so, are entered by
-the patient's custodian and a second organisation together: no single house can put itself in a patient's place.
-A parent's standing ends at the age of majority, by block time and without a transaction, and no consent that a proxy
-grants outlasts it. An attorney's ends with the patient's life.
+Patients appoint an attorney themselves. Parents, legal guardians, and attorneys for patients who can no longer appoint
+one are registered jointly by the patient's custodian and a second organisation, so that no single organisation can take
+a patient's place. A parent's powers end at the age of majority, by block time and without a transaction. An attorney's
+powers end when the patient dies. A consent granted by a proxy cannot run past the end of the proxy's period.
 """
 
 from typing import Annotated
@@ -24,38 +24,65 @@ from p2pledger.state.view import StateView
 
 
 class ProxyGrant(Record, frozen=True, tag=22):
-    """Somebody may act for a patient: an attorney by the patient's own will, anybody by that of two organisations."""
+    """Register a proxy for a patient.
+
+    A patient can send it to appoint an attorney. The patient's custodian and a second organisation can register any
+    kind of proxy together: one sends the operation and the other cosigns.
+
+    Refused with:
+    - E_NOT_FOUND: the patient or the proxy is not registered.
+    - E_ROLE: the sender is neither the patient nor an organisation, the custodian has not signed, or the patient
+      appoints a proxy that is not an attorney.
+    - E_COSIGNERS: the custodian signed alone.
+    - E_SUSPENDED, E_DECEASED, E_FROZEN: the patient is the sender, and is suspended, dead or frozen.
+    - E_CONSENT_INCOMPLETE: the period is empty or over, the evidence is missing, or the proxy is the patient.
+    - E_DUP: this identity is already the patient's proxy.
+    - E_QUOTA: the patient has too many proxies.
+    """
 
     pid: Bytes16
     proxy: Bytes16
-    """Did of the identity that acts."""
+    """The did of the identity that acts for the patient."""
     kind: ProxyKind
     powers: Annotated[tuple[Power, ...], Meta(min_length=1, max_length=3)]
     valid_from_ms: Millis
     valid_to_ms: Millis
-    """The first instant at which it has ended; for a parent the age of majority."""
+    """End of the period, exclusive. For a parent, this is when the patient comes of age."""
     evidence_commit: Bytes32
-    """Of the birth certificate, the power of attorney or the court's order."""
+    """Commitment to the birth certificate, power of attorney or court order."""
 
 
 class ProxyRevoke(Record, frozen=True, tag=23):
-    """It ends from this block on: by whoever registered it, or by the proxy itself."""
+    """End a proxy's powers, with effect from this block.
+
+    Sent by the proxy, or in the way that the proxy was registered: by the patient, or by the custodian and a second
+    organisation.
+
+    Refused with E_NOT_FOUND (no such proxy), E_STATE (already ended), E_NOT_OWNER or E_SUSPENDED (if the patient must
+    send it), E_ROLE or E_COSIGNERS (if two organisations must sign it).
+    """
 
     pid: Bytes16
     proxy: Bytes16
 
 
 class DeceasedMark(Record, frozen=True, tag=24):
-    """Two organisations say that a patient has died, or that this was said by mistake."""
+    """Record that a patient has died, or withdraw such a record if it was a mistake.
+
+    Signed by the patient's custodian and a second organisation: one sends the operation and the other cosigns.
+
+    Refused with E_NOT_FOUND (no such patient), E_ROLE (not sent by an organisation, or not signed by the custodian),
+    E_COSIGNERS (the custodian signed alone), E_CONSENT_INCOMPLETE (no evidence) or E_STATE (nothing would change).
+    """
 
     pid: Bytes16
     is_deceased: bool
     evidence_commit: Bytes32
-    """Of the death certificate, or of what refutes it."""
+    """Commitment to the death certificate, or to the evidence that refutes it."""
 
 
 class ProxyGranted(Record, frozen=True, tag=22):
-    """Somebody may act for a patient."""
+    """A proxy was registered for a patient."""
 
     pid: Bytes16
     proxy: Bytes16
@@ -63,71 +90,71 @@ class ProxyGranted(Record, frozen=True, tag=22):
 
 
 class ProxyRevoked(Record, frozen=True, tag=23):
-    """Somebody acts for a patient no longer."""
+    """A proxy's powers were ended."""
 
     pid: Bytes16
     proxy: Bytes16
 
 
 class DeceasedMarked(Record, frozen=True, tag=24):
-    """A patient has died, or has not."""
+    """A patient was marked as deceased, or the mark was withdrawn."""
 
     pid: Bytes16
     is_deceased: bool
 
 
 READING: frozenset[Purpose] = frozenset({"FAMRQT", "PWATRNY"})
-"""What a proxy reads for: a family member's request, or by power of attorney."""
+"""The purposes for which a proxy reads: at a family member's request, or under a power of attorney."""
 _ZERO = bytes(32)
 
 
 class Proxy(Record, frozen=True):
-    """A proxy as it stands in the state."""
+    """The state value of a proxy."""
 
     terms: ProxyGrant
     granted: Height
     is_by_patient: bool
-    """By the patient's own will; otherwise by two organisations."""
+    """True if the patient appointed the proxy, false if two organisations registered it."""
     ended: Height | None = None
 
     def is_valid(self, time_ms: int) -> bool:
-        """Whether it holds at this block time: its first instant is in, its last is out."""
+        """Return whether the proxy is unrevoked and this block time is in its period (end exclusive)."""
         return self.ended is None and self.terms.valid_from_ms <= time_ms < self.terms.valid_to_ms
 
 
 class Deceased(Record, frozen=True):
-    """That a patient has died, as two organisations say."""
+    """The state value that marks a patient as deceased."""
 
     marked: Height
     evidence_commit: Bytes32
 
 
-# Looking up
+# Queries
 
 
 def proxy_of(pid: bytes, did: bytes, state: StateView) -> Proxy | None:
-    """What somebody is to a patient, or was."""
+    """Return this identity's registration as the patient's proxy, even if it has ended, or None."""
     data = state.get(state_keys.proxy(pid, did))
     return None if data is None else decode_proxy(data)
 
 
 def decode_proxy(data: bytes) -> Proxy:
-    """A proxy from its state value; raises InvalidInput."""
+    """Decode the state value of a proxy. Raises InvalidInput."""
     return decode(Proxy, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def proxies_of(pid: bytes, state: StateView) -> list[Proxy]:
-    """All proxies of a patient, ended ones too, by did."""
+    """Return all of a patient's proxies, including ended ones, sorted by did."""
     return [decode_proxy(data) for _, data in state.scan(state_keys.proxies(pid))]
 
 
 def is_deceased(pid: bytes, state: StateView) -> bool:
-    """Whether two organisations have said that the patient died."""
+    """Return whether the patient is marked as deceased."""
     return state.get(state_keys.deceased(pid)) is not None
 
 
 def acting(pid: bytes, author: AccountKey, power: Power, time_ms: int, state: StateView) -> Proxy | None:
-    """The proxy that this key is for the patient with this power at this block time, if it is one."""
+    """Return the author's proxy registration if it gives this power for the patient at this block time, else None."""
     identity = directory.identity_by_key(author, state)
     if identity is None or identity.is_suspended:
         return None
@@ -138,14 +165,14 @@ def acting(pid: bytes, author: AccountKey, power: Power, time_ms: int, state: St
     return None if has_lapsed else proxy
 
 
-# What contracts demand
+# Authorisation checks
 
 
 def require_capacity(pid: bytes, capacity: Capacity, call: Call, state: StateView) -> int | None:
-    """Demand that the author consents in this capacity; until when it may, None where that has no end.
+    """Check that the author may consent in this capacity, and return when that right ends (None: never).
 
-    Raises Refused: E_NOT_FOUND, E_NOT_OWNER, E_SUSPENDED for the patient's own, E_DECEASED after its death, E_CAPACITY
-    for a proxy or guardian that the author is not, or not now.
+    Raises Refused. For the capacity "patient" the codes are E_NOT_FOUND, E_NOT_OWNER, E_SUSPENDED and E_DECEASED. For
+    the others the code is E_CAPACITY if the author is not currently such a proxy.
     """
     if capacity == "patient":
         directory.require_owner(pid, call, state)
@@ -159,16 +186,16 @@ def require_capacity(pid: bytes, capacity: Capacity, call: Call, state: StateVie
 
 
 def require_any_capacity(pid: bytes, call: Call, state: StateView) -> None:
-    """Demand the patient, or anybody who may consent for it. Raises Refused as `directory.require_owner` does."""
+    """Check that the author is the patient or may consent for them. Refuses like `directory.require_owner`."""
     if acting(pid, call.author, "consent", call.time_ms, state) is None:
         directory.require_owner(pid, call, state)
 
 
 def require_two_organisations(pid: bytes, call: Call, state: StateView) -> None:
-    """Demand the patient's custodian and another active organisation, one of them the author.
+    """Check that the patient's custodian and another active organisation have both signed.
 
-    Raises Refused: E_NOT_FOUND without such a patient, E_ROLE where the author is no organisation or the custodian has
-    not signed, E_COSIGNERS where it signed alone.
+    Raises Refused with E_NOT_FOUND if there is no such patient, E_ROLE if the author is not an organisation or the
+    custodian has not signed, and E_COSIGNERS if the custodian signed alone.
     """
     patient = directory.identity_of(pid, state)
     if patient is None or patient.kind != "patient":
@@ -186,7 +213,7 @@ def require_two_organisations(pid: bytes, call: Call, state: StateView) -> None:
 
 
 def grant(operation: ProxyGrant, call: Call, state: StateView) -> Outcome:
-    """Enter a proxy. Refused: those of `_require_grantor`, E_NOT_FOUND, E_CONSENT_INCOMPLETE, E_DUP, E_QUOTA."""
+    """Execute `ProxyGrant`; see that class for the refusal codes."""
     is_by_patient = _require_grantor(operation, call, state)
     if directory.identity_of(operation.proxy, state) is None:
         raise Refused(Code.E_NOT_FOUND)
@@ -208,9 +235,9 @@ def grant(operation: ProxyGrant, call: Call, state: StateView) -> Outcome:
 
 
 def _require_grantor(operation: ProxyGrant, call: Call, state: StateView) -> bool:
-    """Whether the patient itself names the proxy, who can only be an attorney; else two organisations must.
+    """Check who registers the proxy. Return True for the patient (attorneys only), False for two organisations.
 
-    Raises Refused: E_ROLE, E_NOT_FOUND, E_SUSPENDED, E_DECEASED, E_FROZEN, E_COSIGNERS.
+    Raises Refused with E_ROLE, E_NOT_FOUND, E_SUSPENDED, E_DECEASED, E_FROZEN or E_COSIGNERS.
     """
     patient = directory.identity_of(operation.pid, state)
     if patient is None or patient.key != call.author:
@@ -224,10 +251,7 @@ def _require_grantor(operation: ProxyGrant, call: Call, state: StateView) -> boo
 
 
 def revoke(operation: ProxyRevoke, call: Call, state: StateView) -> Outcome:
-    """End a proxy: its own key, or whoever registered it.
-
-    Refused: E_NOT_FOUND, E_STATE, E_NOT_OWNER, E_SUSPENDED, E_ROLE, E_COSIGNERS.
-    """
+    """Execute `ProxyRevoke`; see that class for the refusal codes."""
     proxy = proxy_of(operation.pid, operation.proxy, state)
     if proxy is None:
         raise Refused(Code.E_NOT_FOUND)
@@ -246,7 +270,7 @@ def revoke(operation: ProxyRevoke, call: Call, state: StateView) -> Outcome:
 
 
 def mark_deceased(operation: DeceasedMark, call: Call, state: StateView) -> Outcome:
-    """Mark a death, or take the mark back. Refused: E_NOT_FOUND, E_ROLE, E_COSIGNERS, E_CONSENT_INCOMPLETE, E_STATE."""
+    """Execute `DeceasedMark`; see that class for the refusal codes."""
     require_two_organisations(operation.pid, call, state)
     if operation.evidence_commit == _ZERO:
         raise Refused(Code.E_CONSENT_INCOMPLETE)

@@ -1,9 +1,9 @@
-"""Why somebody wants to read: the PurposeOfUse codes of HL7 v3 ActReason, and which of them covers which.
+"""Purposes of use: the PurposeOfUse codes of HL7 v3 ActReason, and which codes cover which.
 
 The table is the `PurposeOfUse` branch of the code system v3-ActReason, version 2018-08-12, from the package
-hl7.fhir.r4.core 4.0.1 (HL7, licence CC0-1.0), without the abstract root. In that tree emergency treatment, breaking
-the glass and clinical trials stand *under* treatment. A consent to treatment must give none of them, so whoever
-walks upwards stops there.
+hl7.fhir.r4.core 4.0.1 (HL7, licence CC0-1.0), without the abstract root. In that tree, emergency treatment, breaking
+the glass and clinical trials are all children or grandchildren of treatment. A consent to treatment must not imply any
+of them, so the search for a covering ancestor stops at these codes.
 """
 
 from typing import Final, Literal
@@ -57,14 +57,14 @@ _CHILDREN: Final[dict[str, tuple[Purpose, ...]]] = {
 }
 
 PARENTS: Final[dict[str, str]] = {child: parent for parent, children in _CHILDREN.items() for child in children}
-"""Each code to the one above it; the uppermost to the abstract `PurposeOfUse`."""
+"""The parent of each code. Top-level codes have the abstract parent `PurposeOfUse`."""
 
 STOPS: Final[frozenset[str]] = frozenset({"ETREAT", "CLINTRL", "BTG"})
-"""Codes that nothing above them covers."""
+"""Codes that are not covered by their ancestors, and so must be named explicitly."""
 
 
 def covers(granted: Purpose, asked: Purpose) -> bool:
-    """Whether a consent for `granted` is one for `asked`: the same code or one below it, short of a stop."""
+    """Return whether a consent for `granted` covers `asked`: the same code, or a descendant with no stop between."""
     code: str | None = asked
     while code is not None:
         if code == granted:

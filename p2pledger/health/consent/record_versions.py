@@ -1,11 +1,13 @@
-"""Consents, requests and erasures under rules 2: what they say of a record they say of all its versions.
+"""Consents, access requests and erasures in protocol version 2, where naming a record means all of its versions.
 
-The contracts are those of rules 1; whichever version somebody names, they are told the handle of the first one.
+These contracts wrap those of protocol version 1. Whichever version of a record an operation names, the wrapped contract
+is given the handle of the first version.
 
-Sensitive labels are told apart more finely. Each sensitive record has its custodian's label `R`, beside the reasons
-that are known. Where those are all the reasons there are, `explained(R)` stands in its place: a permission for the
-reasons and `explained(R)` opens it, and no record that is restricted for a further, unnamed one. Who permits or denies
-`R` means both, also in consents that are older than these rules. So it is with every label.
+Protocol version 2 also distinguishes sensitive labels more finely. Every sensitive record has its custodian's label `R`
+(restricted) in addition to the labels for the known reasons. If those are the only reasons, the record carries
+`explained(R)` instead of `R`. A permission for the reasons and `explained(R)` then covers that record, but not one that
+is also restricted for an unnamed reason. A consent that permits or denies `R` applies to both forms, even if it was
+granted under protocol version 1. The same goes for every other label.
 """
 
 from collections.abc import Sequence
@@ -29,28 +31,28 @@ from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import StateView
 
 _LABELS_MAX = 32
-"""As many as an exception holds."""
+"""The most labels that a `PolicyException` can hold."""
 
 
 @lru_cache(65_536)
 def explained(label: Handle) -> Handle:
-    """The label in the place of `label` on records that have it only because of their other labels."""
+    """Return the label that replaces `label` on records that have it only as a consequence of their other labels."""
     return tagged_hash(Domain.EXPLAINED_LABEL, label)[:16]
 
 
 def grant(operation: ConsentGrant, call: Call, state: StateView) -> Outcome:
-    """Enter a consent; refused as `consent.grant` says."""
+    """Execute `ConsentGrant`, with each record named by its first version."""
     return consent_contracts.grant(by_first(operation, state), call, state)
 
 
 def by_first(terms: ConsentGrant, state: StateView) -> ConsentGrant:
-    """The same consent, with the first version of each record that it names."""
+    """Return the consent with each record handle replaced by the handle of the record's first version."""
     exceptions = tuple(replace(one, records=versions.by_first(one.records, state)) for one in terms.exceptions)
     return replace(terms, records=versions.by_first(terms.records, state), exceptions=exceptions)
 
 
 def request_access(operation: AccessRequest, call: Call, state: StateView) -> Outcome:
-    """Decide on a request and write it down; refused as `access.request_access` says."""
+    """Execute `AccessRequest`, with each record named by its first version."""
     access_contracts.require_askable(operation, call, state)
     named = operation
     if operation.records:
@@ -62,12 +64,15 @@ def request_access(operation: AccessRequest, call: Call, state: StateView) -> Ou
 def evaluate(
     request: AccessRequest, author: AccountKey, time_ms: int, state: StateView, cosigners: Sequence[AccountKey] = ()
 ) -> Decision:
-    """As `access.evaluate`, by consents that mean explained labels as well. Under rules 1 nobody asks for any."""
-    return access_contracts.evaluate(request, author, time_ms, _with_meaning(request, state), cosigners)
+    """Decide a request like `access_contracts.evaluate`, but let each label in a consent cover its explained form too.
+
+    This makes no difference under protocol version 1, where no request has explained labels.
+    """
+    return access_contracts.evaluate(request, author, time_ms, _with_explained_labels(request, state), cosigners)
 
 
-def _with_meaning(request: AccessRequest, state: StateView) -> StateView:
-    """The state as if each consent named all labels that it means."""
+def _with_explained_labels(request: AccessRequest, state: StateView) -> StateView:
+    """Return a view of the state in which the consents explicitly list the explained labels that they cover."""
     if not request.labels:
         return state
     told = [(held, meaning(held, request.labels)) for held in access_contracts.consents_for(request, state)]
@@ -82,17 +87,23 @@ def _with_meaning(request: AccessRequest, state: StateView) -> StateView:
 
 
 def meaning(held: Consent, asked: Sequence[Handle]) -> Consent:
-    """The consent with those of the asked labels that it means, where explained ones are among them."""
+    """Return the consent with each label list replaced by the requested labels that it covers.
+
+    The consent is returned unchanged unless it covers an explained label in `asked`.
+    """
     terms = held.terms
     named = [label for labels in (terms.labels, *(one.labels for one in terms.exceptions)) for label in labels or ()]
     if {*map(explained, named)}.isdisjoint(asked):
         return held
-    exceptions = tuple(replace(one, labels=_meant(one.labels, asked)) for one in terms.exceptions)
-    return replace(held, terms=replace(terms, labels=_meant(terms.labels, asked), exceptions=exceptions))
+    exceptions = tuple(replace(one, labels=_covered_labels(one.labels, asked)) for one in terms.exceptions)
+    return replace(held, terms=replace(terms, labels=_covered_labels(terms.labels, asked), exceptions=exceptions))
 
 
-def _meant(named: Sequence[Handle] | None, asked: Sequence[Handle]) -> tuple[Handle, ...] | None:
-    """Of more than an exception holds, the first are enough for a denial, and a permission is none."""
+def _covered_labels(named: Sequence[Handle] | None, asked: Sequence[Handle]) -> tuple[Handle, ...] | None:
+    """Return the requested labels that `named` covers, up to the number that an exception can hold.
+
+    Truncating is safe: a denial still matches, and a permission no longer covers the request.
+    """
     if named is None:
         return None
     meant = {*named, *map(explained, named)}
@@ -100,7 +111,7 @@ def _meant(named: Sequence[Handle] | None, asked: Sequence[Handle]) -> tuple[Han
 
 
 def decide(operation: EraseDecision, call: Call, state: StateView) -> Outcome:
-    """Decide on an erasure; refused as `erasure.decide` says, and with E_TOO_LARGE for too many versions."""
+    """Execute `EraseDecision`, and mark every version of the erased records as erased."""
     outcome = erasure.decide(operation, call, state)
     return replace(outcome, writes={**outcome.writes, **versions.erased(operation.parts, state)})
 

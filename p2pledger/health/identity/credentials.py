@@ -1,4 +1,4 @@
-"""What an organisation's people may act as, and in which groups (F-21)."""
+"""Credentials: the roles and groups that an organisation assigns to its staff."""
 
 from typing import Annotated
 
@@ -26,26 +26,38 @@ class Group(Record, frozen=True):
 
 
 class CredentialIssue(Record, frozen=True, tag=6):
-    """An organisation says what one of its people may act as."""
+    """Give a staff member a role for a period, optionally with group memberships.
+
+    Sent by the person's employer.
+
+    Refused with E_ROLE (the sender is not the employer), E_NOT_FOUND (no such identity), E_CREDENTIAL (the period is
+    empty) or E_DUP (the person already has a credential for this role that has not ended).
+    """
 
     subject: Bytes16
+    """The did of the staff member."""
     role: Role
     licence_commit: Bytes32
+    """Commitment to the person's professional licence."""
     valid_from_ms: Millis
     valid_to_ms: Millis
-    """The first instant at which it is no longer valid."""
+    """End of the validity period, exclusive, in block time."""
     groups: Annotated[tuple[Group, ...], Meta(max_length=16)] = ()
 
 
 class CredentialRevoke(Record, frozen=True, tag=7):
-    """An organisation takes a role back, from this block on."""
+    """Revoke a staff member's role, with effect from this block.
+
+    Sent by the person's employer. Refused with E_ROLE (the sender is not the employer), E_NOT_FOUND (no such identity
+    or credential) or E_STATE (already revoked).
+    """
 
     subject: Bytes16
     role: Role
 
 
 class CredentialIssued(Record, frozen=True, tag=6):
-    """An identity has a role."""
+    """A staff member was given a role."""
 
     subject: Bytes16
     organisation: Bytes16
@@ -53,7 +65,7 @@ class CredentialIssued(Record, frozen=True, tag=6):
 
 
 class CredentialRevoked(Record, frozen=True, tag=7):
-    """An identity has a role no longer."""
+    """A staff member's role was revoked."""
 
     subject: Bytes16
     organisation: Bytes16
@@ -61,7 +73,7 @@ class CredentialRevoked(Record, frozen=True, tag=7):
 
 
 class Credential(Record, frozen=True):
-    """What somebody may act as."""
+    """The state value of a credential: one role of one staff member."""
 
     subject: Bytes16
     organisation: Bytes16
@@ -73,19 +85,19 @@ class Credential(Record, frozen=True):
     revoked: Height | None = None
 
     def is_valid(self, time_ms: int) -> bool:
-        """Whether it holds at this block time; the last instant is out, as with consents."""
+        """Return whether the credential is unrevoked and this block time is in its period (end exclusive)."""
         return self.revoked is None and self.valid_from_ms <= time_ms < self.valid_to_ms
 
 
 @remembered
 def credentials_of(did: bytes, state: StateView) -> tuple[Credential, ...]:
-    """All credentials of an identity, ended ones too."""
+    """Return all credentials of an identity, including ended ones."""
     scan = state.scan(state_keys.credentials(did))
     return tuple(decode(Credential, data, limits.STATE_VALUE_BYTES_MAX) for _, data in scan)
 
 
 def issue(operation: CredentialIssue, call: Call, state: StateView) -> Outcome:
-    """Say what one of one's people may act as (F-21). Refused: E_ROLE, E_NOT_FOUND, E_CREDENTIAL, E_DUP."""
+    """Execute `CredentialIssue`; see that class for the refusal codes."""
     subject = directory.require_employer(operation.subject, call, state)
     if operation.valid_to_ms <= operation.valid_from_ms:
         raise Refused(Code.E_CREDENTIAL)
@@ -108,7 +120,7 @@ def issue(operation: CredentialIssue, call: Call, state: StateView) -> Outcome:
 
 
 def revoke(operation: CredentialRevoke, call: Call, state: StateView) -> Outcome:
-    """Take a role back from this block on. Refused: E_ROLE, E_NOT_FOUND, E_STATE."""
+    """Execute `CredentialRevoke`; see that class for the refusal codes."""
     subject = directory.require_employer(operation.subject, call, state)
     credential = _credential(operation.subject, operation.role, state)
     if credential is None:

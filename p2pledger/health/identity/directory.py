@@ -1,4 +1,4 @@
-"""Who there is: organisations, identities, their keys and their credentials."""
+"""The directory of organisations, identities and their keys, with the authorisation checks that other contracts use."""
 
 from collections.abc import Iterator
 from typing import Literal
@@ -20,32 +20,51 @@ from p2pledger.state.view import StateView
 
 
 class OrganisationRegister(Record, frozen=True, tag=1):
-    """Admit an organisation: by a majority of the active ones, sender included, and its own account."""
+    """Admit an organisation to the consortium.
+
+    Sent by an active organisation. A majority of the active organisations (the sender counts) and the new account must
+    sign.
+
+    Refused with E_ROLE (no majority, or the new account has not signed) or E_DUP (the id, name or key is taken).
+    """
 
     organisation: Bytes16
     name: PublicName
     kind: OrganisationKind
     account: AccountKey
     box: Bytes32
+    """The organisation's X25519 encryption key."""
 
 
 class IdentityRegister(Record, frozen=True, tag=2):
-    """Enter a new identity: sent by its own key, cosigned by its organisation."""
+    """Register a new identity.
+
+    Sent by the identity's own key and cosigned by its organisation.
+
+    Refused with E_ROLE (not sent by `key`, or not cosigned by the organisation) or E_DUP (the did or key is taken).
+    """
 
     did: Bytes16
-    """For a patient this is the pid at that custodian; a wallet registers one identity with a key of its own each."""
+    """For a patient, this is the pid. A wallet registers a separate identity and key at each custodian."""
     kind: IdentityKind
     key: AccountKey
     box: Bytes32
-    """X25519: documents are sealed to it."""
+    """The X25519 key to which documents for this identity are encrypted."""
     organisation: Bytes16
-    """A patient's custodian, everybody else's employer."""
+    """The custodian of a patient, or the employer of any other identity."""
     attestation_commit: Bytes32
-    """Of what the organisation keeps about the identity check."""
+    """Commitment to the organisation's record of the identity check."""
 
 
 class KeyRotate(Record, frozen=True, tag=3):
-    """Replace the keys of the sender's identity; the new key cosigns, the old one is dead from this block on."""
+    """Replace an identity's signing and encryption keys. The old signing key is invalid from this block on.
+
+    Sent by the current key and cosigned by the new one.
+
+    Refused with E_NOT_FOUND (no such identity), E_NOT_OWNER (not sent by its current key), E_SUSPENDED, E_FROZEN
+    (guardians have frozen the key), E_COSIGNERS (the new key has not signed) or E_DUP (the new key has been used
+    before).
+    """
 
     did: Bytes16
     key: AccountKey
@@ -53,13 +72,20 @@ class KeyRotate(Record, frozen=True, tag=3):
 
 
 class IdentitySuspend(Record, frozen=True, tag=4):
-    """An employer stops one of its people."""
+    """Suspend a staff member, who then cannot send transactions or read records.
+
+    Sent by the employer. Refused with E_ROLE (the sender is not the employer), E_NOT_FOUND or E_STATE (already
+    suspended).
+    """
 
     did: Bytes16
 
 
 class IdentityResume(Record, frozen=True, tag=5):
-    """An employer lets one of its people act again."""
+    """Lift a staff member's suspension.
+
+    Sent by the employer. Refused with E_ROLE (the sender is not the employer), E_NOT_FOUND or E_STATE (not suspended).
+    """
 
     did: Bytes16
 
@@ -71,7 +97,7 @@ class OrganisationRegistered(Record, frozen=True, tag=1):
 
 
 class IdentityRegistered(Record, frozen=True, tag=2):
-    """An identity was entered."""
+    """An identity was registered."""
 
     did: Bytes16
     kind: IdentityKind
@@ -79,7 +105,7 @@ class IdentityRegistered(Record, frozen=True, tag=2):
 
 
 class KeyRotated(Record, frozen=True, tag=3):
-    """An identity has a new key; the old one is dead."""
+    """An identity replaced its key. The old key is no longer valid."""
 
     did: Bytes16
     old: AccountKey
@@ -87,13 +113,13 @@ class KeyRotated(Record, frozen=True, tag=3):
 
 
 class IdentitySuspended(Record, frozen=True, tag=4):
-    """An identity may not act."""
+    """An identity was suspended."""
 
     did: Bytes16
 
 
 class IdentityResumed(Record, frozen=True, tag=5):
-    """An identity may act again."""
+    """An identity's suspension was lifted."""
 
     did: Bytes16
 
@@ -108,31 +134,31 @@ class Organisation(Record, frozen=True):
     box: Bytes32
     is_active: bool
     periods: Count = 1
-    """How many keys it has had; see `KeyPeriod`."""
+    """The number of keys that it has had; see `KeyPeriod`."""
 
 
 class KeyOwner(Record, frozen=True):
-    """Whose key this is; a key is never anybody else's again."""
+    """The owner of a key. A key is never reassigned, even after it is retired."""
 
     kind: Literal["organisation", "identity"]
     id: Bytes16
     retired: Height | None = None
-    """From this height on it signs for nobody."""
+    """The height from which the key is no longer valid."""
 
 
 class KeyPeriod(Record, frozen=True):
-    """One of the keys that an identity or an organisation has had, and between which heights it counted (F-20)."""
+    """One key in the history of an identity or organisation, with the heights between which it was valid."""
 
     key: AccountKey
     box: Bytes32
     since: Height
-    """Valid from this block on; 0 for a founder's first key."""
+    """The height from which the key is valid; 0 for a founder's first key."""
     retired: Height | None = None
-    """From this height on it signs for nobody: rotated or revoked."""
+    """The height at which the key was rotated or revoked."""
 
 
 class Identity(Record, frozen=True):
-    """A patient at one custodian, or one of an organisation's people and services."""
+    """A patient at one custodian, or a staff member, device or service of an organisation."""
 
     did: Bytes16
     kind: IdentityKind
@@ -143,13 +169,13 @@ class Identity(Record, frozen=True):
     is_suspended: bool
     registered: Height
     periods: Count = 1
-    """How many keys it has had; see `KeyPeriod`."""
+    """The number of keys that it has had; see `KeyPeriod`."""
     revoked: Height | None = None
-    """From this height on it has no key at all, until it is given a new one."""
+    """The height at which its key was revoked. It has no valid key until it is given a new one."""
 
 
 def founding_writes(founding: Founding) -> dict[bytes, bytes | None]:
-    """The founding organisations with their accounts, numbered from 1 in the order of the cards."""
+    """Return the writes for the founding organisations and their accounts, numbered from 1 in genesis order."""
     writes: dict[bytes, bytes | None] = {}
     cards = founding.genesis.cards
     for number, card in enumerate(cards, start=1):
@@ -161,6 +187,7 @@ def founding_writes(founding: Founding) -> dict[bytes, bytes | None]:
 
 
 def organisation_writes(organisation: Organisation, since: Height) -> dict[bytes, bytes | None]:
+    """Return the writes that add an organisation to the directory, with its key valid from `since`."""
     return {
         state_keys.organisation(organisation.id): encode(organisation),
         state_keys.organisation_name(organisation.name): organisation.id,
@@ -169,45 +196,45 @@ def organisation_writes(organisation: Organisation, since: Height) -> dict[bytes
     }
 
 
-# Looking up
+# Queries
 
 
 @remembered
 def organisation_of(identifier: bytes, state: StateView) -> Organisation | None:
-    """An organisation by id."""
+    """Return the organisation with this id, or None."""
     data = state.get(state_keys.organisation(identifier))
     return None if data is None else decode(Organisation, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def organisations(state: StateView) -> Iterator[Organisation]:
-    """All organisations, by id."""
+    """Yield all organisations, sorted by id."""
     for _, data in state.scan(state_keys.ORGANISATION):
         yield decode(Organisation, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 @remembered
 def key_owner(account: AccountKey, state: StateView) -> KeyOwner | None:
-    """Whose key this is or was."""
+    """Return the current or former owner of a key, or None."""
     data = state.get(state_keys.key_owner(account))
     return None if data is None else decode(KeyOwner, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 @remembered
 def identity_of(did: bytes, state: StateView) -> Identity | None:
-    """An identity by did."""
+    """Return the identity with this did, or None."""
     data = state.get(state_keys.identity(did))
     return None if data is None else decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def key_period(identifier: bytes, number: int, state: StateView) -> KeyPeriod | None:
-    """The key number `number`, from 1, of an identity or an organisation."""
+    """Return key `number`, counted from 1, in the history of an identity or organisation, or None."""
     data = state.get(state_keys.key_period(identifier, number))
     return None if data is None else decode(KeyPeriod, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 @remembered
 def identity_by_key(account: AccountKey, state: StateView) -> Identity | None:
-    """The identity whose current key this is."""
+    """Return the identity whose current key this is, or None."""
     owner = key_owner(account, state)
     if owner is None or owner.kind != "identity" or owner.retired is not None:
         return None
@@ -216,7 +243,7 @@ def identity_by_key(account: AccountKey, state: StateView) -> Identity | None:
 
 @remembered
 def organisation_by_key(account: AccountKey, state: StateView) -> Organisation | None:
-    """The organisation whose account this is."""
+    """Return the organisation whose current account key this is, or None."""
     owner = key_owner(account, state)
     if owner is None or owner.kind != "organisation" or owner.retired is not None:
         return None
@@ -224,7 +251,7 @@ def organisation_by_key(account: AccountKey, state: StateView) -> Organisation |
 
 
 def may_act(account: AccountKey, state: StateView) -> bool:
-    """Whether this key belongs to an active organisation, or to an identity that is not suspended."""
+    """Return whether this key belongs to an active organisation, or to an identity that is not suspended."""
     organisation = organisation_by_key(account, state)
     if organisation is not None:
         return organisation.is_active
@@ -233,7 +260,7 @@ def may_act(account: AccountKey, state: StateView) -> bool:
 
 
 def is_stopped(identity: Identity, state: StateView) -> bool:
-    """Whether it is suspended, or works for an organisation that is; a patient does not work for its custodian."""
+    """Return whether an identity or its employer is suspended. Suspending a custodian does not affect patients."""
     if identity.is_suspended or identity.kind == "patient":
         return identity.is_suspended
     organisation = organisation_of(identity.organisation, state)
@@ -241,11 +268,11 @@ def is_stopped(identity: Identity, state: StateView) -> bool:
     return not organisation.is_active
 
 
-# What contracts demand
+# Authorisation checks
 
 
 def require_owner(pid: bytes, call: Call, state: StateView) -> None:
-    """Demand the patient's own current key; raises Refused with E_NOT_FOUND, E_NOT_OWNER or E_SUSPENDED."""
+    """Check that the author is the patient's current key. Raises Refused(E_NOT_FOUND, E_NOT_OWNER, E_SUSPENDED)."""
     patient = identity_of(pid, state)
     if patient is None or patient.kind != "patient":
         raise Refused(Code.E_NOT_FOUND)
@@ -256,7 +283,7 @@ def require_owner(pid: bytes, call: Call, state: StateView) -> None:
 
 
 def require_organisation(call: Call, state: StateView) -> Organisation:
-    """The active organisation whose account is the author; raises Refused(E_ROLE)."""
+    """Return the active organisation that sent the call. Raises Refused(E_ROLE) if there is none."""
     organisation = organisation_by_key(call.author, state)
     if organisation is None or not organisation.is_active:
         raise Refused(Code.E_ROLE)
@@ -264,7 +291,7 @@ def require_organisation(call: Call, state: StateView) -> Organisation:
 
 
 def require_majority(call: Call, state: StateView) -> None:
-    """Demand that most of the active organisations signed, the author among them; raises Refused(E_ROLE)."""
+    """Check that an active organisation sent the call and a majority of them signed. Raises Refused(E_ROLE)."""
     require_organisation(call, state)
     signers = {call.author, *call.cosigners}
     active = [member for member in organisations(state) if member.is_active]
@@ -274,9 +301,9 @@ def require_majority(call: Call, state: StateView) -> None:
 
 
 def require_employer(did: bytes, call: Call, state: StateView) -> Identity:
-    """One of the calling organisation's people; a custodian is no employer of its patients.
+    """Return the identity, after checking that the calling organisation employs it.
 
-    Raises Refused(E_ROLE, E_NOT_FOUND).
+    A custodian is not the employer of its patients. Raises Refused(E_ROLE, E_NOT_FOUND).
     """
     organisation = require_organisation(call, state)
     identity = identity_of(did, state)
@@ -288,18 +315,18 @@ def require_employer(did: bytes, call: Call, state: StateView) -> Identity:
 
 
 def require_fresh_key(key: AccountKey, state: StateView) -> None:
-    """Demand a key that was never anybody's; raises Refused(E_DUP)."""
+    """Check that a key has never been used. Raises Refused(E_DUP)."""
     if key_owner(key, state) is not None or ledger_keys.account_number(key, state) is not None:
         raise Refused(Code.E_DUP)
 
 
 def has_sponsor(operation: IdentityRegister, call: Call, state: StateView) -> bool:
-    """Whether the identity's organisation signed its registration."""
+    """Return whether the identity's organisation has cosigned its registration."""
     return has_signed(operation.organisation, call, state)
 
 
 def has_signed(identifier: bytes, call: Call, state: StateView) -> bool:
-    """Whether this active organisation cosigned."""
+    """Return whether this organisation is active and has cosigned the call."""
     organisation = organisation_of(identifier, state)
     return organisation is not None and organisation.is_active and organisation.account in call.cosigners
 
@@ -308,7 +335,7 @@ def has_signed(identifier: bytes, call: Call, state: StateView) -> bool:
 
 
 def register_organisation(operation: OrganisationRegister, call: Call, state: StateView) -> Outcome:
-    """Admit a member. Refused: E_ROLE without a majority or without the new account's own signature, E_DUP."""
+    """Execute `OrganisationRegister`; see that class for the refusal codes."""
     require_majority(call, state)
     if operation.account not in {call.author, *call.cosigners}:
         raise Refused(Code.E_ROLE)
@@ -326,7 +353,7 @@ def register_organisation(operation: OrganisationRegister, call: Call, state: St
 
 
 def register_identity(operation: IdentityRegister, call: Call, state: StateView) -> Outcome:
-    """Enter an identity (F-20). Refused: E_ROLE unless by its own key and with its organisation, E_DUP."""
+    """Execute `IdentityRegister`; see that class for the refusal codes."""
     if operation.key != call.author or not has_sponsor(operation, call, state):
         raise Refused(Code.E_ROLE)
     if identity_of(operation.did, state) is not None or key_owner(operation.key, state) is not None:
@@ -352,7 +379,7 @@ def register_identity(operation: IdentityRegister, call: Call, state: StateView)
 
 
 def rotate_key(operation: KeyRotate, call: Call, state: StateView) -> Outcome:
-    """Replace an identity's keys. Refused: E_NOT_FOUND, E_NOT_OWNER, E_SUSPENDED, E_FROZEN, E_COSIGNERS, E_DUP."""
+    """Execute `KeyRotate`; see that class for the refusal codes."""
     identity = identity_of(operation.did, state)
     if identity is None:
         raise Refused(Code.E_NOT_FOUND)
@@ -373,7 +400,7 @@ def rotate_key(operation: KeyRotate, call: Call, state: StateView) -> Outcome:
 def replaced_keys(
     identity: Identity, key: AccountKey, box: Bytes32, call: Call, state: StateView
 ) -> dict[bytes, bytes | None]:
-    """New keys in place of those that an identity has; the old one signs for nobody from this block on."""
+    """Return the writes that give an identity new keys and retire its old key at this block."""
     period = key_period(identity.did, identity.periods, state)
     assert period is not None, "every key of an identity has its period"
     number = identity.periods + 1
@@ -392,7 +419,7 @@ def replaced_keys(
 
 
 def suspend(operation: IdentitySuspend, call: Call, state: StateView) -> Outcome:
-    """Stop one of one's people. Refused: E_ROLE, E_NOT_FOUND, E_STATE."""
+    """Execute `IdentitySuspend`; see that class for the refusal codes."""
     identity = require_employer(operation.did, call, state)
     if identity.is_suspended:
         raise Refused(Code.E_STATE)
@@ -400,7 +427,7 @@ def suspend(operation: IdentitySuspend, call: Call, state: StateView) -> Outcome
 
 
 def resume(operation: IdentityResume, call: Call, state: StateView) -> Outcome:
-    """Let one of one's people act again. Refused: E_ROLE, E_NOT_FOUND, E_STATE."""
+    """Execute `IdentityResume`; see that class for the refusal codes."""
     identity = require_employer(operation.did, call, state)
     if not identity.is_suspended:
         raise Refused(Code.E_STATE)

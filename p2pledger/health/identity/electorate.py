@@ -1,4 +1,4 @@
-"""The organisations behind the seats, for the ledger's own decisions (`execution/governance.py`)."""
+"""Tell the ledger's governance (`execution/governance.py`) which organisations may vote, and admit new ones."""
 
 from p2pledger.chain.new_member import Newcomer
 from p2pledger.execution import keys as ledger_keys
@@ -14,23 +14,24 @@ from p2pledger.state.view import StateView, Writes
 
 
 class Organisations(Electorate):
-    """Those of the directory."""
+    """The `Electorate` that consists of the organisations in the directory."""
 
     def organisation_of(self, account: AccountKey, state: StateView) -> Bytes16 | None:
-        """The active organisation whose account this is."""
+        """Return the id of the active organisation with this account key, or None."""
         organisation = directory.organisation_by_key(account, state)
         return organisation.id if organisation is not None and organisation.is_active else None
 
     def may_vote(self, organisation: Bytes16, state: StateView) -> bool:
-        """Whether it is not suspended."""
+        """Return whether the organisation exists and is not suspended."""
         found = directory.organisation_of(organisation, state)
         return found is not None and found.is_active
 
     def admitted(self, newcomer: Newcomer, call: Call, state: StateView) -> Writes:
-        """Enter an organisation that the directory does not have.
+        """Return the writes that add a new validator's organisation to the directory, unless it is there.
 
-        Refused: E_DUP for an id, a name or a key that is somebody else's; E_ROLE for a card that is not by a key which
-        the organisation has or had. Whoever proposes has signed with its present one.
+        Raises Refused with E_DUP if the name or a key belongs to somebody else, and with E_ROLE if the member card of a
+        known organisation has another name or kind, or a key that the organisation never had. A former key is accepted,
+        because the proposal itself is signed with a current one.
         """
         if any(directory.key_owner(AccountKey(key), state) for key in (newcomer.node, newcomer.validator)):
             raise Refused(Code.E_DUP)
@@ -50,9 +51,10 @@ class Organisations(Electorate):
         return {**directory.organisation_writes(wanted, call.height), **opened}
 
     def require_records(self, after: tuple[ValidatorId, ...], state: StateView) -> None:
-        """Demand that no records lose their last t holders.
+        """Check that every record would still have t share holders in the validator set `after`.
 
-        Refused: E_NO_SHARE where a joint key must be shared anew first, E_DEAL where records must be sealed anew.
+        Raises Refused with E_NO_SHARE if a threshold key must be reshared first, and with E_DEAL if records must be
+        re-encrypted first.
         """
         lost = lost_shares.lost_in(state, after)
         if lost.joint_keys:

@@ -1,7 +1,8 @@
-"""A patient's guardians and recoveries as they stand in the state, and whether a patient is frozen just now.
+"""The operations and state values for a patient's recovery guardians, key recoveries and freezes.
 
-A change of guardians takes effect by block time: nobody has to send anything. It waits while the patient is frozen,
-since guardians have then said that whoever asked for it may be a thief.
+The contracts are in `guardians` and `recovery`. A change of guardians takes effect by block time, without a further
+transaction. It is postponed while the patient is frozen, because the guardians have then declared that whoever
+requested it may be a thief.
 """
 
 from collections.abc import Sequence
@@ -20,7 +21,7 @@ from p2pledger.state.view import StateView
 
 
 class Approval(Record, frozen=True):
-    """A guardian's word: what opens the commitment to it, and its signature over what it approves."""
+    """A guardian's approval: the salt and key that open the guardian's commitment, and the guardian's signature."""
 
     salt: Bytes32
     guardian: AccountKey
@@ -28,194 +29,255 @@ class Approval(Record, frozen=True):
 
 
 Approvals = Annotated[tuple[Approval, ...], Meta(min_length=1, max_length=limits.GUARDIANS_MAX)]
-"""Each guardian once."""
+"""At most one approval from each guardian."""
 
 
 class GuardianSet(Record, frozen=True, tag=50):
-    """The patient names its guardians; in place of earlier ones only after their delay."""
+    """Appoint a patient's recovery guardians.
+
+    Sent by the patient. The first set takes effect at once. A later set takes effect after the current set's
+    `delay_ms`.
+
+    Refused with:
+    - E_NOT_FOUND, E_NOT_OWNER, E_SUSPENDED, E_DECEASED: the patient is unknown, is not the sender, is suspended or has
+      died.
+    - E_GUARDIANS: the commitments are not strictly ascending, the threshold is below 2 or above their number, or only
+      one of `capsule` and `key_epoch` is set.
+    - E_TIMELOCK: the delay is too short or too long.
+    """
 
     pid: Bytes16
     threshold: Annotated[int, Meta(ge=1, le=limits.GUARDIANS_MAX)]
-    """So many must approve."""
+    """How many guardians must approve a recovery or a freeze."""
     guardians: Annotated[tuple[Bytes32, ...], Meta(min_length=1, max_length=limits.GUARDIANS_MAX)]
-    """`guardian_commit` of each, ascending."""
+    """The `guardian_commit` of each guardian, in ascending order."""
     delay_ms: U64
-    """Between the start of a recovery and its end; the present key can veto in between."""
+    """The waiting time between the start and the end of a recovery, during which the current key can veto it."""
     capsule: Bytes32 | None
-    """SHA-256 of the capsule in which the secrets of the old box keys wait; None: none are kept."""
+    """SHA-256 of the capsule that protects the patient's old decryption keys. None: they are not backed up."""
     key_epoch: U64
-    """Of the joint key to which the capsule is sealed; 0 without one."""
+    """Epoch of the threshold key to which the capsule is encrypted; 0 if there is no capsule."""
 
 
 class RecoveryStart(Record, frozen=True, tag=51):
-    """Guardians ask for a new key in place of a lost or stolen one: sent by the new key itself."""
+    """Start replacing a patient's lost or stolen key. This supersedes any recovery that is already pending.
+
+    Sent by the new key, with the approvals of enough guardians.
+
+    Refused with:
+    - E_ROLE: the sender is not `key`.
+    - E_NOT_FOUND, E_DECEASED, E_GUARDIANS: the patient is unknown, has died or has no guardians.
+    - E_EXPIRED: the approvals have expired.
+    - E_STATE: a recovery that cannot be vetoed is pending, and this one is an ordinary one.
+    - E_VETO, E_COSIGNERS: `is_beyond_veto` is set, but there have not been two vetoes or the custodian has not
+      cosigned.
+    - E_APPROVAL, E_THRESHOLD: an approval is invalid, or there are too few.
+    - E_DUP: the new key or the recovery id has been used before.
+    """
 
     pid: Bytes16
     recovery: Bytes16
-    """Random: names this recovery."""
+    """A random id for this recovery."""
     key: AccountKey
     box: Bytes32
     not_after_ms: Millis
-    """The approvals are worth nothing after this."""
+    """The block time at which the approvals expire."""
     approvals: Approvals
     is_beyond_veto: bool
-    """After two vetoes: with one guardian more, the custodian's signature and a longer delay."""
+    """Start a recovery that cannot be vetoed, which is possible after two vetoes.
+
+    It needs one more guardian (if there is one) and the custodian's signature, and it has a longer delay.
+    """
 
 
 class RecoveryVeto(Record, frozen=True, tag=52):
-    """The present key says: this is not me."""
+    """Cancel a pending recovery. This works until it is finalised, even after the delay or during a freeze.
+
+    Sent by the patient's current key.
+
+    Refused with E_NOT_FOUND (no such patient or recovery), E_NOT_OWNER, E_SUSPENDED, E_STATE (the recovery is not
+    pending) or E_VETO (it cannot be vetoed).
+    """
 
     pid: Bytes16
     recovery: Bytes16
 
 
 class RecoveryFinalize(Record, frozen=True, tag=53):
-    """The delay is over: anybody asks for the new key to take the place of the old one."""
+    """Complete a recovery after its delay, replacing the patient's keys. Anybody may send it.
+
+    It also ends any freeze, and discards any change of guardians made since the recovery started or still pending.
+
+    Refused with E_NOT_FOUND (no such recovery), E_STATE (it is not pending), E_DECEASED or E_TIMELOCK (the delay is not
+    over).
+    """
 
     pid: Bytes16
     recovery: Bytes16
 
 
 class Freeze(Record, frozen=True, tag=54):
-    """Guardians say that the key is stolen: no new consents and no other key, at once."""
+    """Freeze a patient's stolen key at once, so that it cannot grant consents, appoint proxies, read or be rotated.
+
+    Anybody may send it, with the approvals of enough guardians.
+
+    Refused with:
+    - E_NOT_FOUND, E_DECEASED, E_GUARDIANS: the patient is unknown, has died or has no guardians.
+    - E_STATE: the patient is already frozen.
+    - E_EXPIRED: `until_ms` has passed, or is not later than that of the last freeze. This stops approvals from being
+      replayed.
+    - E_TIMELOCK: the freeze would last longer than `freeze_max_ms`.
+    - E_APPROVAL, E_THRESHOLD: an approval is invalid, or there are too few.
+    """
 
     pid: Bytes16
     until_ms: Millis
-    """The first instant at which it has ended; later than that of every freeze before."""
+    """End of the freeze, exclusive. It must be later than that of every earlier freeze."""
     approvals: Approvals
 
 
 class Unfreeze(Record, frozen=True, tag=55):
-    """Guardians end a freeze."""
+    """End a freeze early.
+
+    Anybody may send it, with the approvals of enough guardians.
+
+    Refused with E_NOT_FOUND, E_DECEASED, E_GUARDIANS, E_APPROVAL or E_THRESHOLD as for `Freeze`, and with E_STATE if
+    that freeze is not in force.
+    """
 
     pid: Bytes16
     until_ms: Millis
-    """Of the freeze that is meant."""
+    """The `until_ms` of the freeze to end."""
     approvals: Approvals
 
 
 def guardian_commit(pid: bytes, salt: bytes, guardian: bytes) -> Bytes32:
-    """The commitment to a guardian that a patient's set carries."""
+    """Return the commitment by which a `GuardianSet` names a guardian."""
     return tagged_hash(Domain.GUARDIAN, encode((pid, salt, guardian)))
 
 
 def recovery_bytes(chain: ChainId, pid: bytes, recovery: bytes, key: bytes, box: bytes, not_after_ms: int) -> bytes:
-    """What a guardian signs to approve of new keys: good for these keys, this pid, this chain and this recovery."""
+    """Return the bytes that a guardian signs to approve these new keys for this patient, chain and recovery."""
     return signed_bytes(Domain.GUARDIAN_APPROVAL, chain, encode(("recover", pid, recovery, key, box, not_after_ms)))
 
 
 def freeze_bytes(chain: ChainId, pid: bytes, until_ms: int) -> bytes:
-    """What a guardian signs to freeze; of use once, since each freeze ends later than the one before."""
+    """Return the bytes that a guardian signs to freeze a key.
+
+    The signature works only once, because each freeze must end later than the previous one.
+    """
     return signed_bytes(Domain.GUARDIAN_APPROVAL, chain, encode(("freeze", pid, until_ms)))
 
 
 def unfreeze_bytes(chain: ChainId, pid: bytes, until_ms: int) -> bytes:
-    """What a guardian signs to end the freeze that would end then."""
+    """Return the bytes that a guardian signs to end the freeze that lasts until `until_ms`."""
     return signed_bytes(Domain.GUARDIAN_APPROVAL, chain, encode(("unfreeze", pid, until_ms)))
 
 
 def approve(guardian: SigningKey, salt: bytes, data: bytes) -> Approval:
-    """A guardian's approval of what one of the three above has made."""
+    """Sign `data` as a guardian. `data` comes from `recovery_bytes`, `freeze_bytes` or `unfreeze_bytes`."""
     return Approval(salt, AccountKey(guardian.public), guardian.sign(data))
 
 
 def start_bytes(operation: RecoveryStart, chain: ChainId) -> bytes:
-    """What its approvals must have signed."""
+    """Return the bytes that the approvals in this operation must have signed."""
     return recovery_bytes(
         chain, operation.pid, operation.recovery, operation.key, operation.box, operation.not_after_ms
     )
 
 
 def sorted_commits(commits: Sequence[bytes]) -> tuple[bytes, ...]:
-    """Commitments as a set carries them: their order says nothing."""
+    """Sort guardian commitments as `GuardianSet` requires, so that their order reveals nothing."""
     return tuple(sorted(commits))
 
 
 Progress = Literal["pending", "vetoed", "replaced", "final"]
-"""`replaced`: by another recovery that guardians started before this one was final."""
+"""The status of a recovery. `replaced` means that guardians started another one before this one was final."""
 
 
 class Proposed(Record, frozen=True):
-    """Guardians that the patient wants in place of those it has."""
+    """A new set of guardians that is waiting to replace the current one."""
 
     terms: GuardianSet
     from_ms: Millis
-    """Not before this."""
+    """The earliest block time at which it takes effect."""
 
 
 class Guardianship(Record, frozen=True):
-    """Who guards a patient, and what they are at."""
+    """The state value with a patient's guardians, and any pending change, recovery or freeze."""
 
     terms: GuardianSet
     since: Height
     proposed: Proposed | None = None
     pending: Bytes16 | None = None
-    """The recovery that waits for its end."""
+    """The id of the pending recovery."""
     vetoes: U64 = 0
-    """By the present key, of recoveries that these guardians started."""
+    """How often the current key has vetoed a recovery started by these guardians."""
     frozen_ms: Millis = Millis(0)
-    """The end of the last freeze, as the guardians said it."""
+    """The `until_ms` of the last freeze."""
     is_frozen: bool = False
-    """Whether no guardian has ended it before."""
+    """False if the last freeze was ended early. Use `frozen_at`, which also checks for expiry."""
 
     def frozen_at(self, time_ms: int) -> bool:
-        """Whether the patient is frozen at this block time: the first instant is in, the last is out."""
+        """Return whether the patient is frozen at this block time. The end of a freeze is exclusive."""
         return self.is_frozen and time_ms < self.frozen_ms
 
     def at(self, time_ms: int, height: Height) -> "Guardianship":
-        """As of this block time: a change whose time has come has taken effect, and vetoes of others are over."""
+        """Return the value as of this block time: apply a change of guardians that is due, resetting the vetoes."""
         if self.proposed is None or time_ms < self.proposed.from_ms or self.frozen_at(time_ms):
             return self
         return replace(self, terms=self.proposed.terms, since=height, proposed=None, vetoes=0)
 
 
 class PatientRecovery(Record, frozen=True):
-    """A recovery, from its start on."""
+    """The state value of a recovery."""
 
     pid: Bytes16
     key: AccountKey
     box: Bytes32
     started_ms: Millis
     due_ms: Millis
-    """The first instant at which it can be made final."""
+    """The earliest block time at which it can be finalised."""
     is_beyond_veto: bool
     progress: Progress
     terms: GuardianSet
-    """The guardians by whom it is judged: those of its start, whoever is named in between."""
+    """The guardians at the start of the recovery. Later changes do not affect it."""
 
 
 def guardianship_of(pid: bytes, state: StateView) -> Guardianship | None:
-    """Who guards a patient, as last written; `Guardianship.at` says how it stands now."""
+    """Return a patient's guardianship as last written, or None. `Guardianship.at` brings it up to date."""
     data = state.get(state_keys.guardianship(pid))
     return None if data is None else decode(Guardianship, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def recovery_of(identifier: bytes, state: StateView) -> PatientRecovery | None:
-    """A recovery by its id."""
+    """Return the recovery with this id, or None."""
     data = state.get(state_keys.recovery(identifier))
     return None if data is None else decode_recovery(data)
 
 
 def decode_recovery(data: bytes) -> PatientRecovery:
-    """A recovery from its state value; raises InvalidInput."""
+    """Decode the state value of a recovery. Raises InvalidInput."""
     return decode(PatientRecovery, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def is_frozen(pid: bytes, time_ms: int, state: StateView) -> bool:
-    """Whether guardians have frozen a patient at this block time (F-25)."""
+    """Return whether guardians have frozen the patient's key at this block time."""
     held = guardianship_of(pid, state)
     return held is not None and held.frozen_at(time_ms)
 
 
 def require_thawed(pid: bytes, time_ms: int, state: StateView) -> None:
-    """Demand that the patient is not frozen; raises Refused(E_FROZEN)."""
+    """Check that the patient is not frozen. Raises Refused(E_FROZEN)."""
     if is_frozen(pid, time_ms, state):
         raise Refused(Code.E_FROZEN)
 
 
 def writes_of(pid: bytes, held: Guardianship) -> dict[bytes, bytes | None]:
+    """Return the write that stores a patient's guardianship."""
     return {state_keys.guardianship(pid): encode(held)}
 
 
 def recovery_writes(identifier: bytes, recovery: PatientRecovery) -> dict[bytes, bytes | None]:
+    """Return the write that stores a recovery."""
     return {state_keys.recovery(identifier): encode(recovery)}

@@ -1,10 +1,12 @@
-"""Guardians of a patient: who they are, what their approval is worth, and freezing a stolen key (F-23, F-25).
+"""The contracts that appoint a patient's recovery guardians, and that freeze and unfreeze a stolen key.
 
-Guardians approve, they never hold key material, and alone each of them can do nothing: at least two are needed for
-anything. A freeze stops what a thief could do with the patient's key, for a time: new consents, proxies and keys, and
-reading as the patient. Consents that stand go on. Vetoes go on as well, or guardians could freeze first and then
-recover without the patient's being able to object (F-24). No freeze is prolonged, and a change of guardians that was
-asked for takes effect when it ends: guardians cannot keep their place for ever against the patient's will.
+Guardians only approve. They never hold key material, and every action needs at least two of them.
+
+A freeze temporarily blocks what a thief could do with the patient's key: granting consents, appointing proxies,
+rotating the key and reading as the patient. Existing consents stay in force. Vetoes still work too; otherwise guardians
+could freeze the key and then take over the identity without the patient being able to object. A freeze cannot be
+extended, and a requested change of guardians takes effect when it ends, so guardians cannot stay in place against the
+patient's will.
 """
 
 from collections.abc import Sequence
@@ -36,37 +38,35 @@ from p2pledger.state.view import StateView
 
 
 class GuardiansChanged(Record, frozen=True, tag=50):
-    """A patient has named guardians; they stand in for it from a time on."""
+    """A patient appointed guardians."""
 
     pid: Bytes16
     threshold: U64
     guardians: U64
+    """The number of guardians."""
     from_ms: Millis
+    """The earliest block time at which they take over."""
 
 
 class PatientFrozen(Record, frozen=True, tag=54):
-    """Guardians say that a patient's key is stolen."""
+    """Guardians reported a patient's key as stolen and froze it."""
 
     pid: Bytes16
     until_ms: Millis
 
 
 class PatientUnfrozen(Record, frozen=True, tag=55):
-    """Guardians have ended a freeze."""
+    """Guardians ended a freeze early."""
 
     pid: Bytes16
 
 
 THRESHOLD_MIN = 2
-"""No single key replaces a patient's or freezes it (F-22)."""
+"""The lowest guardian threshold: no single key may replace or freeze a patient's key."""
 
 
 def set_guardians(operation: GuardianSet, call: Call, state: StateView) -> Outcome:
-    """Name guardians: the first ones at once, others when the delay of those that stand is over.
-
-    Refused: E_NOT_FOUND, E_NOT_OWNER, E_SUSPENDED, E_DECEASED, E_GUARDIANS for terms that cannot be, E_TIMELOCK for a
-    delay that is too short or too long.
-    """
+    """Execute `GuardianSet`; see that class for the refusal codes."""
     proxies.require_capacity(operation.pid, "patient", call, state)
     _check_terms(operation, parameters.of(state).recovery_delay_min_ms)
     before = guardian_state.guardianship_of(operation.pid, state)
@@ -82,7 +82,7 @@ def set_guardians(operation: GuardianSet, call: Call, state: StateView) -> Outco
 
 
 def _check_terms(terms: GuardianSet, delay_min_ms: int) -> None:
-    """Raises Refused: E_GUARDIANS, E_TIMELOCK."""
+    """Check that a guardian set is well formed. Raises Refused(E_GUARDIANS, E_TIMELOCK)."""
     named = terms.guardians
     is_sorted = all(one < other for one, other in pairwise(named))
     if not is_sorted or not THRESHOLD_MIN <= terms.threshold <= len(named):
@@ -94,11 +94,13 @@ def _check_terms(terms: GuardianSet, delay_min_ms: int) -> None:
 
 
 def require_approvals(terms: GuardianSet, approvals: Sequence[Approval], data: bytes, needed: int) -> None:
-    """Demand that so many of these guardians signed exactly these bytes.
+    """Check that at least `needed` of these guardians have signed exactly `data`.
 
-    What does not belong there refuses all of it: nobody pads a number. Commitments are compared before signatures are
-    verified: who does not know what opens them costs nothing. Raises Refused: E_APPROVAL for one that is no
-    guardian's, stands there twice or has signed something else, E_THRESHOLD for too few.
+    One invalid approval fails the whole check, so the list cannot be padded. Commitments are compared before signatures
+    are verified, so a sender who cannot open them causes almost no work.
+
+    Raises Refused with E_APPROVAL if an approval is not from a guardian, is a duplicate or signs something else, and
+    with E_THRESHOLD if there are too few.
     """
     opened = {guardian_commit(terms.pid, one.salt, one.guardian) for one in approvals}
     guardians = {one.guardian for one in approvals}
@@ -111,7 +113,10 @@ def require_approvals(terms: GuardianSet, approvals: Sequence[Approval], data: b
 
 
 def require_guardianship(pid: bytes, call: Call, state: StateView) -> Guardianship:
-    """How a living patient is guarded now; raises Refused: E_NOT_FOUND, E_DECEASED, E_GUARDIANS where it is not."""
+    """Return the current guardianship of a living patient.
+
+    Raises Refused with E_NOT_FOUND, E_DECEASED, or E_GUARDIANS if the patient has no guardians.
+    """
     patient = directory.identity_of(pid, state)
     if patient is None or patient.kind != "patient":
         raise Refused(Code.E_NOT_FOUND)
@@ -124,12 +129,7 @@ def require_guardianship(pid: bytes, call: Call, state: StateView) -> Guardiansh
 
 
 def freeze(operation: Freeze, call: Call, state: StateView) -> Outcome:
-    """Freeze a patient, at once; anybody who may send at all can hand the approvals in.
-
-    Refused: E_NOT_FOUND, E_DECEASED, E_GUARDIANS, E_STATE where it is frozen, E_EXPIRED for an end that is past or not
-    after that of the last freeze (so that no approval counts twice), E_TIMELOCK for one that is too far, E_APPROVAL,
-    E_THRESHOLD.
-    """
+    """Execute `Freeze`; see that class for the refusal codes."""
     held = require_guardianship(operation.pid, call, state)
     if held.frozen_at(call.time_ms):
         raise Refused(Code.E_STATE)
@@ -145,10 +145,7 @@ def freeze(operation: Freeze, call: Call, state: StateView) -> Outcome:
 
 
 def unfreeze(operation: Unfreeze, call: Call, state: StateView) -> Outcome:
-    """End a freeze before its time.
-
-    Refused: E_NOT_FOUND, E_DECEASED, E_GUARDIANS, E_STATE where that freeze does not hold, E_APPROVAL, E_THRESHOLD.
-    """
+    """Execute `Unfreeze`; see that class for the refusal codes."""
     held = require_guardianship(operation.pid, call, state)
     if not held.frozen_at(call.time_ms) or held.frozen_ms != operation.until_ms:
         raise Refused(Code.E_STATE)

@@ -1,10 +1,10 @@
-"""Members that must be stopped, and members whose keys were stolen: what the others decide together (F-22).
+"""The contracts that suspend an organisation, resume it, and replace its keys, for example after a theft.
 
-A majority is counted over all other organisations, suspended ones too, and has at least two members. So no single key
-stops anybody, and stopping one member does not make it easier to stop the next; and those who suspended a member are
-always enough to resume it.
+A majority is counted over all the other organisations, including suspended ones, and needs at least two of them. So no
+single key can suspend anybody, suspending one member does not make it easier to suspend the next, and the members who
+suspended an organisation are always enough to resume it.
 
-Votes on who joins or leaves are counted in `execution/governance.py`.
+Votes on adding or removing validators are counted in `execution/governance.py`.
 """
 
 from msgspec.structs import replace
@@ -21,26 +21,43 @@ from p2pledger.state.view import StateView
 
 
 class OrganisationSuspend(Record, frozen=True, tag=12):
-    """Stop an organisation and all its people: by a majority of the others, at least two of them."""
+    """Suspend an organisation and all of its staff.
+
+    Must be signed by a majority of the other organisations, and by at least two. Refused with E_ROLE (no such
+    majority), E_NOT_FOUND or E_STATE (already suspended).
+    """
 
     organisation: Bytes16
 
 
 class OrganisationResume(Record, frozen=True, tag=13):
-    """Let a suspended organisation act again: by a majority of the others, at least two of them."""
+    """Lift an organisation's suspension.
+
+    Must be signed by a majority of the other organisations, and by at least two. Refused with E_ROLE (no such
+    majority), E_NOT_FOUND or E_STATE (not suspended).
+    """
 
     organisation: Bytes16
 
 
 class OrganisationKeyRotate(Record, frozen=True, tag=14):
-    """Replace an organisation's own keys: sent by the old account, cosigned by the new one."""
+    """Replace the sending organisation's account key and encryption key.
+
+    Sent by the old account and cosigned by the new one. Refused with E_ROLE (the sender is not an active organisation),
+    E_COSIGNERS (the new account has not signed) or E_DUP (the new key has been used before).
+    """
 
     account: AccountKey
     box: Bytes32
 
 
 class OrganisationRekey(Record, frozen=True, tag=15):
-    """New keys for a suspended organisation: by a majority of the others, and cosigned by the new account."""
+    """Give a suspended organisation new keys, without needing its old ones.
+
+    Must be signed by a majority of the other organisations (at least two) and by the new account. Refused with E_ROLE
+    (no such majority), E_NOT_FOUND, E_STATE (not suspended), E_COSIGNERS (the new account has not signed) or E_DUP (the
+    new key has been used before).
+    """
 
     organisation: Bytes16
     account: AccountKey
@@ -48,19 +65,19 @@ class OrganisationRekey(Record, frozen=True, tag=15):
 
 
 class OrganisationSuspended(Record, frozen=True, tag=12):
-    """An organisation and its people may not act."""
+    """An organisation and its staff were suspended."""
 
     organisation: Bytes16
 
 
 class OrganisationResumed(Record, frozen=True, tag=13):
-    """An organisation and its people may act again."""
+    """An organisation's suspension was lifted."""
 
     organisation: Bytes16
 
 
 class OrganisationKeyChanged(Record, frozen=True, tag=14):
-    """An organisation has a new key; the old one is dead."""
+    """An organisation has a new account key. The old key is no longer valid."""
 
     organisation: Bytes16
     old: AccountKey
@@ -68,11 +85,11 @@ class OrganisationKeyChanged(Record, frozen=True, tag=14):
 
 
 OTHERS_MIN = 2
-"""One organisation's stolen key must not stop another, even where there are only two."""
+"""One stolen key must not be enough to suspend another organisation, even in a consortium of two."""
 
 
 def suspend(operation: OrganisationSuspend, call: Call, state: StateView) -> Outcome:
-    """Stop a member and its people. Refused: E_ROLE without the others' majority, E_NOT_FOUND, E_STATE."""
+    """Execute `OrganisationSuspend`; see that class for the refusal codes."""
     organisation = _decided_by_others(operation.organisation, call, state)
     if not organisation.is_active:
         raise Refused(Code.E_STATE)
@@ -81,7 +98,7 @@ def suspend(operation: OrganisationSuspend, call: Call, state: StateView) -> Out
 
 
 def resume(operation: OrganisationResume, call: Call, state: StateView) -> Outcome:
-    """Let a member act again. Refused: E_ROLE without the others' majority, E_NOT_FOUND, E_STATE."""
+    """Execute `OrganisationResume`; see that class for the refusal codes."""
     organisation = _decided_by_others(operation.organisation, call, state)
     if organisation.is_active:
         raise Refused(Code.E_STATE)
@@ -90,21 +107,24 @@ def resume(operation: OrganisationResume, call: Call, state: StateView) -> Outco
 
 
 def rotate_key(operation: OrganisationKeyRotate, call: Call, state: StateView) -> Outcome:
-    """Replace one's own keys. Refused: E_ROLE, E_COSIGNERS without the new key's signature, E_DUP."""
+    """Execute `OrganisationKeyRotate`; see that class for the refusal codes."""
     organisation = directory.require_organisation(call, state)
     return _with_keys(organisation, operation.account, operation.box, call, state)
 
 
 def rekey(operation: OrganisationRekey, call: Call, state: StateView) -> Outcome:
-    """New keys for a suspended member. Refused: E_ROLE, E_NOT_FOUND, E_STATE, E_COSIGNERS, E_DUP."""
+    """Execute `OrganisationRekey`; see that class for the refusal codes."""
     organisation = _decided_by_others(operation.organisation, call, state)
-    if organisation.is_active:  # first everybody sees it stopped
+    if organisation.is_active:  # It must be suspended first, so that everybody notices.
         raise Refused(Code.E_STATE)
     return _with_keys(organisation, operation.account, operation.box, call, state)
 
 
 def _decided_by_others(identifier: bytes, call: Call, state: StateView) -> Organisation:
-    """The organisation, if more than half of the others agree; a suspended one counts and cannot agree."""
+    """Return the organisation, after checking that more than half of the others have signed.
+
+    Suspended organisations count towards the total, but their signatures do not count.
+    """
     directory.require_organisation(call, state)
     organisation = directory.organisation_of(identifier, state)
     if organisation is None:

@@ -1,12 +1,16 @@
-"""A lost or stolen key is replaced: guardians start, time passes, the present key may veto, anybody finishes (F-23).
+"""The contracts that replace a patient's lost or stolen key with the approval of guardians.
 
-1. `RecoveryStart`: enough guardians have approved of the new keys. Everybody who watches the patient is told.
-2. Until the delay is over by block time, the present key can veto (F-24): then nothing has happened.
-3. `RecoveryFinalize`: the new keys take the old ones' place, and the old key is dead from this block on.
+1. `RecoveryStart`: enough guardians have approved the new keys. Everybody who subscribes to the patient's events is
+   told.
+2. During the delay, measured in block time, the current key can cancel the recovery with `RecoveryVeto`.
+3. `RecoveryFinalize`: the new keys replace the old ones, which are invalid from this block on.
 
-A thief who has the key can veto as well. After two vetoes one guardian more (or all of them) with the custodian, who
-has looked at the person, start a recovery that takes longer and that no veto ends (F-25). Which guardians count is
-settled at the start: a change of guardians in between decides nothing about it, and is void once it is final.
+A thief who has the key can veto too. So after two vetoes, guardians can start a recovery that takes longer and cannot
+be vetoed. It needs one more guardian than usual (or all of them), and the signature of the custodian, who has checked
+the patient's identity in person.
+
+The set of guardians is fixed when a recovery starts. A later change of guardians does not affect the recovery, and is
+discarded when the recovery becomes final.
 """
 
 from msgspec.structs import replace
@@ -31,24 +35,26 @@ from p2pledger.state.view import StateView
 
 
 class RecoveryStarted(Record, frozen=True, tag=51):
-    """Guardians have approved of new keys; the present key can veto until they are in place."""
+    """Guardians approved new keys. Unless `is_beyond_veto`, the current key can veto until they are in place."""
 
     pid: Bytes16
     recovery: Bytes16
     due_ms: Millis
+    """The earliest block time at which the recovery can be finalised."""
     is_beyond_veto: bool
 
 
 class RecoveryVetoed(Record, frozen=True, tag=52):
-    """The present key has ended a recovery."""
+    """The patient's current key cancelled a recovery."""
 
     pid: Bytes16
     recovery: Bytes16
     vetoes: U64
+    """The number of vetoes against these guardians so far, including this one."""
 
 
 class RecoveryFinalized(Record, frozen=True, tag=53):
-    """A patient has a new key; the old one is dead."""
+    """A recovery gave a patient a new key. The old key is no longer valid."""
 
     pid: Bytes16
     recovery: Bytes16
@@ -57,19 +63,14 @@ class RecoveryFinalized(Record, frozen=True, tag=53):
 
 
 VETOES = 2
-"""After so many a recovery may go beyond veto."""
+"""After this many vetoes, guardians may start a recovery that cannot be vetoed."""
 
 
 def start(operation: RecoveryStart, call: Call, state: StateView) -> Outcome:
-    """Begin to wait, in place of a recovery that may wait already.
-
-    Refused: E_ROLE (not by the new key), E_NOT_FOUND, E_DECEASED, E_GUARDIANS, E_DUP (a key or an id that was used),
-    E_EXPIRED, E_STATE (one beyond veto waits), E_VETO (beyond veto before two vetoes), E_COSIGNERS (without the
-    custodian then), E_APPROVAL, E_THRESHOLD.
-    """
+    """Execute `RecoveryStart`; see that class for the refusal codes."""
     held = _require_approved(operation, call, state)
     if directory.key_owner(operation.key, state) is not None:
-        raise Refused(Code.E_DUP)  # also what keeps approvals from being used again
+        raise Refused(Code.E_DUP)  # This also stops approvals from being replayed.
     if guardian_state.recovery_of(operation.recovery, state) is not None:
         raise Refused(Code.E_DUP)
     delay_ms = held.terms.delay_ms
@@ -85,7 +86,7 @@ def start(operation: RecoveryStart, call: Call, state: StateView) -> Outcome:
         "pending",
         held.terms,
     )
-    # The new key is nobody's yet, and whether it will be anybody's or not: never a fresh one again.
+    # Register the new key as retired: it cannot act yet, and can never be reused even if the recovery fails.
     event = RecoveryStarted(operation.pid, operation.recovery, recovery.due_ms, operation.is_beyond_veto)
     return Outcome(
         writes={
@@ -99,7 +100,7 @@ def start(operation: RecoveryStart, call: Call, state: StateView) -> Outcome:
 
 
 def _require_approved(operation: RecoveryStart, call: Call, state: StateView) -> Guardianship:
-    """Demand everything that guardians and custodian stand for; raises Refused as `start` does."""
+    """Check the sender, the guardians' approvals and, if needed, the custodian's signature. Raises Refused."""
     if operation.key != call.author:
         raise Refused(Code.E_ROLE)
     held = guardians.require_guardianship(operation.pid, call, state)
@@ -117,7 +118,7 @@ def _require_approved(operation: RecoveryStart, call: Call, state: StateView) ->
 
 
 def _require_beyond_veto(operation: RecoveryStart, held: Guardianship, call: Call, state: StateView) -> None:
-    """Raises Refused: E_VETO, E_COSIGNERS."""
+    """Check that there were enough vetoes and the custodian has cosigned. Raises Refused(E_VETO, E_COSIGNERS)."""
     if held.vetoes < VETOES:
         raise Refused(Code.E_VETO)
     patient = directory.identity_of(operation.pid, state)
@@ -127,7 +128,7 @@ def _require_beyond_veto(operation: RecoveryStart, held: Guardianship, call: Cal
 
 
 def is_recovering(account: AccountKey, state: StateView) -> bool:
-    """Whether this is the new key of a recovery that waits."""
+    """Return whether this is the new key of a pending recovery."""
     owner = directory.key_owner(account, state)
     if owner is None or owner.kind != "identity":
         return False
@@ -137,10 +138,7 @@ def is_recovering(account: AccountKey, state: StateView) -> bool:
 
 
 def veto(operation: RecoveryVeto, call: Call, state: StateView) -> Outcome:
-    """End a recovery that waits, with the present key; also while frozen, and after a delay that nobody has used.
-
-    Refused: E_NOT_FOUND, E_NOT_OWNER, E_SUSPENDED, E_STATE (it does not wait), E_VETO (it is beyond veto).
-    """
+    """Execute `RecoveryVeto`; see that class for the refusal codes."""
     directory.require_owner(operation.pid, call, state)
     held, recovery = _require_pending(operation.pid, operation.recovery, call, state)
     if recovery.is_beyond_veto:
@@ -157,10 +155,7 @@ def veto(operation: RecoveryVeto, call: Call, state: StateView) -> Outcome:
 
 
 def finalize(operation: RecoveryFinalize, call: Call, state: StateView) -> Outcome:
-    """Put the new keys in place; a freeze has then done its work, and changes that the old key asked for are void.
-
-    Refused: E_NOT_FOUND, E_STATE, E_DECEASED, E_TIMELOCK before the delay is over.
-    """
+    """Execute `RecoveryFinalize`; see that class for the refusal codes."""
     held, recovery = _require_pending(operation.pid, operation.recovery, call, state)
     if proxies.is_deceased(operation.pid, state):
         raise Refused(Code.E_DECEASED)
@@ -184,7 +179,7 @@ def _pending(held: Guardianship, state: StateView) -> PatientRecovery | None:
     if held.pending is None:
         return None
     recovery = guardian_state.recovery_of(held.pending, state)
-    assert recovery is not None, "what waits was started"
+    assert recovery is not None, "a guardianship refers to a missing recovery"
     return recovery
 
 
@@ -198,7 +193,10 @@ def _replaced(held: Guardianship, state: StateView) -> dict[bytes, bytes | None]
 def _require_pending(
     pid: bytes, identifier: bytes, call: Call, state: StateView
 ) -> tuple[Guardianship, PatientRecovery]:
-    """Raises Refused: E_NOT_FOUND where there is no such recovery of this patient, E_STATE where it does not wait."""
+    """Return the patient's guardianship and this recovery.
+
+    Raises Refused with E_NOT_FOUND if the patient has no such recovery, and with E_STATE if it is not pending.
+    """
     recovery = guardian_state.recovery_of(identifier, state)
     held = guardian_state.guardianship_of(pid, state)
     if recovery is None or held is None or recovery.pid != pid:

@@ -1,9 +1,9 @@
-"""A practitioner's key was stolen: the employer kills it at once, and both together put a new one in its place (F-22).
+"""The contracts that revoke a staff member's stolen key at once, and later install a new one.
 
-Between the two blocks nobody acts as this person. The employer's own signature is not enough for the second: another
-organisation witnesses that the person was there, or whoever stole an employer's account could become any of its people
-and read what patients opened to them. The new key signs as well, and the chain keeps both keys with the heights between
-which they counted. A patient's key is nobody else's to revoke.
+Between the two steps nobody can act as this person. The employer's signature is not enough for the second step: another
+organisation must witness that the person was present. Otherwise a thief with the employer's account key could
+impersonate any of its staff and read what patients have shared with them. The new key must sign too, and the chain
+keeps both keys with the heights between which they were valid. Nobody can revoke a patient's key in this way.
 """
 
 from msgspec.structs import replace
@@ -19,15 +19,25 @@ from p2pledger.state.view import StateView
 
 
 class KeyRevoke(Record, frozen=True, tag=8):
-    """An employer declares the key of one of its people stolen: it signs for nobody from this block on."""
+    """Revoke a staff member's stolen key, with effect from this block.
+
+    Sent by the employer. Refused with E_ROLE (the sender is not the employer), E_NOT_FOUND or E_STATE (`key` is not the
+    identity's current key).
+    """
 
     did: Bytes16
     key: AccountKey
-    """The stolen one: a revocation that a rotation has overtaken must not hit the new key."""
+    """The stolen key. Naming it ensures that a revocation which arrives after a rotation spares the new key."""
 
 
 class IdentityRekey(Record, frozen=True, tag=9):
-    """A new key in place of a revoked one: sent by the new key, cosigned by the employer and another organisation."""
+    """Give a staff member a new key in place of a revoked one.
+
+    Sent by the new key, and cosigned by the employer and by a second organisation as a witness.
+
+    Refused with E_NOT_FOUND, E_ROLE (not sent by the new key, or not cosigned by the employer), E_COSIGNERS (no
+    witness), E_STATE (the current key is not revoked), E_SUSPENDED or E_DUP (the new key has been used before).
+    """
 
     did: Bytes16
     key: AccountKey
@@ -35,7 +45,7 @@ class IdentityRekey(Record, frozen=True, tag=9):
 
 
 class KeyRevoked(Record, frozen=True, tag=8):
-    """An employer declared a key stolen; its owner has none until it is given another."""
+    """An employer revoked a stolen key. Its owner has no key until given a new one."""
 
     did: Bytes16
     key: AccountKey
@@ -50,7 +60,7 @@ class IdentityRekeyed(Record, frozen=True, tag=9):
 
 
 def revoke_key(operation: KeyRevoke, call: Call, state: StateView) -> Outcome:
-    """Kill the current key of one of one's people. Refused: E_ROLE, E_NOT_FOUND, E_STATE (not its current key)."""
+    """Execute `KeyRevoke`; see that class for the refusal codes."""
     identity = directory.require_employer(operation.did, call, state)
     if identity.key != operation.key or identity.revoked is not None:
         raise Refused(Code.E_STATE)
@@ -68,11 +78,7 @@ def revoke_key(operation: KeyRevoke, call: Call, state: StateView) -> Outcome:
 
 
 def rekey(operation: IdentityRekey, call: Call, state: StateView) -> Outcome:
-    """A new key in place of a revoked one.
-
-    Refused: E_NOT_FOUND, E_ROLE (not by the new key, or without the employer), E_COSIGNERS (without a witness), E_STATE
-    (nothing was revoked), E_SUSPENDED, E_DUP.
-    """
+    """Execute `IdentityRekey`; see that class for the refusal codes."""
     identity = directory.identity_of(operation.did, state)
     if identity is None:
         raise Refused(Code.E_NOT_FOUND)
@@ -99,7 +105,7 @@ def rekey(operation: IdentityRekey, call: Call, state: StateView) -> Outcome:
 
 
 def has_employer(operation: IdentityRekey, call: Call, state: StateView) -> bool:
-    """Whether the employer of this identity signed; a patient has none."""
+    """Return whether the identity's employer has cosigned. A patient has no employer."""
     identity = directory.identity_of(operation.did, state)
     if identity is None or identity.kind == "patient":
         return False
@@ -107,7 +113,7 @@ def has_employer(operation: IdentityRekey, call: Call, state: StateView) -> bool
 
 
 def _has_witness(employer: bytes, call: Call, state: StateView) -> bool:
-    """Whether another active organisation signed: no single key makes its owner somebody else (F-22)."""
+    """Return whether another active organisation has cosigned, so that no single key can take over an identity."""
     others = (member for member in directory.organisations(state) if member.id != employer)
     return any(member.is_active and member.account in call.cosigners for member in others)
 

@@ -1,7 +1,7 @@
-"""What a validator looks at before it opens its boxes: are these capsules those of the chain's records?
+"""Check a deposit of one-time secrets: do the capsules belong to records on the chain, and are our shares valid?
 
-Decided by each one alone, from its own final state. Who may deposit is the batch's custodian or author: others have no
-business with the capsules, and boxes cost time to open.
+Each validator decides alone, from its own final state. Only the batch's custodian or author may deposit: nobody else
+has a reason to, and decrypting shares costs time.
 """
 
 from collections.abc import Sequence
@@ -25,7 +25,7 @@ from p2pledger.threshold.one_time import ONE_TIME_EPOCH, read_capsule
 
 @dataclass(frozen=True, slots=True)
 class ShownCapsule:
-    """A capsule that is a record's, by the chain."""
+    """A capsule that has been verified against its record's leaf, with its label."""
 
     label: Label
     capsule: bytes
@@ -33,7 +33,7 @@ class ShownCapsule:
 
 @dataclass(frozen=True, slots=True)
 class ToCheck:
-    """Capsules of one batch for one table."""
+    """The verified capsules of one batch, all made for the same deposit table."""
 
     batch_id: Bytes16
     table: DepositTable
@@ -43,11 +43,15 @@ class ToCheck:
 def to_check(
     state: StateView, chain: ChainId, account: AccountKey, openings: Sequence[RecordOpening]
 ) -> Code | ToCheck:
-    """What is to be checked of a deposit, or the first reason against all of it.
+    """Verify a deposit against the chain. Return the capsules whose shares are to be checked, or a refusal code.
 
-    E_FORMAT: not of one batch and one table, or a record twice. E_NOT_FOUND: no such batch or table. E_ROLE: the
-    account is neither its custodian's nor its author's. E_COMMIT_MISMATCH: not the chain's record. E_ERASED. E_CAPSULE:
-    not the record's capsule, or no one-time capsule.
+    The first problem refuses the whole deposit:
+    - E_FORMAT: the records are not from one batch and one table, or a record appears twice.
+    - E_NOT_FOUND: there is no such batch or table.
+    - E_ROLE: the account is neither the batch's custodian nor its author.
+    - E_COMMIT_MISMATCH: the leaf is not in the batch.
+    - E_ERASED: the record has been erased.
+    - E_CAPSULE: the capsule is not the record's, or is not a one-time capsule.
     """
     batch_id = openings[0].batch_id
     asked = {opening.proof.leaf.index for opening in openings}
@@ -76,7 +80,7 @@ def to_check(
 
 
 def may_deposit(account: AccountKey, batch: RecordedBatch, state: StateView) -> bool:
-    """Whether this is the present key of the batch's custodian or author, in good standing."""
+    """Return whether this is the current key of the batch's custodian or author, and that member is active."""
     member = directory.organisation_by_key(account, state)
     return member is not None and member.is_active and member.id in (batch.terms.custodian, batch.terms.author_org)
 
@@ -100,9 +104,9 @@ def _shown(opening: RecordOpening, batch: RecordedBatch, chain: ChainId, state: 
 
 
 def good_of(work: ToCheck, holder: ShareHolder) -> tuple[int, ...]:
-    """The indices of the records of which this holder has got its share; nothing but the shares is looked at.
+    """Return the indices of the records whose capsules contain a valid share for this holder.
 
-    What is left out was dealt to open for nobody, or for somebody else: it is never acknowledged.
+    Only the shares are checked. The other records were dealt wrongly or for somebody else, and are never acknowledged.
     """
     good = []
     for one in work.shown:

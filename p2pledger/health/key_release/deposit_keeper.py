@@ -1,14 +1,15 @@
-"""What one validator does about one-time secrets: which deposit keys to make and announce, what to acknowledge when.
+"""Decide when a validator creates and announces deposit keys, and when it acknowledges deposits of one-time secrets.
 
-Pure: told how things stand, it answers what must be done, in order, as `key_keeper` does for joint keys. Whoever drives
-it (node/keys/deposits.py, or a simulator)
+This module does no I/O. Like `key_keeper`, it is given the current state and returns effects in order. Its driver
+(`node/keys/deposits.py`, or the simulator) must:
 
-1. makes one from the deposit keys that are durable;
-2. calls `step` after executed blocks and now and then, and performs the effects in their order: a key is durable
-   before it is announced, or writers would seal to what a crash has taken away. Words may be lost; they are said again;
-3. checks shares with `holder`, and hands what is good to `found_good`.
+1. Create a `DepositKeeper` from the stored deposit keys.
+2. Call `step` after executing blocks and periodically, and perform the effects in order. A key must be durable before
+   it is announced, or writers could encrypt to a key that a crash has destroyed. Transactions may be lost; they are
+   resent.
+3. Check shares with `holder`, and pass the valid ones to `found_good`.
 
-What is owed to the chain is forgotten in a crash: the writer still waits for it, and deposits again.
+Pending acknowledgements are lost in a crash. The writer is still waiting for them, and deposits again.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -31,10 +32,10 @@ TABLES_REMEMBERED_MAX = 16
 
 @dataclass(frozen=True, slots=True, repr=False)
 class WriteDepositKey:
-    """Durable before anything after it."""
+    """Effect: store a deposit key durably before performing any later effect."""
 
     number: int
-    """Of this validator's keys, from 1."""
+    """The number of this key among the validator's deposit keys, counted from 1."""
     secret: bytes
 
     def __repr__(self) -> str:
@@ -45,14 +46,14 @@ DepositEffect: TypeAlias = WriteDepositKey | Send | Tell
 
 
 @dataclass(slots=True)
-class _Pace:
-    """When to say something: at once, and again after a while that grows."""
+class _Backoff:
+    """A retry schedule: send at once, then again with exponential backoff."""
 
     due_ms: int = 0
     wait_ms: int = 0
 
     def is_due(self, now_ms: int) -> bool:
-        """Whether to say it now; then it is said."""
+        """Return whether it is time to send, and if so, schedule the next attempt."""
         if now_ms < self.due_ms:
             return False
         first_ms, most_ms = SAY_AGAIN_MS
@@ -63,38 +64,38 @@ class _Pace:
 
 @dataclass(slots=True)
 class _Owed:
-    """Records of a batch that the chain is to hear of."""
+    """The records of one batch that still have to be acknowledged on the chain."""
 
     table: int
     indices: set[int]
-    pace: _Pace = field(default_factory=_Pace)
+    backoff: _Backoff = field(default_factory=_Backoff)
 
 
 class DepositKeeper:
-    """One validator's deposit keys, and what it owes to writers."""
+    """One validator's deposit keys and pending acknowledgements."""
 
     def __init__(self, validator: ValidatorId, secrets: Mapping[int, bytes], random: Random) -> None:
-        """`secrets`: its keys by number; `random` makes new ones."""
+        """Start from the stored deposit keys, `secrets`, indexed by number. `random` generates new keys."""
         self._validator = validator
         self._boxes = {number: BoxSecret(secret) for number, secret in secrets.items()}
         self._random = random
-        self._announcing = _Pace()
+        self._announcing = _Backoff()
         self._owed: dict[Bytes16, _Owed] = {}
         self._holders: dict[int, OneTimeHolder | None] = {}
-        self._is_told = False
+        self._has_warned = False
 
     def __repr__(self) -> str:
         return f"DepositKeeper({len(self._boxes)} keys)"
 
-    # What it knows
+    # Queries
 
     @property
     def owed(self) -> int:
-        """Batches of which the chain has yet to hear something."""
+        """The number of batches with acknowledgements that are not yet on the chain."""
         return len(self._owed)
 
     def holder(self, table: DepositTable) -> OneTimeHolder | None:
-        """This validator as a member of a table; None where it is none, or has lost the key that stands there."""
+        """Return this validator's share holder for a table, or None if it is not listed or has lost the key."""
         if table.number not in self._holders:
             while len(self._holders) >= TABLES_REMEMBERED_MAX:
                 del self._holders[next(iter(self._holders))]
@@ -108,26 +109,26 @@ class DepositKeeper:
         try:
             return None if box is None else OneTimeHolder(table.release, box)
         except InvalidInput:
-            return None  # too few stood in it
+            return None  # The table has too few validators.
 
-    # What happens
+    # Events
 
     def has_room(self, batch_id: Bytes16) -> bool:
-        """Whether it can take on to acknowledge something of this batch."""
+        """Return whether there is room to queue an acknowledgement for this batch."""
         return batch_id in self._owed or len(self._owed) < limits.DEPOSITS_OWED_MAX
 
     def found_good(self, batch_id: Bytes16, table: int, indices: Collection[int]) -> None:
-        """Its shares of these records are good; the chain is to hear of it. There must be room."""
+        """Queue an acknowledgement that our shares of these records are valid. Check `has_room` first."""
         if not indices:
             return
         assert self.has_room(batch_id), f"{limits.DEPOSITS_OWED_MAX} batches are waiting already"
         owed = self._owed.setdefault(batch_id, _Owed(table, set()))
         if owed.table == table and not owed.indices.issuperset(indices):
             owed.indices.update(indices)
-            owed.pace = _Pace()
+            owed.backoff = _Backoff()
 
     def step(self, state: StateView, now_ms: int) -> list[DepositEffect]:
-        """What must be done now, in order, by the state at the tip; `now_ms` by a clock that never goes back."""
+        """Return the effects to perform now, in order. `state` is the chain's tip; `now_ms` is monotonic time."""
         return [*self._announce(state, now_ms), *self._acknowledge(state, now_ms)]
 
     def _announce(self, state: StateView, now_ms: int) -> Iterator[DepositEffect]:
@@ -136,24 +137,27 @@ class DepositKeeper:
         if own is not None and newest and own.box == self._boxes[newest].public:
             return
         if own is not None and own.count >= limits.DEPOSIT_KEYS_MAX:
-            if not self._is_told:
-                self._is_told = True
+            if not self._has_warned:
+                self._has_warned = True
                 yield Tell("deposit_keys_used_up", {"announced": str(own.count)})
             return
-        if own is not None and not self._is_told and all(own.box != box.public for box in self._boxes.values()):
-            self._is_told = True
+        if own is not None and not self._has_warned and all(own.box != box.public for box in self._boxes.values()):
+            self._has_warned = True
             yield Tell("deposit_key_lost", {"announced": str(own.count)})
-        if not newest or self._is_anothers(self._boxes[newest].public, state):
+        if not newest or self._is_taken(self._boxes[newest].public, state):
             newest += 1
             secret = self._random(32)
             self._boxes[newest] = BoxSecret(secret)
-            self._announcing = _Pace()
+            self._announcing = _Backoff()
             yield WriteDepositKey(newest, secret)
         if self._announcing.is_due(now_ms):
             yield Send((DepositKey(self._boxes[newest].public),))
 
-    def _is_anothers(self, box: bytes, state: StateView) -> bool:
-        """Whether somebody has copied our key, and was faster: nothing was sealed to it for us."""
+    def _is_taken(self, box: bytes, state: StateView) -> bool:
+        """Return whether another validator copied our public key and announced it first.
+
+        If so, nothing has been encrypted to that key for us, and we can simply create a new one.
+        """
         return any(one.box == box for who, one in deposits.announced(state).items() if who != self._validator)
 
     def _acknowledge(self, state: StateView, now_ms: int) -> Iterator[DepositEffect]:
@@ -163,5 +167,5 @@ class DepositKeeper:
                 owed.indices.difference_update(indices_of(known.records))
             if not owed.indices or (known is not None and known.table != owed.table):
                 del self._owed[batch_id]
-            elif owed.pace.is_due(now_ms):
+            elif owed.backoff.is_due(now_ms):
                 yield Send((DepositAck(batch_id, owed.table, bits_of(owed.indices)),))

@@ -1,8 +1,8 @@
-"""How many records need each deposit table, so that the members know what a change of seats would shut.
+"""Count the records that depend on each deposit table, to show what a change of validators would make unreadable.
 
-A deposit key leaves with its validator, and nobody can deal it anew. Once fewer than t holders of a table have seats,
-the records that were sealed to it open for nobody; their custodians seal them anew before that. So a record counts from
-when readers can be given it until it is erased or has a newer version.
+A deposit key leaves with its validator and cannot be reshared. Once fewer than t of a table's holders are validators,
+readers can no longer decrypt the records that were encrypted to it, so their custodians must re-encrypt them
+beforehand. A record is counted from when it can be released to readers until it is erased or superseded.
 """
 
 from collections import Counter, defaultdict
@@ -28,44 +28,47 @@ from p2pledger.state.overlay import Overlay
 from p2pledger.state.view import StateView, Writes
 
 TABLES_MAX = limits.VALIDATORS_MAX * limits.DEPOSIT_KEYS_MAX
-"""In sight of each other; who joins later adds some."""
+"""The most tables that one validator set can create. Validators that join later add more."""
 
 
 class TableUse(Record, frozen=True, tag=1):
-    """The state value of a custodian."""
+    """The state value that counts one custodian's records by deposit table."""
 
     records: tuple[tuple[U64, Annotated[int, Meta(ge=1)]], ...] = ()
-    """(table, records), by table; those that nobody needs are left out."""
+    """Pairs of table number and record count, sorted by table. Tables without records are omitted."""
 
 
-# Contracts that change it
+# Contracts that change the counts
 
 
 def acknowledge(operation: DepositAck, call: Call, state: StateView) -> Outcome:
-    """As under rules 1, and counted."""
+    """Execute `DepositAck` as in protocol version 1, and update the counts."""
     return _counted(deposits.acknowledge(operation, call, state), [operation.batch_id], state)
 
 
 def supersede(operation: RecordSupersede, call: Call, state: StateView) -> Outcome:
-    """As `versions.supersede`, and counted."""
+    """Execute `RecordSupersede` with `versions.supersede`, and update the counts."""
     outcome = versions.supersede(operation, call, state)
     return _counted(outcome, (revision.batch_id for revision in operation.revisions), state)
 
 
 def decide(operation: EraseDecision, call: Call, state: StateView) -> Outcome:
-    """As `whole_records.decide`, and counted. Other versions of a record count until decisions name them, too."""
+    """Execute `EraseDecision` with `record_versions.decide`, and update the counts.
+
+    Other versions of an erased record are still counted until a decision names them too.
+    """
     outcome = record_versions.decide(operation, call, state)
     return _counted(outcome, (part.batch_id for part in operation.parts), state)
 
 
 def _counted(outcome: Outcome, batches: Iterable[Bytes16], state: StateView) -> Outcome:
-    """With the difference that it makes to records of these batches."""
+    """Extend an outcome with the changes that it causes to the counts for these batches."""
     after = Overlay(state)
     after.apply(outcome.writes)
     changes: dict[Bytes16, Counter[int]] = defaultdict(Counter)
     for batch_id in sorted(set(batches)):
-        change = _needs(batch_id, after)
-        change.subtract(_needs(batch_id, state))
+        change = _records_by_table(batch_id, after)
+        change.subtract(_records_by_table(batch_id, state))
         if any(change.values()):
             changes[_custodian_of(batch_id, state)].update(change)
     written = {state_keys.table_use(one): _value(use_of(one, state) + change) for one, change in changes.items()}
@@ -75,23 +78,23 @@ def _counted(outcome: Outcome, batches: Iterable[Bytes16], state: StateView) -> 
 # Counting
 
 
-def _needs(batch_id: Bytes16, state: StateView) -> Counter[int]:
-    """How many records of a batch open by each table and by nothing else. Sets of records are numbers, bit by bit."""
+def _records_by_table(batch_id: Bytes16, state: StateView) -> Counter[int]:
+    """Count a batch's records by the deposit table that they depend on. Sets of records are integer bit masks."""
     said: dict[int, list[int]] = defaultdict(list)
     for _, data in state.scan(state_keys.deposits(batch_id)):
         acknowledged = deposits.decode_deposited(data)
         said[acknowledged.table].append(sum(word << 32 * place for place, word in enumerate(acknowledged.records)))
-    gone = _gone(batch_id, state) if said else 0
+    gone = _erased_or_superseded(batch_id, state) if said else 0
     needed = Counter[int]()
     for number, sets in said.items():
         table = deposits.table_of(number, state)
         assert table is not None, f"deposit table {number} was acknowledged"
-        needed[number] = (_in_so_many(table.threshold, sets) & ~gone).bit_count()
+        needed[number] = (_in_at_least(table.threshold, sets) & ~gone).bit_count()
     return needed
 
 
-def _gone(batch_id: Bytes16, state: StateView) -> int:
-    """Records that are erased or have a newer version."""
+def _erased_or_superseded(batch_id: Bytes16, state: StateView) -> int:
+    """Return the bit mask of the records that are erased or superseded."""
     erased = erasure.erased_of(batch_id, state)
     gone = -1 if erased.is_whole else int.from_bytes(erased.bits, "little")
     for key, data in state.scan(state_keys.versions(batch_id)):
@@ -100,8 +103,8 @@ def _gone(batch_id: Bytes16, state: StateView) -> int:
     return gone
 
 
-def _in_so_many(count: int, sets: Sequence[int]) -> int:
-    """What is in at least `count` of the sets."""
+def _in_at_least(count: int, sets: Sequence[int]) -> int:
+    """Return the bits that are set in at least `count` of the masks."""
     found = [-1, *[0] * count]
     for one in sets:
         for more in range(count, 0, -1):
@@ -110,21 +113,24 @@ def _in_so_many(count: int, sets: Sequence[int]) -> int:
 
 
 def opening_writes(state: StateView) -> Writes:
-    """The count for a chain that had none."""
+    """Return the initial counts for a chain that is upgraded from protocol version 1, which kept none."""
     used: dict[Bytes16, Counter[int]] = defaultdict(Counter)
     for batch_id in sorted({Bytes16(key[1:17]) for key, _ in state.scan(state_keys.DEPOSITED)}):
-        used[_custodian_of(batch_id, state)].update(_needs(batch_id, state))
+        used[_custodian_of(batch_id, state)].update(_records_by_table(batch_id, state))
     return {state_keys.table_use(custodian): _value(needed) for custodian, needed in used.items()}
 
 
 def _custodian_of(batch_id: Bytes16, state: StateView) -> Bytes16:
     batch = records.batch_of(batch_id, state)
-    assert batch is not None, "whoever acknowledges records knows their batch"
+    assert batch is not None, "an acknowledgement refers to a missing batch"
     return batch.terms.custodian
 
 
 def table_of_epoch(charter: Charter, state: StateView) -> Writes:
-    """The next deposit table, so that nobody seals to keys whose owners have left; nothing where nobody has left."""
+    """Return the writes for a new deposit table without the validators that have left, if any have.
+
+    This stops writers from encrypting shares to former validators.
+    """
     newest, present = deposits.newest_table(state), deposits.announced(state)
     if newest is None or all(one in charter.validators for one in newest.holders):
         return {}
@@ -134,21 +140,21 @@ def table_of_epoch(charter: Charter, state: StateView) -> Writes:
     return {state_keys.deposit_table(table.number): encode(table), state_keys.NEWEST_TABLE: encode(table.number)}
 
 
-# What the state knows
+# Queries
 
 
 def use_of(custodian: bytes, state: StateView) -> Counter[int]:
-    """A custodian's records by the number of the table that they need."""
+    """Return the number of a custodian's records that depend on each deposit table."""
     return Counter(decode_use(state.get(state_keys.table_use(custodian))))
 
 
 def uses(state: StateView) -> dict[Bytes16, Mapping[int, int]]:
-    """The same of all custodians that have any."""
+    """Return `use_of` for every custodian that has such records."""
     return {Bytes16(key[1:]): decode_use(data) for key, data in state.scan(state_keys.TABLE_USE)}
 
 
 def decode_use(data: bytes | None) -> Mapping[int, int]:
-    """The state value under `keys.table_use`."""
+    """Decode the state value under `state_keys.table_use`."""
     return {} if data is None else dict(decode(TableUse, data, limits.STATE_VALUE_BYTES_MAX).records)
 
 

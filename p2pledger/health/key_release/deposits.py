@@ -1,15 +1,17 @@
-"""One-time secrets on the chain: the validators' deposit keys, and who has seen that its shares of a record are good.
+"""The contracts for one-time secrets: validators announce deposit keys, and acknowledge that their shares are valid.
 
-A deposit key is long-lived: it is made once, announced, and opens its owner's box in every capsule that was ever sealed
-to it. Each announcement makes a new *deposit table*, all keys that stand at that height, and old tables stay: a capsule
-names the one that it was made for. A table is of use once n − f validators stand in it, counted from all seats.
-The label of such a capsule has key epoch 0, and its reader takes the table from proven state.
+A deposit key is long-lived. A validator creates and announces it once, and uses it to decrypt its share in every
+capsule made for that key. Each announcement creates a new *deposit table*, which lists all deposit keys at that height.
+Old tables are kept, because each capsule names the table that it was made for. A table is usable once it lists n − f
+validators, where n is the size of the whole validator set. The label of a one-time capsule has key epoch 0, and a
+reader takes the table from proven state.
 
-The chain never sees a capsule. A custodian shows it to the validators beside the record's leaf; each opens its own box,
-checks its share and acknowledges. A record counts as deposited when t members of its capsule's table have done so
-(CALYPSO's OTS): before that a writer may have dealt shares that open nothing, and no validator releases any.
-One bad box must not block the other records of its batch, so acknowledgements are bits, in words of 32: no field takes
-free bytes.
+The chain never sees a capsule. The custodian sends it to the validators with the record's leaf, and each validator
+decrypts and checks its own share and acknowledges it. A record is *deposited* once t members of its table have done so
+(one-time secrets in CALYPSO). Until then no validator releases a share, because the writer may have dealt useless ones.
+
+One bad share must not block the rest of its batch, so an acknowledgement has one bit per record. The bits are packed
+into 32-bit integers, because no operation may carry arbitrary bytes.
 """
 
 from collections.abc import Iterable, Mapping
@@ -35,45 +37,65 @@ RecordBits: TypeAlias = Annotated[
     tuple[Annotated[int, Meta(ge=0, le=2**32 - 1)], ...],
     Meta(min_length=1, max_length=(limits.FHIR_ENTRIES_MAX + 31) // 32),
 ]
-"""Records of a batch: record i is bit i % 32 of number i // 32. The last one is not zero, so there is one form only."""
+"""A set of records of a batch: record i is bit i % 32 of integer i // 32.
+
+The last integer must not be zero, so each set has exactly one encoding.
+"""
 
 
 class DepositKey(Duty, frozen=True, tag=46):
-    """Announce the X25519 key to which writers seal this validator's shares of one-time secrets."""
+    """Announce the X25519 key to which writers encrypt this validator's shares of one-time secrets.
+
+    Sent by a validator's node. It creates the next deposit table.
+
+    Refused with E_ROLE (the sender is not a validator's node), E_FORMAT (not a usable X25519 key), E_DUP (some
+    validator already uses this key) or E_QUOTA (this validator has announced the maximum number of keys).
+    """
 
     box: Bytes32
 
 
 class DepositAck(Duty, frozen=True, tag=47):
-    """A validator has opened its boxes in the capsules of these records, and the shares are on their polynomials."""
+    """Acknowledge that this validator has decrypted its shares of these records and found them valid.
+
+    Sent by a validator's node. It adds to the validator's earlier acknowledgements for the batch.
+
+    Refused with:
+    - E_ROLE: the sender is not the node of a validator in the table.
+    - E_NOT_FOUND: there is no such batch or table.
+    - E_FORMAT: a record is not in the batch, or the bits are not in canonical form.
+    - E_STATE: the validator has acknowledged records of this batch for another table.
+    - E_DUP: the validator has already acknowledged all of these records.
+    """
 
     batch_id: Bytes16
     table: U64
-    """For whose holders the capsules were made."""
+    """The number of the deposit table that the capsules were made for."""
     records: RecordBits
 
 
 class DepositTableMade(Record, frozen=True, tag=46):
-    """A validator has announced a deposit key, and the next table has it."""
+    """A validator announced a deposit key, which created a new deposit table."""
 
     table: U64
     validator: Bytes32
     holders: U64
-    """How many stand in it."""
+    """The number of validators in the table."""
     threshold: U64
 
 
 class DepositAcknowledged(Record, frozen=True, tag=47):
-    """A validator says that its shares of so many more records of a batch are good."""
+    """A validator acknowledged its shares of some records of a batch."""
 
     batch_id: Bytes16
     validator: Bytes32
     table: U64
     records: U64
+    """The number of newly acknowledged records."""
 
 
 def bits_of(indices: Iterable[int]) -> RecordBits:
-    """The records of these indices."""
+    """Pack record indices into a bit set."""
     words: dict[int, int] = {}
     for index in set(indices):
         words[index // 32] = words.get(index // 32, 0) | 1 << index % 32
@@ -81,7 +103,7 @@ def bits_of(indices: Iterable[int]) -> RecordBits:
 
 
 def indices_of(bits: RecordBits) -> tuple[int, ...]:
-    """The indices of these records, ascending."""
+    """Return the record indices in a bit set, in ascending order."""
     return tuple(32 * place + bit for place, word in enumerate(bits) for bit in range(32) if word >> bit & 1)
 
 
@@ -89,61 +111,57 @@ _SMALL_BYTES_MAX = 64
 
 
 class Announced(Record, frozen=True):
-    """A validator's deposit key."""
+    """The state value of a validator's current deposit key."""
 
     box: Bytes32
     count: U64
-    """How many it has announced in its life, this one included."""
+    """How many deposit keys the validator has ever announced, including this one."""
 
 
 class DepositTable(Record, frozen=True):
-    """The deposit keys as they stood after an announcement."""
+    """A snapshot of all validators' deposit keys, taken after an announcement."""
 
     number: U64
-    """From 1; what capsules name."""
+    """Counted from 1. Capsules refer to the table by this number."""
     holders: Seats
-    """Validators, ascending; number i of them has share i + 1."""
+    """The validators, in ascending order. The one at position i holds share i + 1."""
     boxes: Seats
-    """Their keys, in the same order."""
+    """Their deposit keys, in the same order."""
     threshold: U64
-    """t = n − f of all who have a seat, whether or not they stand in the table."""
+    """t = n − f for the whole validator set, including validators that are not in the table."""
     height: Height
     time_ms: Millis
 
     @property
     def is_usable(self) -> bool:
-        """Whether enough validators stand in it to open anything."""
+        """Whether the table has enough validators to decrypt a capsule."""
         return len(self.holders) >= self.threshold
 
     def index_of(self, validator: bytes) -> int | None:
-        """Which share is this validator's, or None."""
+        """Return the index of this validator's share, or None if it is not in the table."""
         return self.holders.index(validator) + 1 if validator in self.holders else None
 
     @property
     def release(self) -> OneTime:
-        """What writers, holders and readers compute with. Raises InvalidInput where too few stand in the table."""
+        """The key release scheme for this table. Raises InvalidInput if the table has too few validators."""
         return OneTime(self.boxes, self.threshold, self.number)
 
 
 class AcknowledgedBatch(Record, frozen=True):
-    """What a validator has acknowledged of a batch."""
+    """The state value of one validator's acknowledgements for one batch."""
 
     table: U64
     records: RecordBits
     height: Height
-    """Of its latest word."""
+    """The height of its latest acknowledgement."""
 
     def has(self, index: int) -> bool:
-        """Whether it has acknowledged this record."""
+        """Return whether the validator has acknowledged this record."""
         return index // 32 < len(self.records) and bool(self.records[index // 32] >> index % 32 & 1)
 
 
 def announce(operation: DepositKey, call: Call, state: StateView) -> Outcome:
-    """Take a deposit key, and make the next table.
-
-    Refused: E_ROLE for anybody but a validator's node, E_FORMAT for a key that nothing can be sealed to, E_DUP for one
-    that is announced already, whoever's it is, E_QUOTA for a validator that has had its keys.
-    """
+    """Execute `DepositKey`; see that class for the refusal codes."""
     validator = _validator(call, state)
     if not is_canonical(operation.box) or not is_box_key(operation.box):
         raise Refused(Code.E_FORMAT)
@@ -166,7 +184,7 @@ def announce(operation: DepositKey, call: Call, state: StateView) -> Outcome:
 
 
 def next_table(present: Mapping[ValidatorId, Announced], call: Call, state: StateView) -> DepositTable:
-    """The next table: whoever has a seat and a key, in the order of the seats."""
+    """Build the next deposit table from the current validators that have a key, in validator set order."""
     members = validator_set.members(state)
     holders = tuple(member for member in members if member in present)
     return DepositTable(
@@ -180,12 +198,7 @@ def next_table(present: Mapping[ValidatorId, Announced], call: Call, state: Stat
 
 
 def acknowledge(operation: DepositAck, call: Call, state: StateView) -> Outcome:
-    """Take a validator's word that its shares of these records are good; added to what it has said of the batch.
-
-    Refused: E_ROLE for anybody but a member of the table, E_NOT_FOUND for a batch or table that is not there, E_FORMAT
-    for records that the batch does not have or bits in another form than theirs, E_STATE where it has spoken of
-    another table before, E_DUP where it has said all of this before.
-    """
+    """Execute `DepositAck`; see that class for the refusal codes."""
     validator = _validator(call, state)
     batch = records.batch_of(operation.batch_id, state)
     table = table_of(operation.table, state)
@@ -215,11 +228,11 @@ def _validator(call: Call, state: StateView) -> ValidatorId:
     return validator
 
 
-# What the state knows
+# Queries
 
 
 def announced(state: StateView) -> dict[ValidatorId, Announced]:
-    """The present deposit key of each validator that has one."""
+    """Return the current deposit key of every validator that has one."""
     prefix = state_keys.DEPOSIT_KEY
     return {
         ValidatorId(key[len(prefix) :]): decode(Announced, data, _SMALL_BYTES_MAX) for key, data in state.scan(prefix)
@@ -227,50 +240,50 @@ def announced(state: StateView) -> dict[ValidatorId, Announced]:
 
 
 def announced_by(validator: bytes, state: StateView) -> Announced | None:
-    """A validator's present deposit key."""
+    """Return a validator's current deposit key, or None."""
     data = state.get(state_keys.deposit_key(validator))
     return None if data is None else decode(Announced, data, _SMALL_BYTES_MAX)
 
 
 def newest_number(state: StateView) -> int:
-    """Of the newest table; 0: nobody has announced a key."""
+    """Return the number of the newest deposit table, or 0 if no key has been announced."""
     return decode_number(state.get(state_keys.NEWEST_TABLE))
 
 
 def decode_number(data: bytes | None) -> int:
-    """The state value under `keys.NEWEST_TABLE`."""
+    """Decode the state value under `state_keys.NEWEST_TABLE`."""
     return 0 if data is None else decode(int, data, 9)
 
 
 def table_of(number: int, state: StateView) -> DepositTable | None:
-    """A table by its number."""
+    """Return the deposit table with this number, or None."""
     data = state.get(state_keys.deposit_table(number))
     return None if data is None else decode_table(data)
 
 
 def decode_table(data: bytes) -> DepositTable:
-    """The state value under `keys.deposit_table`."""
+    """Decode the state value under `state_keys.deposit_table`."""
     return decode(DepositTable, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def newest_table(state: StateView) -> DepositTable | None:
-    """What writers of one-time secrets seal to, once it is usable; None: nobody has announced a key."""
+    """Return the newest deposit table, which writers use once it is usable, or None if there is none yet."""
     return table_of(newest_number(state), state)
 
 
 def deposited_by(validator: bytes, batch_id: bytes, state: StateView) -> AcknowledgedBatch | None:
-    """What a validator has acknowledged of a batch."""
+    """Return a validator's acknowledgements for a batch, or None."""
     data = state.get(state_keys.deposited(batch_id, validator))
     return None if data is None else decode_deposited(data)
 
 
 def decode_deposited(data: bytes) -> AcknowledgedBatch:
-    """The state value under `keys.deposited`."""
+    """Decode the state value under `state_keys.deposited`."""
     return decode(AcknowledgedBatch, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def is_deposited(table: DepositTable, batch_id: bytes, index: int, state: StateView) -> bool:
-    """Whether t members of this table have seen that their shares of this record are good."""
+    """Return whether at least t members of the table have acknowledged their shares of this record."""
     said = (deposited_by(holder, batch_id, state) for holder in table.holders)
     good = sum(one is not None and one.table == table.number and one.has(index) for one in said)
     return good >= table.threshold

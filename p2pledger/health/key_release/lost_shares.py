@@ -1,4 +1,4 @@
-"""What would open for nobody if other validators had seats: known before anybody votes on them."""
+"""Work out what a proposed change of the validator set would make undecryptable, before anybody votes on it."""
 
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
@@ -14,12 +14,12 @@ from p2pledger.state.view import StateView
 
 @dataclass(frozen=True, slots=True)
 class LostShares:
-    """What t holders with seats can open now, and could not any more."""
+    """The keys and records that have t share holders among the current validators, but not among the new ones."""
 
     joint_keys: tuple[int, ...]
-    """By key epoch. The holders renew their shares among those who have seats; then nothing is lost."""
+    """Epochs of the threshold keys affected. Resharing them among the current validators first avoids the loss."""
     records: Mapping[Bytes16, int]
-    """How many with one-time secrets, by custodian: it seals them anew."""
+    """The number of affected records with one-time secrets, by custodian. The custodian must re-encrypt them."""
 
 
 def lost(
@@ -29,7 +29,10 @@ def lost(
     tables: Iterable[DepositTable],
     uses: Mapping[Bytes16, Mapping[int, int]],
 ) -> LostShares:
-    """By who has a seat, who is to have one, all joint keys, and the deposit tables that custodians' records need."""
+    """Return what would be lost if the validator set changed from `before` to `after`.
+
+    `active` is all threshold keys, and `uses` counts each custodian's records by the deposit table that they depend on.
+    """
 
     def loses(holders: tuple[bytes, ...], threshold: int) -> bool:
         return len(set(holders) & set(after)) < threshold <= len(set(holders) & set(before))
@@ -43,7 +46,7 @@ def lost(
 
 
 def lost_in(state: StateView, after: Collection[ValidatorId]) -> LostShares:
-    """By this state."""
+    """Return what would be lost if the validator set in this state changed to `after`."""
     uses = deposit_usage.uses(state)
     tables = []
     for number in sorted({number for used in uses.values() for number in used}):

@@ -1,13 +1,13 @@
-"""May this validator release its shares? Decided by each one alone, from its own final state (R4).
+"""Decide whether this validator may release its key shares to a reader (docs/records.md, R4).
 
-Nobody is asked, nobody is believed: not the reader, not another validator, not a leader. What the reader brings is
-opened against what the chain has. An access that was allowed once is judged again as of now, so that consent
-revoked, expired or overruled since then, a reader suspended or a key revoked since then, end the release without any
-job that would have to run. Because the time of a quiet chain stands still, the validator's own clock can refuse as
-well; it never permits.
+Each validator decides alone, from its own final state. It trusts neither the reader nor any other validator, and checks
+everything that the reader sends against the chain. An allowed access is evaluated again at the time of release. So if a
+consent has been revoked, has expired or is overridden, or if the reader has been suspended or their key revoked,
+releases stop without any background job. Block time does not advance on an idle chain, so the validator's own clock can
+also cause a refusal, though never a permission.
 
-The edge then writes the entries down durably, and only after that calls `share_of` for each: a share that nobody
-remembers having released would be missing in the patient's accounting (I-9).
+The caller must store the returned entries durably before it calls `share_of`. Otherwise a crash could leave a released
+share out of the patient's accounting (invariant I-9).
 """
 
 from collections.abc import Sequence
@@ -46,60 +46,61 @@ from p2pledger.threshold.key_release import ShareHolder
 from p2pledger.threshold.one_time import ONE_TIME_BYTES_MAX, ONE_TIME_EPOCH, read_capsule
 
 HEARTBEATS_MAX = 2
-"""A validator whose last block is older than this many heartbeats does not know what the others have decided."""
+"""If its last block is older than this many heartbeats, a validator may have missed decisions and refuses."""
 
 
 class RecordOpening(Record, frozen=True):
-    """One record of the scope: where the chain commits to it, and its capsule."""
+    """One requested record: the proof that it is in its batch, and its capsule."""
 
     batch_id: Bytes16
     proof: RecordProof
     key_epoch: U64
-    """Of the joint key to which the capsule is sealed; 0: a one-time secret."""
+    """Epoch of the threshold key to which the capsule is encrypted; 0 for a one-time secret."""
     capsule: Annotated[bytes, Meta(max_length=ONE_TIME_BYTES_MAX)]
 
 
 class ReleaseRequest(Record, frozen=True, tag=1):
-    """What a reader sends to each validator."""
+    """A reader's request for key shares, sent to each validator."""
 
     access_id: Bytes16
     salt: Bytes32
-    """Opens the scope of the access."""
+    """The salt that opens the scope commitment of the access."""
     scope: Annotated[tuple[RecordRef, ...], Meta(max_length=limits.FHIR_ENTRIES_MAX)]
-    """All records of the access."""
+    """All the records that the access covers."""
     openings: Annotated[tuple[RecordOpening, ...], Meta(min_length=1, max_length=limits.RELEASE_RECORDS_MAX)]
-    """Those whose keys are asked for now."""
+    """The records whose keys are requested now."""
 
 
 class ReleaseEntry(Record, frozen=True):
-    """A share that may leave: what the validator writes down before it does."""
+    """The entry that a validator stores before it releases one share."""
 
     access: key_release.AccessContext
     label: Label
     capsule: Bytes32
-    """Its hash."""
+    """Hash of the capsule."""
 
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """What time it is: on the chain, and here."""
+    """The current time, according to the chain and to the local clock."""
 
     block_ms: int
-    """Time of the last block of the final state that is judged by."""
+    """The time of the last block of the state that is being evaluated."""
     wall_ms: int
-    """The own clock."""
+    """The time on the local clock."""
     drift_ms: int
-    """By how much honest clocks may differ (genesis)."""
+    """How far honest clocks may differ, a genesis parameter."""
     heartbeat_ms: int
-    """0: the chain has none, and the age of its last block says nothing."""
+    """The heartbeat interval. 0: the chain has no heartbeat, so the age of its last block means nothing."""
 
     @property
     def earliest_ms(self) -> int:
-        """It is not earlier than this anywhere."""
+        """A lower bound on the current time on every honest clock."""
         return max(self.block_ms, self.wall_ms - self.drift_ms)
 
     @property
     def is_stale(self) -> bool:
+        """Whether the last block is so old that this node has probably fallen behind."""
         return (
             bool(self.heartbeat_ms)
             and self.wall_ms - self.drift_ms > self.block_ms + HEARTBEATS_MAX * self.heartbeat_ms
@@ -109,20 +110,25 @@ class Moment:
 def may_release(
     state: StateView, chain: ChainId, request: ReleaseRequest, now: Moment
 ) -> Code | tuple[ReleaseEntry, ...]:
-    """An entry for each opening, in their order, or the first reason against all of them.
+    """Return a release entry for each opening, in order, or the code that refuses the whole request.
 
-    E_STALE: this node is behind. E_NOT_FOUND: no such access, batch or joint key. The code of a denied access.
-    E_EXPIRED: past the request's own end. What `evaluate` says by now. E_SCOPE: salt, list or record are not what the
-    access was decided about. E_LABEL: a sensitive label that was not declared. E_COMMIT_MISMATCH: not the chain's
-    record. E_CAPSULE: not the record's capsule, or it has none. E_ERASED: being erased, or gone. E_SUPERSEDED: there is
-    a newer version. E_DEAL: a one-time secret that fewer than t validators have seen to be dealt well. Whether a
-    capsule is made for its label is `share_of`'s to find.
+    The codes are those of `judge_access`, and:
+    - E_SCOPE: the salt, the record list or a record differs from what was requested on the chain.
+    - E_NOT_FOUND: there is no such batch, threshold key or deposit table.
+    - E_COMMIT_MISMATCH: the leaf is not in the batch.
+    - E_LABEL: the record has a sensitive label that the request did not declare.
+    - E_ERASED: the record is erased or being erased.
+    - E_SUPERSEDED: the record has a newer version.
+    - E_CAPSULE: the capsule is not the record's, or the record has none.
+    - E_DEAL: fewer than t validators have acknowledged this one-time secret.
+
+    Whether a capsule was made for its label is checked later, by `share_of`.
     """
     standing = judge_access(state, request.access_id, now)
     if standing != Code.OK:
         return standing
     decided = access.access_of(request.access_id, state)
-    assert decided is not None, "it was judged"
+    assert decided is not None, "judge_access found this access"
     if not _opens_scope(request, decided):
         return Code.E_SCOPE
     entries = []
@@ -135,9 +141,10 @@ def may_release(
 
 
 def judge_access(state: StateView, access_id: bytes, now: Moment) -> Code:
-    """Whether the access would be allowed now as well: at the last block's time, and at the own clock's (I-1, I-2).
+    """Return OK if the access would still be allowed, both at block time and by the local clock (I-1, I-2).
 
-    Else the first reason against it: those of `may_release` before E_SCOPE.
+    Otherwise return the first of: E_STALE (this node is behind), E_NOT_FOUND (no such access), the original denial
+    code, E_EXPIRED (the request's `not_after_ms` has passed), or the denial code from evaluating the request again.
     """
     if now.is_stale:
         return Code.E_STALE
@@ -157,7 +164,7 @@ def judge_access(state: StateView, access_id: bytes, now: Moment) -> Code:
 
 
 def foresee(state: StateView, request: AccessRequest, reader: AccountKey, now: Moment) -> Decision:
-    """What the chain would decide if this reader asked now. It is a guess only as far as the next blocks change it."""
+    """Predict the chain's decision if this reader sent the request now. Only later blocks can make it wrong."""
     if now.is_stale:
         return Decision(Code.E_STALE, "none")
     patient = directory.identity_of(request.pid, state)
@@ -175,7 +182,7 @@ def foresee(state: StateView, request: AccessRequest, reader: AccountKey, now: M
 
 
 def _without_own_use(decided: Access, state: StateView) -> StateView:
-    """The state before this access was counted under its consent: it is one use, however often it is judged."""
+    """Return the state without this access's use of its consent, so that re-evaluating does not count it twice."""
     if decided.consent_id is None:
         return state
     basis = consent_contracts.load(decided.request.pid, decided.consent_id, state)
@@ -188,7 +195,7 @@ def _without_own_use(decided: Access, state: StateView) -> StateView:
 
 
 def _opens_scope(request: ReleaseRequest, decided: Access) -> bool:
-    """Whether these are the records that the access was decided about, each asked for once."""
+    """Return whether the record list opens the scope commitment, and each opening is in it and appears once."""
     scope = {(ref.batch_id, ref.index) for ref in request.scope}
     asked = [(opening.batch_id, opening.proof.leaf.index) for opening in request.openings]
     return (
@@ -217,9 +224,9 @@ def _entry(opening: RecordOpening, decided: Access, chain: ChainId, state: State
     if declared != Code.OK:
         return declared
     if versions.is_erased(ref, state):
-        return Code.E_ERASED  # F-26
+        return Code.E_ERASED
     if versions.is_outdated(ref, request.purpose, state):
-        return Code.E_SUPERSEDED  # F-28
+        return Code.E_SUPERSEDED
     capsule = sha256(opening.capsule)
     if capsule != leaf.capsule:
         return Code.E_CAPSULE
@@ -231,14 +238,14 @@ def _entry(opening: RecordOpening, decided: Access, chain: ChainId, state: State
 
 
 def _has_holders(opening: RecordOpening, state: StateView) -> bool:
-    """Whether there is a joint key to which its capsule can be sealed; those of one-time secrets name their table."""
+    """Return whether the capsule's threshold key exists. A one-time capsule's table is checked by `_deposit`."""
     return (
         opening.key_epoch == ONE_TIME_EPOCH or threshold_key_contracts.active_key(opening.key_epoch, state) is not None
     )
 
 
 def _deposit(opening: RecordOpening, state: StateView) -> Code:
-    """Whether t members of its capsule's table have seen that their shares are good; E_DEAL where fewer have."""
+    """Return OK if t members of the capsule's table have acknowledged their shares, and E_DEAL if fewer have."""
     try:
         number = read_capsule(opening.capsule).table
     except InvalidInput:
@@ -252,17 +259,17 @@ def _deposit(opening: RecordOpening, state: StateView) -> Code:
 
 
 def label_of(ref: RecordRef, pid: bytes, custodian: bytes, chain: ChainId, key_epoch: int) -> Label:
-    """The label of a record's capsule, for its writer, the validators and its reader alike."""
+    """Return the label of a record's capsule. The writer, the validators and the reader all derive it this way."""
     return Label("record", chain, custodian, pid, ref.batch_id, ref.index, key_epoch)
 
 
 def share_of(
     entry: ReleaseEntry, capsule: bytes, holder: ShareHolder, random: Random, sealer: Sealer | None = None
 ) -> bytes:
-    """The sealed share of an entry that is written down; `sealer` to the entry's reader, where more are sealed to it.
+    """Compute the share for a stored entry and encrypt it to the reader.
 
-    Raises Refused(E_CAPSULE) for a capsule that was not made for this label and this holder's key, whoever has
-    committed to it.
+    Pass a `sealer` for the reader's key when encrypting several shares to it. Raises Refused(E_CAPSULE) if the capsule
+    was not made for this label and this holder's key, even if the chain commits to it.
     """
     assert sha256(capsule) == entry.capsule, "the entry is about another capsule"
     try:
@@ -274,7 +281,7 @@ def share_of(
 def shares_of(
     entries: Sequence[ReleaseEntry], capsules: Sequence[bytes], holder: ShareHolder, random: Random
 ) -> tuple[bytes, ...]:
-    """The sealed shares of entries of one access, all of them written down; raises like `share_of`."""
+    """Compute the encrypted shares for stored entries of one access. Raises like `share_of`."""
     try:
         sealer = Sealer(entries[0].access.reader, random)
     except InvalidInput as error:

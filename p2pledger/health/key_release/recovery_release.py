@@ -1,9 +1,9 @@
-"""May this validator release its share of a recovered patient's old box keys? The second kind of request.
+"""Decide whether this validator may release its share of a patient's old decryption keys after a key recovery.
 
-Decided like a release of records, by each validator alone and from its own final state: the recovery is final here,
-its key is the patient's key still, and the capsule is the one that the patient's guardians were named with. The share
-is sealed to the box key that the guardians have approved of and to no other. Guardians get nothing: without a delay
-that is over, and unvetoed, no validator releases anything (F-24).
+As with records, each validator decides alone, from its own final state. The recovery must be final, its key must still
+be the patient's key, and the capsule must be the one registered with the guardians. The share is encrypted only to the
+new encryption key that the guardians approved. Guardians themselves receive nothing, and no validator releases anything
+until the delay has passed without a veto.
 """
 
 from typing import Annotated, TypeAlias
@@ -28,14 +28,14 @@ _NO_BATCH = bytes(16)
 
 
 class RecoveryOpening(Record, frozen=True):
-    """The capsule in which the secrets of the old box keys wait."""
+    """The capsule that protects a patient's old decryption keys."""
 
     capsule: Annotated[bytes, Meta(max_length=CAPSULE_BYTES_MAX)]
     key_epoch: U64
 
 
 class RecoverRequest(Record, frozen=True, tag=2):
-    """What a recovered patient sends to each validator."""
+    """A patient's request for key shares after a recovery, sent to each validator."""
 
     access_id: Bytes16
     """The recovery's id."""
@@ -43,22 +43,25 @@ class RecoverRequest(Record, frozen=True, tag=2):
 
 
 ShareRequest: TypeAlias = ReleaseRequest | RecoverRequest
-"""Everything for which a validator may release shares."""
+"""Every kind of request for which a validator may release shares."""
 
 
 def recovery_label(pid: bytes, custodian: bytes, chain: ChainId, key_epoch: int) -> Label:
-    """The label of a patient's recovery capsule, for whoever makes it, the validators and the new wallet."""
+    """Return the label of a patient's recovery capsule, as used by its writer, the validators and the new wallet."""
     return Label("recovery", chain, Bytes16(custodian), Bytes16(pid), _NO_BATCH, 0, key_epoch)
 
 
 def may_recover(
     state: StateView, chain: ChainId, request: RecoverRequest, now: Moment
 ) -> Code | tuple[ReleaseEntry, ...]:
-    """The one entry, or the reason against it.
+    """Return the single release entry for this request, or a refusal code.
 
-    E_STALE: this node is behind. E_NOT_FOUND: no such recovery, or no such joint key. E_STATE: it is not final, or its
-    key is not the patient's any more. E_DECEASED. E_FROZEN: the guardians say that the new key is stolen, too.
-    E_CAPSULE: not the capsule that the guardians were named with, or they were named with none.
+    - E_STALE: this node is behind.
+    - E_NOT_FOUND: there is no such recovery or threshold key.
+    - E_STATE: the recovery is not final, or its key is no longer the patient's.
+    - E_DECEASED: the patient has died.
+    - E_FROZEN: the guardians have reported the new key as stolen too.
+    - E_CAPSULE: this is not the capsule registered with the guardians, or none was registered.
     """
     if now.is_stale:
         return Code.E_STALE
@@ -83,19 +86,19 @@ def may_recover(
 
 
 def may_share(state: StateView, chain: ChainId, request: ShareRequest, now: Moment) -> Code | tuple[ReleaseEntry, ...]:
-    """An entry for each opening, or the reason against all; whichever kind of request it is."""
+    """Return the release entries for either kind of request, or the code that refuses the whole request."""
     if isinstance(request, RecoverRequest):
         return may_recover(state, chain, request, now)
     return policy.may_release(state, chain, request, now)
 
 
 def capsules_of(request: ShareRequest) -> tuple[bytes, ...]:
-    """Of its openings, in their order."""
+    """Return the capsules of the request's openings, in order."""
     return tuple(opening.capsule for opening in request.openings)
 
 
 def asker_of(request: ShareRequest, state: StateView) -> AccountKey | None:
-    """Who alone may send this request; None where there is no such access or recovery here (yet)."""
+    """Return the only key that may send this request, or None if this node does not know the access or recovery yet."""
     if isinstance(request, RecoverRequest):
         recovery = guardian_state.recovery_of(request.access_id, state)
         return None if recovery is None else recovery.key
@@ -104,6 +107,6 @@ def asker_of(request: ShareRequest, state: StateView) -> AccountKey | None:
 
 
 def subject_of(access_id: bytes, state: StateView) -> Bytes16 | None:
-    """The patient of a final recovery with this id, for what validators report of it."""
+    """Return the patient of the final recovery with this id, or None. Release reports are filed under that patient."""
     recovery = guardian_state.recovery_of(access_id, state)
     return None if recovery is None or recovery.progress != "final" else recovery.pid

@@ -1,8 +1,9 @@
-"""What validators report about keys to a patient's records: one line a report, each naming the one before (F-08).
+"""A patient's release log: a hash chain with one line per validator report of released key shares.
 
-The access log says what was permitted, these lines whether it was used: who has released how much, and since when. They
-end in the same head (`log.LogHead`), so that one proof shows of both that nothing is missing up to its height. A report
-is its validator's word; of t that speak of one access at least t − f are honest.
+The access log shows what was allowed. The release log shows whether it was used: which validator released how many
+shares, and when. Both logs end in the same head (`log.LogHead`), so one proof shows that both are complete up to its
+height. A report is only its validator's claim, but of any t validators that report an access, at least t − f are
+honest.
 """
 
 from collections.abc import Sequence
@@ -21,30 +22,30 @@ from p2pledger.state.view import StateView
 
 
 class ReleaseLine(Record, frozen=True):
-    """A validator's word on how many keys of an access it has released its shares of by now."""
+    """One validator's report of the number of records for which it has released shares under an access."""
 
     pid: Bytes16
     sequence: U64
-    """From 1."""
+    """Line number, counted from 1."""
     previous: Bytes32
-    """Hash of the line before; zeros for the first."""
+    """Hash of the previous line; zeros for the first."""
     height: Height
     time_ms: Millis
-    """Of the block with the report; the shares left before it."""
+    """The time of the block with the report. The shares were released earlier."""
     access_id: Bytes16
-    """Of an access, or of a recovery of the patient's old box keys."""
+    """The id of an access, or of a recovery of the patient's old decryption keys."""
     validator: ValidatorId
     records: Count
-    """In all, this report and earlier ones together."""
+    """The total so far, including this validator's earlier reports."""
 
 
 def line_hash(line: ReleaseLine) -> Bytes32:
-    """What the next line and the head name this line by."""
+    """Return the hash by which the next line and the head refer to this line."""
     return tagged_hash(Domain.RELEASE_LINE, encode(line))
 
 
 def append(line: ReleaseLine, before: LogHead) -> tuple[dict[bytes, bytes | None], LogHead]:
-    """(writes, head) after the line, which must follow `before`."""
+    """Return the writes that append `line` after the head `before`, and the new head."""
     assert (line.sequence, line.previous) == (before.releases + 1, before.releases_hash), "a line must follow the last"
     after = replace(before, releases=line.sequence, releases_hash=line_hash(line))
     return {
@@ -54,19 +55,20 @@ def append(line: ReleaseLine, before: LogHead) -> tuple[dict[bytes, bytes | None
 
 
 def page(pid: bytes, state: StateView, first: int, last: int, bytes_max: int) -> list[bytes]:
-    """The canonical bytes of the lines `first` to `last` that fit into so many bytes; the first one always fits."""
+    """Return as many of the encoded lines `first` to `last` as fit in `bytes_max`. The first is always included."""
     return fitting(numbered(state_keys.release_lines(pid), state, first, last), bytes_max)
 
 
 def decode_line(data: bytes) -> ReleaseLine:
-    """A line from its canonical bytes; raises InvalidInput."""
+    """Decode a line of the release log. Raises InvalidInput."""
     return decode(ReleaseLine, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def check_lines(pid: bytes, data: Sequence[bytes], proven: LogHead, after: LogHead = EMPTY) -> list[ReleaseLine]:
-    """The lines, if they are exactly those of this patient that lead from `after` to `proven`; raises ProofError.
+    """Decode the lines and verify that they are exactly this patient's reports between the heads `after` and `proven`.
 
-    With the default these are all reports up to the height at which the head was proven.
+    By default the check starts at the beginning of the log, and so shows that the reports are complete up to the height
+    at which the head was proven. Raises ProofError.
     """
     checked = []
     count, previous = after.releases, after.releases_hash
@@ -76,11 +78,11 @@ def check_lines(pid: bytes, data: Sequence[bytes], proven: LogHead, after: LogHe
         except InvalidInput as error:
             raise ProofError(f"report {count + 1} about released keys: {error}") from error
         if line.pid != pid:
-            raise ProofError(f"report {count + 1} about released keys is of {line.pid.hex()}, not of {pid.hex()}")
+            raise ProofError(f"report {count + 1} about released keys belongs to {line.pid.hex()}, not {pid.hex()}")
         if (line.sequence, line.previous) != (count + 1, previous):
             raise ProofError(f"report {line.sequence} about released keys does not follow report {count}")
         checked.append(line)
         count, previous = line.sequence, line_hash(line)
     if (count, previous) != (proven.releases, proven.releases_hash):
-        raise ProofError(f"the reports about released keys end at {count}, the proven head at {proven.releases}")
+        raise ProofError(f"the reports about released keys end at {count}, but the proven head is at {proven.releases}")
     return checked

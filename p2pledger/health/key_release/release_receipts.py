@@ -1,9 +1,9 @@
-"""What validators report of the shares they have released, so that a patient's accounting knows what was really opened.
+"""The contract by which validators report released key shares, so that patients can see what was actually opened.
 
-A report is a validator's word about itself: it can hide releases, but only its own, and t − 1 honest ones report the
-same access. Each becomes a line that the patient can have proven (`release_log`, F-08). Reports are sent in batches,
-after the fact; a release never waits for them. `unreported` is what a node owes the chain, and what an audit of its
-written entries must find empty in the end (I-9).
+A validator can hide its own releases, but not those of the other t − 1 validators that a reader needs. Each report
+becomes a provable line in the patient's release log (`release_log`). Reports are batched and sent afterwards, so a
+release never waits for one. `unreported` lists what a node has yet to report; in an audit of the node's stored entries,
+that list must eventually be empty (invariant I-9).
 """
 
 from collections.abc import Mapping
@@ -26,21 +26,31 @@ from p2pledger.state.view import StateView
 
 
 class Released(Record, frozen=True):
-    """Of how many records of one access a validator has released its share."""
+    """The total number of records for which a validator has released its share under one access."""
 
     access_id: Bytes16
     records: Count
 
 
 class ReleaseReceipt(Duty, frozen=True, tag=45):
-    """A validator's report, since its last one."""
+    """Report the accesses for which this validator has released shares since its last report.
+
+    Sent by a validator's node. The report is accepted or refused as a whole.
+
+    Refused with:
+    - E_ROLE: the sender is not a validator's node.
+    - E_NOT_FOUND: there is no such access or final recovery.
+    - E_STATE: the access was denied.
+    - E_FORMAT: an access appears twice, or the count exceeds its number of records.
+    - E_DUP: a count is no higher than the one reported before.
+    """
 
     releases: Annotated[tuple[Released, ...], Meta(min_length=1, max_length=limits.RELEASES_REPORTED_MAX)]
-    """Each access once."""
+    """At most one entry per access."""
 
 
 class SharesReleased(Record, frozen=True, tag=45):
-    """A validator says that it has released its shares of so many records of an access."""
+    """A validator reported that it has released its shares for a total of `records` records of an access."""
 
     access_id: Bytes16
     pid: Bytes16
@@ -49,19 +59,15 @@ class SharesReleased(Record, frozen=True, tag=45):
 
 
 class Reported(Record, frozen=True):
-    """The state value of an access and a validator."""
+    """The state value of what one validator has reported for one access."""
 
     records: Count
     height: Height
-    """Of its latest report."""
+    """The height of its latest report."""
 
 
 def report(operation: ReleaseReceipt, call: Call, state: StateView) -> Outcome:
-    """Take a report; all of it or nothing.
-
-    Refused: E_ROLE, E_NOT_FOUND, E_STATE for a denied access, E_FORMAT for an access that stands there twice or for
-    more records than it is about, E_DUP for no more than was reported before.
-    """
+    """Execute `ReleaseReceipt`; see that class for the refusal codes."""
     validator = validator_set.validator_of(call.author, state)
     if validator is None:
         raise Refused(Code.E_ROLE)
@@ -106,7 +112,7 @@ def _pid(released: Released, state: StateView) -> Bytes16:
 
 
 def _recovered(released: Released, state: StateView) -> Bytes16:
-    """The patient of a recovery, which is about one capsule."""
+    """Return the patient of a reported recovery. A recovery has only one capsule."""
     pid = recovery_release.subject_of(released.access_id, state)
     if pid is None:
         raise Refused(Code.E_NOT_FOUND)
@@ -116,13 +122,16 @@ def _recovered(released: Released, state: StateView) -> Bytes16:
 
 
 def reports_of(access_id: bytes, state: StateView) -> dict[bytes, Reported]:
-    """Who has reported how much of an access, by validator."""
+    """Return the reports for an access, by validator."""
     prefix = state_keys.releases(access_id)
     return {key[len(prefix) :]: decode_reported(data) for key, data in state.scan(prefix)}
 
 
 def unreported(written: Mapping[bytes, int], validator: bytes, state: StateView) -> tuple[Released, ...]:
-    """What of a validator's written entries, records by access, the chain does not know yet; ascending by access."""
+    """Return the releases that a validator has not yet reported on the chain, sorted by access id.
+
+    `written` maps each access id to the number of records for which the validator has stored release entries.
+    """
     owed = []
     for access_id, records in sorted(written.items()):
         data = state.get(state_keys.released(access_id, validator))
@@ -132,7 +141,7 @@ def unreported(written: Mapping[bytes, int], validator: bytes, state: StateView)
 
 
 def decode_reported(data: bytes) -> Reported:
-    """The state value under `keys.released`."""
+    """Decode the state value under `state_keys.released`."""
     return decode(Reported, data, 32)
 
 

@@ -1,8 +1,8 @@
-"""Is a record one of those that its request spoke of? Judged where shares are released, for each record (F-05).
+"""Check, before a share is released, that a record matches the description in its access request.
 
-The chain has judged a request by what it says of itself: classes, labels, months, records, authors, encounters. Only
-the leaf of a record says what the record is, and its custodian has committed to the leaf; so a reader that asks for
-allergies by consent, and then for the key of something else, is refused here by each validator alone.
+The chain decides a request from the attributes that it declares: classes, labels, months, records, authors and
+encounters. A record's real attributes are in its leaf, to which the custodian has committed. So if a reader is allowed
+to see allergies and then asks for the key of something else, each validator refuses here.
 """
 
 from p2pledger.health.consent.contracts import AccessRequest
@@ -11,10 +11,10 @@ from p2pledger.primitives.errors import Code
 
 
 def check_declared(request: AccessRequest, ref: RecordRef, leaf: RecordLeaf) -> Code:
-    """OK, or the first reason why the record is none that was asked for.
+    """Return OK if the record matches the request, or else the first reason why it does not.
 
-    E_SCOPE: a compartment, month, class, author or encounter that the request does not name, though it names such, or a
-    record beside those it lists. E_LABEL: a sensitive label that it did not declare.
+    The code is E_SCOPE if the request is limited to compartments, months, records, classes, authors or encounters that
+    do not include this record's, and E_LABEL if the record has a sensitive label that the request did not declare.
     """
     if not set(leaf.compartments) <= set(request.compartments):
         return Code.E_SCOPE
@@ -24,7 +24,7 @@ def check_declared(request: AccessRequest, ref: RecordRef, leaf: RecordLeaf) -> 
         return Code.E_SCOPE
     if request.classes and leaf.resource_class not in request.classes:
         return Code.E_SCOPE
-    # All of its authors: a denial about one of them is judged by the request, which must have named it.
+    # The request must name every author, or it could get past a deny exception for one of them.
     if request.authors and not (leaf.authors and set(leaf.authors) <= set(request.authors)):
         return Code.E_SCOPE
     if request.encounters and leaf.encounter not in request.encounters:

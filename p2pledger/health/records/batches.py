@@ -1,4 +1,4 @@
-"""Record batches: a custodian's commitment to records that never enter the chain."""
+"""The contract for record batches, by which a custodian commits to records that themselves stay off the chain."""
 
 from typing import Annotated
 
@@ -16,31 +16,43 @@ from p2pledger.state.view import StateView
 
 
 class CompartmentCount(Record, frozen=True):
-    """How many records of a batch lie in a compartment."""
+    """The number of a batch's records that are in one compartment."""
 
     handle: Handle
     count: Count
 
 
 class RecordBatch(Record, frozen=True, tag=10):
-    """A custodian commits to `n` records of a patient; they are named (batch_id, index) from here on."""
+    """Commit to `n` records of one patient. From now on each is identified by the batch id and its index.
+
+    Sent by the patient's custodian.
+
+    Refused with:
+    - E_ROLE: the sender is not both `custodian` and the patient's custodian.
+    - E_NOT_FOUND: there is no such patient or authoring organisation.
+    - E_FORMAT: the months are in the wrong order, a compartment appears twice, or its count exceeds `n`.
+    - E_DUP: the batch id has been used.
+    """
 
     batch_id: Bytes16
     pid: Bytes16
     custodian: Bytes16
     author_org: Bytes16
+    """The organisation that the records come from."""
     n: Count
     root: Bytes32
-    """Over the salted commitments."""
+    """Merkle root of the records' leaves, which hold their salted commitments (see `commitments`)."""
     compartments: Annotated[tuple[CompartmentCount, ...], Meta(max_length=256)]
     classes: Labels
+    """The handles of the resource classes in the batch."""
     labels: Labels
+    """The handles of the sensitive labels in the batch."""
     months: Months
     schema: Schema
 
 
 class BatchRecorded(Record, frozen=True, tag=10):
-    """Records were committed to."""
+    """A custodian committed to a batch of `n` records."""
 
     batch_id: Bytes16
     pid: Bytes16
@@ -49,7 +61,7 @@ class BatchRecorded(Record, frozen=True, tag=10):
 
 
 class RecordedBatch(Record, frozen=True):
-    """A batch as it stands in the state."""
+    """The state value of a record batch."""
 
     terms: RecordBatch
     height: Height
@@ -57,7 +69,7 @@ class RecordedBatch(Record, frozen=True):
 
 
 def record_batch(operation: RecordBatch, call: Call, state: StateView) -> Outcome:
-    """Commit to records. Refused: E_ROLE unless by the pid's own custodian, E_NOT_FOUND, E_FORMAT, E_DUP."""
+    """Execute `RecordBatch`; see that class for the refusal codes."""
     custodian = directory.require_organisation(call, state)
     patient = directory.identity_of(operation.pid, state)
     if patient is None or patient.kind != "patient":
@@ -79,7 +91,7 @@ def record_batch(operation: RecordBatch, call: Call, state: StateView) -> Outcom
 
 
 def _is_consistent(batch: RecordBatch) -> bool:
-    """Months in order, each compartment once, none with more records than there are."""
+    """Return whether the months are in order, and each compartment appears once with at most `n` records."""
     handles = set()
     for compartment in batch.compartments:
         if compartment.count > batch.n or compartment.handle in handles:
@@ -89,7 +101,7 @@ def _is_consistent(batch: RecordBatch) -> bool:
 
 
 def batch_of(batch_id: bytes, state: StateView) -> RecordedBatch | None:
-    """A batch by id."""
+    """Return the record batch with this id, or None."""
     data = state.get(state_keys.batch(batch_id))
     return None if data is None else decode_again(RecordedBatch, data, limits.STATE_VALUE_BYTES_MAX)
 

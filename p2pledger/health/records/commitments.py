@@ -1,7 +1,7 @@
-"""Salted commitments to records, and the tree whose root a RecordBatch puts on the chain.
+"""Salted commitments to records, and the Merkle tree whose root a `RecordBatch` puts on the chain.
 
-Pure. The salt makes a commitment say nothing about a small, guessable resource; who holds salt and bytes can show
-to everybody that exactly these bytes were committed to.
+The salt prevents anybody from recovering a small, guessable resource from its commitment. Anybody who has the salt and
+the bytes can prove that exactly those bytes were committed to.
 """
 
 from collections.abc import Sequence
@@ -19,13 +19,13 @@ from p2pledger.primitives.ids import U64, Bytes16, Bytes32
 
 
 def record_handle(batch_id: Bytes16, index: int) -> Handle:
-    """What consents and requests call a single record; whoever knows the record can compute it."""
+    """Return the handle by which consents and requests name a single record. It needs no secret to compute."""
     return tagged_hash(Domain.RECORD_HANDLE, encode((batch_id, index)))[:16]
 
 
 SALT_BYTES = 32
 AUTHORS_MAX = 16
-"""Of one record."""
+"""The most authors that one record can have."""
 FHIR_JSON = "application/fhir+json"
 MEDIA_TYPES = (
     FHIR_JSON,
@@ -39,11 +39,11 @@ MEDIA_TYPES = (
     "text/plain",
     "text/xml",
 )
-"""None is the beginning of another: so no two pairs of type and bytes hash the same input."""
+"""No type is a prefix of another, so two different pairs of type and content never give the same hash input."""
 
 
 class RecordRef(Record, frozen=True):
-    """The name of a record."""
+    """Identifies a record by its batch and its index in the batch."""
 
     batch_id: Bytes16
     index: U64
@@ -53,30 +53,30 @@ class RecordRef(Record, frozen=True):
 
 
 class RecordLeaf(Record, frozen=True):
-    """What the batch's tree says about one record."""
+    """A record's leaf in the Merkle tree of its batch."""
 
     index: U64
     commitment: Bytes32
     capsule: Bytes32 | None
-    """Hash of the key capsule; None where the key is sealed to custodian and patient only."""
+    """Hash of the key capsule. None if the key is encrypted only to the custodian and the patient."""
     ciphertext: Bytes32
-    """SHA-256 of the sealed object in the vault."""
+    """SHA-256 of the encrypted object in the vault."""
     author_org: Bytes16
     month: Month
     compartments: Annotated[tuple[Bytes16, ...], Meta(min_length=1, max_length=16)]
-    """Ascending."""
+    """The handles of its compartments, in ascending order."""
     resource_class: Bytes16 | None = None
-    """The handle of its class; None: the custodian does not say, and no request that is limited to classes has it."""
+    """The handle of its class. None: unspecified, so no request that is limited to classes covers it."""
     labels: Annotated[tuple[Bytes16, ...], Meta(max_length=16)] = ()
-    """The handles of its sensitive labels, ascending."""
+    """The handles of its sensitive labels, in ascending order."""
     authors: Annotated[tuple[Bytes16, ...], Meta(max_length=AUTHORS_MAX)] = ()
-    """The handles of all its authors, ascending; of one without, the organisation that it comes from."""
+    """The handles of all its authors, in ascending order. If it names none, its source organisation is used."""
     encounter: Bytes16 | None = None
-    """The handle of the encounter in which it came about."""
+    """The handle of the encounter in which it was created."""
 
 
 class RecordProof(Record, frozen=True):
-    """That a leaf is in the tree of a batch."""
+    """A leaf with the proof that it is in the tree of a batch."""
 
     leaf: RecordLeaf
     size: U64
@@ -84,40 +84,40 @@ class RecordProof(Record, frozen=True):
 
 
 def commit(salt: bytes, media_type: str, data: bytes) -> bytes:
-    """SHA-256("p2pl/c1" ‖ salt ‖ media type ‖ exact bytes); raises InvalidInput for a type that is not listed."""
+    """Return SHA-256("p2pl/c1" ‖ salt ‖ media type ‖ exact bytes). Raises InvalidInput for an unlisted media type."""
     assert len(salt) == SALT_BYTES, f"a salt of {len(salt)} bytes"
     if media_type not in MEDIA_TYPES:
-        raise InvalidInput(f"media type {media_type!r} is none of {', '.join(MEDIA_TYPES)}")
+        raise InvalidInput(f"media type {media_type!r} is not supported; use one of {', '.join(MEDIA_TYPES)}")
     return sha256(Domain.RECORD_COMMITMENT.value + salt + media_type.encode() + data).digest()
 
 
 def check_commitment(ref: RecordRef, commitment: bytes, salt: bytes, media_type: str, data: bytes) -> None:
-    """Raises Rejected(E_COMMIT_MISMATCH) naming the record unless it was these bytes that were committed to."""
+    """Check that these bytes match the record's commitment. Raises Rejected(E_COMMIT_MISMATCH)."""
     if commit(salt, media_type, data) != commitment:
         raise Rejected(
-            Code.E_COMMIT_MISMATCH, f"record {ref}: {len(data)} bytes are not those of commitment {commitment.hex()}"
+            Code.E_COMMIT_MISMATCH, f"record {ref}: {len(data)} bytes do not match commitment {commitment.hex()}"
         )
 
 
 def scope_commit(salt: bytes, records: Sequence[RecordRef]) -> bytes:
-    """The commitment to a list of records, whatever their order (R1)."""
+    """Return the salted commitment to a list of records, independent of their order (docs/records.md, R1)."""
     assert len(salt) == SALT_BYTES, f"a salt of {len(salt)} bytes"
     return sha256(salt + encode(tuple(sorted((ref.batch_id, ref.index) for ref in records)))).digest()
 
 
 def record_root(leaves: Sequence[RecordLeaf]) -> bytes:
-    """The RFC 9162 root over the leaves in order."""
+    """Return the Merkle root (RFC 9162) of the leaves, in the given order."""
     return merkle.root([encode(leaf) for leaf in leaves])
 
 
 def prove_record(leaves: Sequence[RecordLeaf], index: int) -> RecordProof:
-    """The inclusion proof of one record."""
+    """Return the inclusion proof for one record."""
     hashes = [merkle.leaf_hash(encode(leaf)) for leaf in leaves]
     return RecordProof(leaves[index], len(leaves), merkle.inclusion_path(hashes, index))
 
 
 def check_record(proof: RecordProof, root: bytes) -> RecordLeaf:
-    """The leaf, now known to be in the batch with this root; raises ProofError."""
+    """Verify that the leaf is in the batch with this root, and return it. Raises ProofError."""
     leaf = proof.leaf
     found = merkle.root_from_path(merkle.leaf_hash(encode(leaf)), leaf.index, proof.size, proof.path)
     if found != root:

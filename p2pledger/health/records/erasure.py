@@ -1,11 +1,11 @@
-"""Erasing by destroying the keys: who may ask, who decides, what is released no more, who certifies.
+"""The contracts for erasing records by destroying their keys: the request, the decision and the certificates.
 
     REQUESTED ── refuse ──▶ REFUSED
         └──── accept, partial ──▶ ERASING ── every holder has certified ──▶ ERASED
 
-The chain never held a record, a salt, a capsule or a key, so there is nothing for it to forget: it refuses the shares
-of what is being erased from the block of the decision on, for ever, and keeps account of who has destroyed the rest.
-Which records are meant is a salted commitment until the custodian accepts; see docs/records.md.
+The chain never holds a record, salt, capsule or key, so it has nothing to delete. Instead, validators permanently
+refuse to release shares for the records from the block of the decision on, and the chain tracks who has destroyed their
+copies. Until the custodian accepts, the list of records is hidden in a salted commitment (docs/records.md).
 """
 
 from collections.abc import Iterator, Sequence
@@ -30,57 +30,96 @@ from p2pledger.primitives.ids import U64, Bytes16, Bytes32, Height, Millis
 from p2pledger.state.view import StateView
 
 Asker = Literal["patient", "proxy", "custodian"]
-"""Who asks: a custodian does when its duty to keep has ended."""
+"""Who requests the erasure. A custodian does so when its retention period has ended."""
 
 
 RecordIndex = Annotated[int, Meta(ge=0, le=limits.FHIR_ENTRIES_MAX - 1)]
 
 
 class ErasedPart(Record, frozen=True):
-    """Records of one batch."""
+    """The records to erase from one batch."""
 
     batch_id: Bytes16
     indices: Annotated[tuple[RecordIndex, ...], Meta(max_length=limits.FHIR_ENTRIES_MAX)]
-    """Ascending; empty: all of the batch."""
+    """In ascending order. Empty: the whole batch."""
 
 
 class EraseRequest(Record, frozen=True, tag=56):
-    """Erase records of a patient at the custodian that knows it by this pid. Which ones, only the custodian is told."""
+    """Ask a patient's custodian to erase records. Only the custodian is told which ones, outside the chain.
+
+    Sent by the patient, a proxy with the power to erase, or the custodian, as stated in `asker`.
+
+    Refused with:
+    - E_NOT_FOUND: there is no such patient.
+    - E_FROZEN: the patient is frozen, and the asker is not the custodian.
+    - E_NOT_OWNER, E_SUSPENDED, E_DECEASED: the asker is "patient", but the patient is not the sender, is suspended or
+      has died.
+    - E_CAPACITY: the asker is "proxy", but the sender does not have the power to erase.
+    - E_ROLE: the asker is "custodian", but the sender is not the patient's custodian.
+    - E_DUP: the erasure id has been used.
+    - E_QUOTA: too many of the patient's requests are awaiting a decision.
+    """
 
     erase_id: Bytes16
     pid: Bytes16
     asker: Asker
     scope_commit: Bytes32
-    """Of the salted list of record references, as with an access."""
+    """Salted commitment to the list of records, as in an access request."""
     n_records: Annotated[int, Meta(ge=1, le=limits.FHIR_ENTRIES_MAX)]
 
 
 class EraseDecision(Record, frozen=True, tag=57):
-    """The custodian's answer. What it accepts is released to nobody any more, from this block on."""
+    """Accept an erasure request, accept it in part, or refuse it. A late decision is marked as late.
+
+    Sent by the custodian. From this block on, no shares are released for the accepted records.
+
+    Refused with:
+    - E_TOO_LARGE: the decision lists too many individual records or record versions. Split the request.
+    - E_ROLE: the sender is not the custodian.
+    - E_NOT_FOUND: there is no such request.
+    - E_STATE: the request has already been decided.
+    - E_BASIS: records are kept without a legal basis, or a basis is given although none are kept.
+    - E_FORMAT: the parts or indices are not strictly ascending, or `parts` or `salt` does not fit the verdict.
+    - E_SCOPE: the records do not match the request, or are not this patient's.
+    """
 
     erase_id: Bytes16
     verdict: ErasureVerdict
     basis: ErasureBasis | None
-    """Why something stays; None: nothing does."""
+    """The legal basis for keeping some or all of the records. None if all are erased."""
     parts: Annotated[tuple[ErasedPart, ...], Meta(max_length=limits.ERASED_BATCHES_MAX)]
-    """What is erased: validators must know it to refuse its shares. Empty with a refusal."""
+    """The records to erase, sorted by batch id; empty for a refusal. Validators need them to refuse shares."""
     salt: Bytes32 | None
-    """With `accept`: opens the scope of the request, so that all see that nothing was left out."""
+    """Only with `accept`: opens the request's scope commitment, which proves that nothing was left out."""
     reason_commit: Bytes32 | None = None
-    """Of the written answer to the patient."""
+    """Commitment to the written answer to the patient."""
 
 
 class EraseCertificate(Record, frozen=True, tag=58):
-    """A holder says: none of it is left with me, in stores and backups."""
+    """Certify that the sender has deleted the erased records from all of its stores and backups.
+
+    Sent by the custodian, and by each organisation that held its replicas at the time of the decision.
+
+    Refused with E_ROLE (the sender is not an active organisation), E_NOT_FOUND (no such request), E_STATE (the request
+    has not been accepted), E_HOLDER (the sender is not one of its holders) or E_DUP (the sender has already certified).
+    """
 
     erase_id: Bytes16
     report: Bytes32
     """Hash of the holder's report on what was deleted where."""
     finished_ms: Millis
+    """When the deletion was completed, according to the holder."""
 
 
 class HolderRegister(Record, frozen=True, tag=59):
-    """An organisation keeps replicas for a custodian: the custodian says so. That it keeps none any more, it itself."""
+    """Record that an organisation keeps replicas for a custodian, or no longer does.
+
+    The custodian registers a holder, but only the holder can deregister itself. A custodian therefore cannot drop a
+    holder that still has copies.
+
+    Refused with E_ROLE (wrong sender), E_FORMAT (the holder is the custodian), E_NOT_FOUND (no such organisation, or it
+    is not a registered holder), E_DUP (already registered) or E_QUOTA (the custodian has too many holders).
+    """
 
     custodian: Bytes16
     holder: Bytes16
@@ -88,7 +127,7 @@ class HolderRegister(Record, frozen=True, tag=59):
 
 
 class ErasureRequested(Record, frozen=True, tag=56):
-    """A custodian is to decide about erasing."""
+    """An erasure was requested. The custodian must decide before `due_ms`."""
 
     erase_id: Bytes16
     pid: Bytes16
@@ -98,21 +137,21 @@ class ErasureRequested(Record, frozen=True, tag=56):
 
 
 class ErasureDecided(Record, frozen=True, tag=57):
-    """A custodian has decided."""
+    """A custodian decided an erasure request."""
 
     erase_id: Bytes16
     pid: Bytes16
     verdict: ErasureVerdict
     basis: ErasureBasis | None
     n_records: U64
-    """How many are erased."""
+    """The number of records to be erased."""
     holders: U64
-    """How many have to certify it."""
+    """The number of organisations that must certify the erasure."""
     is_late: bool
 
 
 class ErasureCertified(Record, frozen=True, tag=58):
-    """A holder has nothing of it any more; the last one makes it erased."""
+    """A holder certified that it has deleted the records. The last certificate completes the erasure."""
 
     erase_id: Bytes16
     pid: Bytes16
@@ -121,7 +160,7 @@ class ErasureCertified(Record, frozen=True, tag=58):
 
 
 class HolderRegistered(Record, frozen=True, tag=59):
-    """An organisation keeps replicas for a custodian, or keeps none any more."""
+    """An organisation was registered or deregistered as a holder of a custodian's replicas."""
 
     custodian: Bytes16
     holder: Bytes16
@@ -132,17 +171,17 @@ Status = Literal["requested", "refused", "erasing", "erased"]
 
 
 class Decided(Record, frozen=True):
-    """A custodian's decision, and when it fell."""
+    """A custodian's decision, and when it was made."""
 
     terms: EraseDecision
     height: Height
     time_ms: Millis
     is_late: bool
-    """Later than the chain's rules allow."""
+    """Whether it missed the deadline set by `erase_decision_ms`."""
 
 
 class HolderCertificate(Record, frozen=True):
-    """A holder's certificate."""
+    """A holder's certificate of deletion, as stored."""
 
     holder: Bytes16
     report: Bytes32
@@ -151,17 +190,17 @@ class HolderCertificate(Record, frozen=True):
 
 
 class Erasure(Record, frozen=True):
-    """A request for erasure as it stands in the state."""
+    """The state value of an erasure request, with its decision and certificates."""
 
     request: EraseRequest
     custodian: Bytes16
     requested: Height
     requested_ms: Millis
     due_ms: Millis
-    """Until when the custodian has to decide."""
+    """The deadline for the custodian's decision."""
     decided: Decided | None = None
     holders: tuple[Bytes16, ...] = ()
-    """Who has to certify, ascending: the custodian and who kept replicas for it at the decision."""
+    """Who must certify, in ascending order: the custodian and its replica holders at the time of the decision."""
     certified: tuple[HolderCertificate, ...] = ()
 
     @property
@@ -180,23 +219,23 @@ class Erasure(Record, frozen=True):
 
 
 class ErasedOf(Record, frozen=True):
-    """What of a batch is erased or being erased."""
+    """The set of a batch's records that are erased or being erased."""
 
     is_whole: bool
     bits: bytes
-    """Bit `index % 8` of byte `index // 8`; empty where it is the whole batch."""
+    """A record is bit `index % 8` of byte `index // 8`. Empty if the whole batch is erased."""
 
     def has(self, index: int) -> bool:
-        """Whether this record is."""
+        """Return whether this record is in the set."""
         place, bit = divmod(index, 8)
         return self.is_whole or (place < len(self.bits) and bool(self.bits[place] >> bit & 1))
 
     def indices(self) -> Iterator[int]:
-        """Which records, where it is not the whole batch."""
+        """Yield the indices of the erased records. Yields nothing if `is_whole` is set."""
         return (index for index in range(8 * len(self.bits)) if self.has(index))
 
     def joined(self, indices: Sequence[int]) -> "ErasedOf":
-        """With these records too; none: the whole batch."""
+        """Return the set with these records added. Empty `indices` mean the whole batch."""
         if self.is_whole or not indices:
             return ErasedOf(True, b"")
         bits = bytearray(self.bits.ljust(max(indices) // 8 + 1, b"\0"))
@@ -209,67 +248,67 @@ NOTHING = ErasedOf(False, b"")
 
 
 class Holder(Record, frozen=True):
-    """That an organisation keeps replicas for a custodian."""
+    """The state value that marks an organisation as a holder of a custodian's replicas."""
 
     since: Height
 
 
-# Looking up
+# Queries
 
 
 def is_erased(batch_id: bytes, index: int, state: StateView) -> bool:
-    """Whether this record is erased or being erased: its shares are released to nobody (F-26)."""
+    """Return whether this record is erased or being erased, in which case its shares are never released."""
     return erased_of(batch_id, state).has(index)
 
 
 def erased_of(batch_id: bytes, state: StateView) -> ErasedOf:
-    """What of a batch is erased or being erased."""
+    """Return the set of a batch's records that are erased or being erased."""
     data = state.get(state_keys.erased(batch_id))
     return NOTHING if data is None else decode_again(ErasedOf, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def erasure_of(erase_id: bytes, state: StateView) -> Erasure | None:
-    """A request by id, whatever became of it."""
+    """Return the erasure request with this id, whatever its status, or None."""
     data = state.get(state_keys.erasure(erase_id))
     return None if data is None else decode_erasure(data)
 
 
 def decode_erasure(data: bytes) -> Erasure:
-    """A request from its state value; raises InvalidInput."""
+    """Decode the state value of an erasure request. Raises InvalidInput."""
     return decode(Erasure, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def erasures_of(pid: bytes, state: StateView) -> Iterator[Erasure]:
-    """All requests about a patient, by id."""
+    """Yield all erasure requests for a patient, sorted by id."""
     prefix = state_keys.patient_erasures(pid)
     for key, _ in state.scan(prefix):
         found = erasure_of(key[len(prefix) :], state)
-        assert found is not None, "the index of a patient names what there is"
+        assert found is not None, "the patient's index refers to a missing erasure"
         yield found
 
 
 def unfinished(state: StateView) -> Iterator[Erasure]:
-    """Requests that wait for a decision or for certificates, the first due first: what is overdue stands in front."""
+    """Yield the requests that await a decision or certificates, earliest deadline first."""
     for key, _ in state.scan(state_keys.ERASURE_DUE):
         found = erasure_of(key[-16:], state)
-        assert found is not None, "what is due is there"
+        assert found is not None, "the deadline index refers to a missing erasure"
         yield found
 
 
 @dataclass(frozen=True, slots=True)
 class Owed:
-    """What an organisation has to do about erasures."""
+    """Counts of an organisation's outstanding erasure work."""
 
     unfinished: int
-    """Of all organisations."""
+    """Unfinished requests in the whole consortium."""
     overdue: int
-    """That it should have decided by now."""
+    """Requests that this organisation should already have decided."""
     uncertified: int
-    """Decided ones of which it has yet to certify that it has deleted everything."""
+    """Accepted requests for which this organisation has not yet certified the deletion."""
 
 
 def owed(organisation: bytes, time_ms: int, state: StateView, most: int) -> Owed:
-    """What is owed at this block time; of more than `most` that are not finished, the first due are counted."""
+    """Count an organisation's outstanding erasure work at this block time, among the `most` earliest requests."""
     found = list(islice(unfinished(state), most))
     return Owed(
         len(found),
@@ -279,7 +318,7 @@ def owed(organisation: bytes, time_ms: int, state: StateView, most: int) -> Owed
 
 
 def holders_of(custodian: bytes, state: StateView) -> list[bytes]:
-    """Who keeps replicas for a custodian, ascending."""
+    """Return the organisations that keep replicas for a custodian, in ascending order."""
     prefix = state_keys.holders(custodian)
     return [key[len(prefix) :] for key, _ in state.scan(prefix)]
 
@@ -288,7 +327,7 @@ def holders_of(custodian: bytes, state: StateView) -> list[bytes]:
 
 
 def request(operation: EraseRequest, call: Call, state: StateView) -> Outcome:
-    """Ask for erasure. Refused: those of `_require_asker`, E_DUP (used id), E_QUOTA (too many wait already)."""
+    """Execute `EraseRequest`; see that class for the refusal codes."""
     custodian = _require_asker(operation, call, state)
     if erasure_of(operation.erase_id, state) is not None:
         raise Refused(Code.E_DUP)
@@ -308,9 +347,10 @@ def request(operation: EraseRequest, call: Call, state: StateView) -> Outcome:
 
 
 def _require_asker(operation: EraseRequest, call: Call, state: StateView) -> bytes:
-    """Demand the patient, its proxy with that power, or its custodian; the custodian's id.
+    """Check that the author is the patient, a proxy with the power to erase, or the custodian, as claimed.
 
-    Raises Refused: E_NOT_FOUND, E_NOT_OWNER, E_SUSPENDED, E_FROZEN, E_DECEASED, E_CAPACITY, E_ROLE.
+    Return the custodian's id. Raises Refused with E_NOT_FOUND, E_NOT_OWNER, E_SUSPENDED, E_FROZEN, E_DECEASED,
+    E_CAPACITY or E_ROLE.
     """
     patient = directory.identity_of(operation.pid, state)
     if patient is None or patient.kind != "patient":
@@ -330,12 +370,7 @@ def _require_asker(operation: EraseRequest, call: Call, state: StateView) -> byt
 
 
 def decide(operation: EraseDecision, call: Call, state: StateView) -> Outcome:
-    """Accept, accept in part or refuse; late too, and then that is written down.
-
-    Refused: E_ROLE unless by the custodian, E_NOT_FOUND, E_STATE (decided already), E_BASIS (something stays without a
-    basis, or nothing does with one), E_FORMAT (order of the parts), E_SCOPE (not the records of the request, or not
-    this patient's), E_TOO_LARGE (so many single records need a request for each part).
-    """
+    """Execute `EraseDecision`; see that class for the refusal codes."""
     if len(encode(operation)) > limits.ERASE_DECISION_BYTES_MAX:
         raise Refused(Code.E_TOO_LARGE)
     organisation = directory.require_organisation(call, state)
@@ -369,7 +404,10 @@ def decide(operation: EraseDecision, call: Call, state: StateView) -> Outcome:
 
 
 def _checked_scope(operation: EraseDecision, asked: Erasure, state: StateView) -> int:
-    """How many records are erased: all of the request, or some of as many. Raises Refused(E_FORMAT, E_SCOPE)."""
+    """Check the decision's records against the request, and return their number.
+
+    An acceptance must list exactly the requested records, and a partial one fewer. Raises Refused(E_FORMAT, E_SCOPE).
+    """
     verdict, parts, wanted = operation.verdict, operation.parts, asked.request.n_records
     if any(a.batch_id >= b.batch_id for a, b in pairwise(parts)):
         raise Refused(Code.E_FORMAT)
@@ -393,7 +431,7 @@ def _refs(parts: Sequence[ErasedPart], sizes: Sequence[int]) -> list[RecordRef]:
 
 
 def _checked_size(part: ErasedPart, asked: Erasure, state: StateView) -> int:
-    """How many records a part names, all of them this patient's. Raises Refused(E_FORMAT, E_SCOPE)."""
+    """Check that a part lists only this patient's records, and count them. Raises Refused(E_FORMAT, E_SCOPE)."""
     if any(a >= b for a, b in pairwise(part.indices)):
         raise Refused(Code.E_FORMAT)
     batch = batches.batch_of(part.batch_id, state)
@@ -405,7 +443,7 @@ def _checked_size(part: ErasedPart, asked: Erasure, state: StateView) -> int:
 
 
 def certify(operation: EraseCertificate, call: Call, state: StateView) -> Outcome:
-    """A holder signs that nothing is left with it. Refused: E_ROLE, E_NOT_FOUND, E_STATE, E_HOLDER, E_DUP."""
+    """Execute `EraseCertificate`; see that class for the refusal codes."""
     organisation = directory.require_organisation(call, state)
     asked = erasure_of(operation.erase_id, state)
     if asked is None:
@@ -427,10 +465,7 @@ def certify(operation: EraseCertificate, call: Call, state: StateView) -> Outcom
 
 
 def register_holder(operation: HolderRegister, call: Call, state: StateView) -> Outcome:
-    """Enter who keeps replicas, as the custodian; leave, as the holder: no custodian can drop one that still has them.
-
-    Refused: E_ROLE, E_NOT_FOUND (no such organisation, or no such holder), E_FORMAT (oneself), E_DUP, E_QUOTA.
-    """
+    """Execute `HolderRegister`; see that class for the refusal codes."""
     author = directory.require_organisation(call, state)
     if operation.custodian == operation.holder:
         raise Refused(Code.E_FORMAT)

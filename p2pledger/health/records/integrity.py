@@ -1,7 +1,7 @@
-"""Integrity alerts: a changed byte in a vault is told to everybody whom it concerns, for good (F-36).
+"""The contract for integrity alerts, which permanently record that a record in a vault has been altered.
 
-An alert is the word of whoever sends it: the chain sees no bytes and can check neither hash. It checks that the sender
-could have been given the record at all, and takes one alert about a record from each.
+An alert is only its sender's claim: the chain sees no record content and cannot check either hash. It checks only that
+the sender could have received the record, and accepts one alert per record and sender.
 """
 
 from itertools import islice
@@ -20,33 +20,40 @@ from p2pledger.state.view import StateView
 
 
 class IntegrityAlert(Record, frozen=True, tag=36):
-    """Tell that a record's bytes are not those that were committed to: by a reader, the patient or a member."""
+    """Report that a record's bytes do not match its commitment.
+
+    Sent by the reader of an allowed access to this patient, by the patient, or by an active organisation.
+
+    Refused with E_NOT_FOUND (no such record or access), E_ROLE (any other sender), E_FORMAT (the two hashes are equal)
+    or E_DUP (this key has already reported this record).
+    """
 
     batch_id: Bytes16
     index: U64
     access_id: Bytes16 | None
-    """Of the reader; None for the patient and for members."""
+    """The reader's access. None if the patient or an organisation reports."""
     expected: Bytes32
-    """What the batch's tree says: the hash of the sealed object, or the commitment."""
+    """The value in the record's leaf: either the hash of the encrypted object or the commitment."""
     found: Bytes32
-    """The same of the bytes that were given."""
+    """The corresponding value for the bytes that were received."""
 
 
 class IntegrityAlerted(Record, frozen=True, tag=36):
-    """Alert: somebody was given other bytes of a record than the chain committed to (F-36)."""
+    """Alert: somebody reported receiving a record that does not match its commitment."""
 
     pid: Bytes16
     custodian: Bytes16
     record: Bytes16
-    """Its handle."""
+    """The record's handle."""
     author: AccountKey
+    """The key that reported it."""
     access_id: Bytes16 | None
     expected: Bytes32
     found: Bytes32
 
 
 class Alert(Record, frozen=True):
-    """An alert as it stands in the state."""
+    """The state value of an integrity alert."""
 
     terms: IntegrityAlert
     custodian: Bytes16
@@ -56,11 +63,7 @@ class Alert(Record, frozen=True):
 
 
 def alert(operation: IntegrityAlert, call: Call, state: StateView) -> Outcome:
-    """Write it down.
-
-    Refused: E_NOT_FOUND (no such record or access), E_ROLE unless by the reader of an allowed access to this patient,
-    the patient itself or an active member, E_FORMAT where nothing differs, E_DUP for a second one by the same key.
-    """
+    """Execute `IntegrityAlert`; see that class for the refusal codes."""
     batch = batches.batch_of(operation.batch_id, state)
     if batch is None or operation.index >= batch.terms.n:
         raise Refused(Code.E_NOT_FOUND)
@@ -98,12 +101,12 @@ def _could_be_given(access_id: Bytes16 | None, pid: Bytes16, call: Call, state: 
 
 
 def alerts_of(pid: bytes, state: StateView, most: int = 1_000) -> tuple[bytes, ...]:
-    """The canonical bytes of the alerts about a patient's records, by batch and index."""
+    """Return the encoded alerts about a patient's records, sorted by batch and index."""
     return tuple(data for _, data in islice(state.scan(state_keys.integrity_alerts(pid)), most))
 
 
 def decode_alert(data: bytes) -> Alert:
-    """An alert from its state value; raises InvalidInput."""
+    """Decode the state value of an alert. Raises InvalidInput."""
     return decode(Alert, data, limits.STATE_VALUE_BYTES_MAX)
 
 

@@ -1,13 +1,15 @@
-"""Versions of a record (F-28): what is taken in again, changed or with other labels, supersedes what was there.
+"""The contract for record versions: a record that is ingested again, changed or relabelled, supersedes the old one.
 
-    version 1 ◀──▶ version 2 ◀──▶ version 3        the last one is read; the others only for records and courts
+    version 1 ◀──▶ version 2 ◀──▶ version 3
 
-That one record is a version of another is its custodian's word, as everything else is that a leaf says. A new version
-may have lost sensitive labels. So each change is a line of the patient's log, by the custodian and for records
-management, and its labels are those that were lost: two leaves convict a custodian that has kept silent about one.
+Readers get the latest version. Earlier ones can be read only for records management and legal purposes.
 
-Whoever names a record means all its versions. Consents and requests call it by the handle of its first version, which
-never changes, because only records of the same block become new versions.
+Like everything else in a leaf, the link between two versions is the custodian's claim. Because a new version may have
+lost sensitive labels, each change adds a line to the patient's log, in the custodian's name and with the purpose
+RECORDMGT, that lists the lost labels. If a custodian conceals a lost label, the two leaves prove it.
+
+Naming a record means all of its versions. Consents and requests use the handle of its first version. That handle never
+changes, because only records committed in the current block can become new versions.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -35,13 +37,13 @@ from p2pledger.primitives.ids import U64, Bytes16
 from p2pledger.state.view import StateView
 
 KEEPING: frozenset[Purpose] = frozenset({"RECORDMGT", "HLEGAL"})
-"""For what earlier versions are still read."""
+"""The purposes for which superseded versions can still be read."""
 Change = Literal["revised", "relabelled"]
-"""Its source has changed the record; or its bytes are the same, and its custodian judges its sensitivity anew."""
+"""`revised`: the source changed the record. `relabelled`: same bytes, but the custodian reassessed its sensitivity."""
 
 
 class Revision(Record, frozen=True):
-    """A record, and which one of the new batch takes its place."""
+    """An existing record, and the index of the record in the new batch that supersedes it."""
 
     batch_id: Bytes16
     index: RecordIndex
@@ -49,18 +51,32 @@ class Revision(Record, frozen=True):
 
 
 class RecordSupersede(Record, frozen=True, tag=11):
-    """Records of a batch are new versions of earlier ones. It travels with the RecordBatch that commits to them."""
+    """Declare that records in a new batch are new versions of earlier records (protocol version 2).
+
+    Sent by the custodian, together with the `RecordBatch` that commits to the new records. It adds a line to the
+    patient's access log.
+
+    Refused with:
+    - E_ROLE: the sender is not the batch's custodian.
+    - E_NOT_FOUND: there is no such batch or record.
+    - E_STATE: the batch is from an earlier block, the old record is already superseded, or the new one is already a
+      version of a record.
+    - E_FORMAT: the revisions are not strictly ascending.
+    - E_SCOPE: an old record belongs to another patient.
+    - E_ERASED: an old record has been erased.
+    """
 
     batch_id: Bytes16
+    """The new batch."""
     change: Change
     revisions: Annotated[tuple[Revision, ...], Meta(min_length=1, max_length=limits.REVISIONS_MAX)]
-    """By `new`, ascending."""
+    """In ascending order of `new`."""
     lost: Labels
-    """The sensitive labels that a new version lacks and the one before it has."""
+    """The sensitive labels that an old version has and its new version lacks."""
 
 
 class RecordsSuperseded(Record, frozen=True, tag=11):
-    """Records have new versions."""
+    """`n` records were superseded by new versions."""
 
     batch_id: Bytes16
     pid: Bytes16
@@ -71,33 +87,33 @@ class RecordsSuperseded(Record, frozen=True, tag=11):
 
 
 class Version(Record, frozen=True):
-    """One version of a record that has several."""
+    """The state value for one version of a record that has several."""
 
     first: RecordRef
     number: U64
-    """From 1."""
+    """Counted from 1."""
     earlier: RecordRef | None
     later: RecordRef | None = None
     is_erased: bool = False
-    """Said of the first one, about all."""
+    """Set only on the first version, and means that all versions are erased."""
 
 
-# Looking up
+# Queries
 
 
 def version_of(ref: RecordRef, state: StateView) -> Version | None:
-    """None for a record with one version."""
+    """Return a record's place in its version history, or None if it has only one version."""
     data = state.get(state_keys.version(ref.batch_id, ref.index))
     return None if data is None else decode_version(data)
 
 
 def decode_version(data: bytes) -> Version:
-    """From its state value; raises InvalidInput."""
+    """Decode the state value of a version. Raises InvalidInput."""
     return decode(Version, data, 256)
 
 
 def is_erased(ref: RecordRef, state: StateView) -> bool:
-    """Whether this record, in any of its versions, is erased or being erased."""
+    """Return whether any version of this record is erased or being erased."""
     if erasure.is_erased(ref.batch_id, ref.index, state):
         return True
     version = version_of(ref, state)
@@ -106,19 +122,19 @@ def is_erased(ref: RecordRef, state: StateView) -> bool:
 
 
 def is_outdated(ref: RecordRef, purpose: Purpose, state: StateView) -> bool:
-    """Whether this is an earlier version, and the purpose none for which those are read."""
+    """Return whether this version is superseded and so cannot be read for this purpose."""
     version = version_of(ref, state)
     return version is not None and version.later is not None and purpose not in KEEPING
 
 
 def first_of(ref: RecordRef, state: StateView) -> RecordRef:
-    """The first version of the same record."""
+    """Return the first version of this record."""
     version = version_of(ref, state)
     return ref if version is None else version.first
 
 
 def by_first(handles: Sequence[Handle], state: StateView) -> tuple[Handle, ...]:
-    """The records of these handles, each once, by the handle of its first version."""
+    """Replace each record handle with the handle of the record's first version, and drop duplicates."""
     return tuple(dict.fromkeys(state.get(state_keys.first_version(handle)) or handle for handle in handles))
 
 
@@ -126,12 +142,7 @@ def by_first(handles: Sequence[Handle], state: StateView) -> tuple[Handle, ...]:
 
 
 def supersede(operation: RecordSupersede, call: Call, state: StateView) -> Outcome:
-    """Enter new versions, and a line into the patient's log.
-
-    Refused: E_ROLE unless by the batch's custodian, E_NOT_FOUND (no such batch or record), E_FORMAT (order), E_SCOPE
-    (another patient's record), E_ERASED, E_STATE (the batch is from an earlier block, the old record has a later
-    version already, or the new one an earlier).
-    """
+    """Execute `RecordSupersede`; see that class for the refusal codes."""
     custodian = directory.require_organisation(call, state)
     batch = batches.batch_of(operation.batch_id, state)
     if batch is None:
@@ -152,7 +163,7 @@ def supersede(operation: RecordSupersede, call: Call, state: StateView) -> Outco
 
 
 class _Succession:
-    """The versions that an operation makes or changes."""
+    """Collects the version entries that one operation creates or changes."""
 
     def __init__(self, batch: RecordedBatch, state: StateView) -> None:
         self._terms, self._state = batch.terms, state
@@ -160,10 +171,10 @@ class _Succession:
         self._batches = {batch.terms.batch_id: batch.terms}
 
     def add(self, revision: Revision) -> None:
-        """Raises Refused as `supersede` says."""
+        """Validate one revision and link its two versions. Raises Refused; see `RecordSupersede`."""
         old, new = RecordRef(revision.batch_id, revision.index), RecordRef(self._terms.batch_id, revision.new)
-        self._demand(old)
-        self._demand(new)
+        self._require_record(old)
+        self._require_record(new)
         before = self._version(old) or Version(old, 1, None)
         if before.later is not None or self._version(new) is not None or old == new:
             raise Refused(Code.E_STATE)
@@ -172,7 +183,7 @@ class _Succession:
         self._versions[old.batch_id, old.index] = replace(before, later=new)
         self._versions[new.batch_id, new.index] = Version(before.first, before.number + 1, old)
 
-    def _demand(self, ref: RecordRef) -> None:
+    def _require_record(self, ref: RecordRef) -> None:
         if ref.batch_id not in self._batches:
             found = batches.batch_of(ref.batch_id, self._state)
             if found is None:
@@ -199,7 +210,7 @@ class _Succession:
 def _logged(
     operation: RecordSupersede, batch: RecordedBatch, call: Call, state: StateView
 ) -> tuple[dict[bytes, bytes | None], AccessDecided]:
-    """What a patient's log says of it, and the event by which a feed's lines stay without gaps."""
+    """Return the writes for the line in the patient's log, and an event for it, so that feeds have no gaps."""
     pid, custodian = batch.terms.pid, batch.terms.custodian
     before = log.head(pid, state)
     line = log.LogLine(
@@ -232,7 +243,7 @@ def _logged(
 
 
 def erased(parts: Iterable[ErasedPart], state: StateView) -> dict[bytes, bytes | None]:
-    """What marks the records of an erasure as erased in all versions. Raises Refused(E_TOO_LARGE) for too many."""
+    """Return the writes that mark all versions of these records as erased. Raises Refused(E_TOO_LARGE) for too many."""
     found = list(islice(_versions_in(parts, state), limits.VERSIONS_ERASED_MAX + 1))
     if len(found) > limits.VERSIONS_ERASED_MAX:
         raise Refused(Code.E_TOO_LARGE)
@@ -252,7 +263,7 @@ def _versions_in(parts: Iterable[ErasedPart], state: StateView) -> Iterator[Vers
 
 def _erased_first(ref: RecordRef, state: StateView) -> bytes:
     first = version_of(ref, state)
-    assert first is not None, "a version names the first one"
+    assert first is not None, "a version refers to a missing first version"
     return encode(replace(first, is_erased=True))
 
 

@@ -1,12 +1,14 @@
-"""The key ceremony on the chain: the contract behind LtsInit … LtsActivate, and what the state knows of joint keys.
+"""The contracts that run distributed key generation (DKG) on the chain, and queries on the resulting threshold keys.
 
-The rules are those of threshold/dkg.py; here stand who may begin what, and where things are kept. A new key takes
-the next key epoch, a resharing the next share epoch of its key, and an attempt that failed (`Phase.FAILED`) is
-followed by one with the next number. Ceremonies for different keys do not hinder each other, so that a lone
-validator that begins something blocks nothing. Whether a validator joins what another has begun is its operator's
-policy.
+The protocol itself is in `threshold/dkg.py`. This module decides who may start which ceremony, and stores the results.
+"Lts" in the names of the operations stands for long-term secret, as in CALYPSO. All are sent by validators' nodes.
 
-Deals stay in the state until the next sharing of the same key is active: who was away can still compute its share.
+A new key takes the next key epoch, a resharing takes its key's next share epoch, and a failed attempt is followed by
+one with the next attempt number. Ceremonies for different keys are independent, so a validator that starts one alone
+blocks nothing. Whether a validator joins another's ceremony is its operator's policy.
+
+Deals stay in the state until the next sharing of the same key is active, so that a validator that was offline can still
+compute its share.
 """
 
 from typing import Annotated
@@ -28,29 +30,49 @@ from p2pledger.threshold.long_term import JointKey
 
 
 class LtsInit(Duty, frozen=True, tag=40):
-    """Join a ceremony, or begin it: with the fresh X25519 key to which the others seal."""
+    """Start or join a DKG ceremony, and announce the fresh X25519 key to which dealers encrypt our sub-shares.
+
+    Refused with:
+    - E_ROLE: the sender is not the node of a validator that receives a share.
+    - E_KEY_EPOCH: this is neither the next key nor the next sharing of an active key.
+    - E_STATE: this is neither the current nor the next attempt, or the join phase is over.
+    - E_DUP: the validator has already joined, or another has announced this key.
+    - E_FORMAT: the key is not a usable X25519 key.
+    """
 
     ceremony: CeremonyId
     box: Bytes32
 
 
 class LtsDeal(Duty, frozen=True, tag=41):
-    """Commit to a polynomial, and seal to each receiver its sub-share."""
+    """Commit to a polynomial, and give each receiver its encrypted sub-share.
+
+    Refused with E_ROLE (the sender is not a dealer), E_NOT_FOUND (no such ceremony), E_STATE (wrong attempt or phase),
+    E_DUP (it has already dealt) or E_DEAL (the deal is invalid).
+    """
 
     ceremony: CeremonyId
     deal: Deal
 
 
 class LtsComplaint(Duty, frozen=True, tag=42):
-    """Name the dealers whose sub-share is not what they committed to; nobody: all is well."""
+    """Report the dealers whose sub-share for us does not match their commitments. An empty list means none.
+
+    Refused with E_ROLE (the sender has not joined), E_NOT_FOUND (no such ceremony), E_STATE (wrong attempt or phase),
+    E_DUP (it has already reported) or E_FORMAT (the list is not ascending, or names somebody who has not dealt).
+    """
 
     ceremony: CeremonyId
     cheats: Indices
-    """Ascending."""
+    """The indices of the dealers, in ascending order."""
 
 
 class LtsJustify(Duty, frozen=True, tag=43):
-    """Answer a complaint: show to all the sub-share that was dealt."""
+    """Answer a complaint by publishing the sub-share that was dealt to the complaining receiver.
+
+    Refused with E_ROLE (the sender is not a dealer), E_NOT_FOUND (no such ceremony or complaint), E_STATE (wrong
+    attempt or phase), E_DUP (already answered) or E_DEAL (the sub-share does not match the commitments).
+    """
 
     ceremony: CeremonyId
     receiver: Index
@@ -58,15 +80,19 @@ class LtsJustify(Duty, frozen=True, tag=43):
 
 
 class LtsActivate(Duty, frozen=True, tag=44):
-    """Confirm that one's share of this key is on one's disk."""
+    """Confirm that we have stored our share of the key durably. The t-th confirmation activates the key.
+
+    Refused with E_ROLE (the sender has not joined), E_NOT_FOUND (no such ceremony), E_STATE (wrong attempt or phase),
+    E_DUP (it has already confirmed) or E_DEAL (the digest is not that of the ceremony's key).
+    """
 
     ceremony: CeremonyId
     key: Bytes32
-    """`JointKey.digest`."""
+    """The `JointKey.digest` of the resulting key."""
 
 
 class CeremonyMoved(Record, frozen=True, tag=40):
-    """A key ceremony has begun, or come to its next phase."""
+    """A DKG ceremony started or entered a new phase."""
 
     key_epoch: U64
     share_epoch: U64
@@ -76,7 +102,7 @@ class CeremonyMoved(Record, frozen=True, tag=40):
 
 
 class JointKeyActivated(Record, frozen=True, tag=44):
-    """Capsules can be sealed to a new key, or a key has new shares."""
+    """A new threshold key is ready for use, or an existing one has new shares."""
 
     key_epoch: U64
     share_epoch: U64
@@ -84,26 +110,22 @@ class JointKeyActivated(Record, frozen=True, tag=44):
 
 
 class ActiveKey(Record, frozen=True):
-    """A joint key that capsules can be sealed to, and who holds shares of it."""
+    """A threshold key that capsules can be encrypted to, with the validators that hold its shares."""
 
     key: JointKey
     holders: Seats
-    """Validators; number i of them has share i + 1."""
+    """The validators. The one at position i holds share i + 1."""
     height: Height
-    """Of the block that activated this sharing."""
+    """The height of the block that activated this sharing."""
     time_ms: Millis
 
     def index_of(self, validator: bytes) -> int | None:
-        """Which share is this validator's, or None."""
+        """Return the index of this validator's share, or None if it has none."""
         return self.holders.index(validator) + 1 if validator in self.holders else None
 
 
 def init(operation: LtsInit, call: Call, state: StateView) -> Outcome:
-    """Join, or begin.
-
-    Refused: E_ROLE, E_KEY_EPOCH for anything but the next key or the next sharing of an active one, E_STATE for another
-    attempt than the one that runs or is next, E_DUP, E_FORMAT.
-    """
+    """Execute `LtsInit`; see that class for the refusal codes."""
     validator = _validator(call, state)
     identifier = operation.ceremony
     before = ceremony_of(identifier, state)
@@ -112,9 +134,9 @@ def init(operation: LtsInit, call: Call, state: StateView) -> Outcome:
         if identifier.attempt != attempt:
             raise Refused(Code.E_STATE)
         begun = dkg.join(_begin(identifier, call, state), validator, operation.box)
-        return _kept(None, begun, call, _forgotten(identifier, state))
+        return _stored_outcome(None, begun, call, _deal_deletions(identifier, state))
     current = _running(identifier, call, state)
-    return _kept(before, dkg.join(current, validator, operation.box), call)
+    return _stored_outcome(before, dkg.join(current, validator, operation.box), call)
 
 
 def _begin(identifier: CeremonyId, call: Call, state: StateView) -> Ceremony:
@@ -131,23 +153,23 @@ def _begin(identifier: CeremonyId, call: Call, state: StateView) -> Ceremony:
 
 
 def deal(operation: LtsDeal, call: Call, state: StateView) -> Outcome:
-    """Take a deal. Refused: E_ROLE, E_NOT_FOUND, E_STATE, E_DUP, E_DEAL."""
+    """Execute `LtsDeal`; see that class for the refusal codes."""
     validator = _validator(call, state)
     before = _running(operation.ceremony, call, state)
     after = dkg.deal(before, validator, operation.deal)
     where = state_keys.deal(operation.ceremony, before.dealer(validator))
-    return _kept(before, after, call, {where: encode(operation.deal)})
+    return _stored_outcome(before, after, call, {where: encode(operation.deal)})
 
 
 def complain(operation: LtsComplaint, call: Call, state: StateView) -> Outcome:
-    """Take a report. Refused: E_ROLE, E_NOT_FOUND, E_STATE, E_DUP, E_FORMAT."""
+    """Execute `LtsComplaint`; see that class for the refusal codes."""
     validator = _validator(call, state)
     before = _running(operation.ceremony, call, state)
-    return _kept(before, dkg.report(before, validator, operation.cheats), call)
+    return _stored_outcome(before, dkg.report(before, validator, operation.cheats), call)
 
 
 def justify(operation: LtsJustify, call: Call, state: StateView) -> Outcome:
-    """Take an answer to a complaint. Refused: E_ROLE, E_NOT_FOUND, E_STATE, E_DUP, E_DEAL."""
+    """Execute `LtsJustify`; see that class for the refusal codes."""
     validator = _validator(call, state)
     before = _running(operation.ceremony, call, state)
     dealer = before.dealer(validator)
@@ -156,14 +178,11 @@ def justify(operation: LtsJustify, call: Call, state: StateView) -> Outcome:
     own = _deal_of(operation.ceremony, dealer, state)
     after = dkg.justify(before, validator, operation.receiver, operation.share, own)
     where = state_keys.shown_share(operation.ceremony, dealer, operation.receiver)
-    return _kept(before, after, call, {where: operation.share})
+    return _stored_outcome(before, after, call, {where: operation.share})
 
 
 def activate(operation: LtsActivate, call: Call, state: StateView) -> Outcome:
-    """Take a confirmation; the t-th makes the key active.
-
-    Refused: E_ROLE, E_NOT_FOUND, E_STATE, E_DUP, E_DEAL for a digest of another key.
-    """
+    """Execute `LtsActivate`; see that class for the refusal codes."""
     validator = _validator(call, state)
     before = _running(operation.ceremony, call, state)
     if before.phase != Phase.CONFIRM:
@@ -172,14 +191,14 @@ def activate(operation: LtsActivate, call: Call, state: StateView) -> Outcome:
     after = dkg.confirm(before, validator, operation.key, key)
     writes: dict[bytes, bytes | None] = {state_keys.outcome(operation.ceremony): encode(key)}
     if after.phase != Phase.ACTIVE:
-        return _kept(before, after, call, writes)
+        return _stored_outcome(before, after, call, writes)
     active = ActiveKey(key, after.receivers, call.height, call.time_ms)
     writes[state_keys.joint_key(key.key_epoch)] = encode(active)
     if key.share_epoch == 0:
         writes[state_keys.NEWEST_KEY] = encode(key.key_epoch)
     else:
-        writes |= _forgotten(CeremonyId(key.key_epoch, key.share_epoch - 1, 0), state)
-    kept = _kept(before, after, call, writes)
+        writes |= _deal_deletions(CeremonyId(key.key_epoch, key.share_epoch - 1, 0), state)
+    kept = _stored_outcome(before, after, call, writes)
     event = JointKeyActivated(key.key_epoch, key.share_epoch, key.public)
     return Outcome(kept.writes, [*kept.events, encode(event)])
 
@@ -192,7 +211,7 @@ def _validator(call: Call, state: StateView) -> ValidatorId:
 
 
 def _running(identifier: CeremonyId, call: Call, state: StateView) -> Ceremony:
-    """The ceremony as it stands at this block; raises Refused(E_NOT_FOUND), E_STATE for another attempt."""
+    """Return the ceremony as of this block. Raises Refused with E_NOT_FOUND, or E_STATE for another attempt."""
     ceremony = ceremony_of(identifier, state)
     if ceremony is None:
         raise Refused(Code.E_NOT_FOUND)
@@ -201,10 +220,10 @@ def _running(identifier: CeremonyId, call: Call, state: StateView) -> Ceremony:
     return ceremony.at(call.time_ms)
 
 
-def _kept(
+def _stored_outcome(
     before: Ceremony | None, after: Ceremony, call: Call, writes: dict[bytes, bytes | None] | None = None
 ) -> Outcome:
-    """What one message changes; an event where a phase begins."""
+    """Return the outcome that stores the updated ceremony, with an event if its phase has changed."""
     closed = after.at(call.time_ms)
     identifier = closed.id
     events = []
@@ -214,33 +233,33 @@ def _kept(
     return Outcome({**(writes or {}), state_keys.ceremony(identifier): encode(closed)}, events)
 
 
-def _forgotten(identifier: CeremonyId, state: StateView) -> dict[bytes, bytes | None]:
-    """Delete what was dealt in earlier attempts at this sharing."""
+def _deal_deletions(identifier: CeremonyId, state: StateView) -> dict[bytes, bytes | None]:
+    """Return the writes that delete a sharing's deals, revealed sub-shares and result."""
     prefixes = (state_keys.deals(identifier), state_keys.shown_shares(identifier), state_keys.outcome(identifier))
     return {key: None for prefix in prefixes for key, _ in state.scan(prefix)}
 
 
-# What the state knows
+# Queries
 
 
 def threshold_of(n: int) -> int:
-    """t = n − f: as many shares as agreement needs honest validators."""
+    """Return t = n − f. Decryption thus needs as many validators as consensus does."""
     return n - faults(n)
 
 
 def ceremony_of(identifier: CeremonyId, state: StateView) -> Ceremony | None:
-    """The newest attempt at this sharing, as its last message left it; `at` tells how it stands by now."""
+    """Return the latest attempt at this sharing as last written, or None. `Ceremony.at` brings it up to date."""
     data = state.get(state_keys.ceremony(identifier))
     return None if data is None else decode_ceremony(data)
 
 
 def decode_ceremony(data: bytes) -> Ceremony:
-    """The state value under `keys.ceremony`."""
+    """Decode the state value under `state_keys.ceremony`."""
     return decode(Ceremony, data, limits.CEREMONY_BYTES_MAX)
 
 
 def deals_of(ceremony: Ceremony, state: StateView) -> dict[int, Deal]:
-    """What was dealt in it, by dealer."""
+    """Return a ceremony's deals, by dealer."""
     return {dealer: _deal_of(ceremony.id, dealer, state) for dealer in ceremony.dealt}
 
 
@@ -251,13 +270,13 @@ def _deal_of(identifier: CeremonyId, dealer: int, state: StateView) -> Deal:
 
 
 def shown_in(ceremony: Ceremony, state: StateView) -> dict[tuple[int, int], bytes]:
-    """The sub-shares that were shown to all, by (dealer, receiver)."""
+    """Return the sub-shares that were revealed in answer to complaints, by (dealer, receiver)."""
     shown = {pair: state.get(state_keys.shown_share(ceremony.id, *pair)) for pair in ceremony.justified}
     return {pair: share for pair, share in shown.items() if share is not None}
 
 
 def outcome_of(ceremony: Ceremony, state: StateView) -> JointKey:
-    """The key that a ceremony has led to. Raises Refused(E_DEAL) where the deals make none."""
+    """Return the key that a ceremony has produced. Raises Refused(E_DEAL) if the deals give no valid key."""
     data = state.get(state_keys.outcome(ceremony.id))
     if data is not None:
         return decode(JointKey, data, limits.STATE_VALUE_BYTES_MAX)
@@ -268,50 +287,50 @@ def outcome_of(ceremony: Ceremony, state: StateView) -> JointKey:
 
 
 def active_key(key_epoch: int, state: StateView) -> ActiveKey | None:
-    """The key of an epoch, in its newest sharing."""
+    """Return the threshold key of this epoch with its latest sharing, or None."""
     data = state.get(state_keys.joint_key(key_epoch))
     return None if data is None else decode_active_key(data)
 
 
 def decode_active_key(data: bytes) -> ActiveKey:
-    """The state value under `keys.joint_key`."""
+    """Decode the state value under `state_keys.joint_key`."""
     active: ActiveKey = decode_again(ActiveKey, data, limits.STATE_VALUE_BYTES_MAX)
     return active
 
 
 def newest_epoch(state: StateView) -> int:
-    """The newest key epoch that has an active key; 0: there is none yet."""
+    """Return the epoch of the newest active key, or 0 if there is none yet."""
     return decode_epoch(state.get(state_keys.NEWEST_KEY))
 
 
 def decode_epoch(data: bytes | None) -> int:
-    """The state value under `keys.NEWEST_KEY`."""
+    """Decode the state value under `state_keys.NEWEST_KEY`."""
     return 0 if data is None else decode(int, data, 9)
 
 
 def newest_key(state: StateView) -> ActiveKey | None:
-    """What writers seal to."""
+    """Return the threshold key that writers should encrypt to, or None if there is none yet."""
     return active_key(newest_epoch(state), state)
 
 
 def active_keys(state: StateView) -> list[ActiveKey]:
-    """All keys that capsules may be sealed to, each in its newest sharing."""
+    """Return all active threshold keys, each with its latest sharing."""
     found = (active_key(epoch, state) for epoch in range(1, newest_epoch(state) + 1))
     return [active for active in found if active is not None]
 
 
 def next_key(state: StateView, time_ms: int) -> CeremonyId:
-    """The ceremony for a new key that runs, or can be begun."""
+    """Return the id of the ceremony for a new key that is running or can be started."""
     return _next(newest_epoch(state) + 1, 0, state, time_ms)
 
 
 def next_sharing(active: ActiveKey, state: StateView, time_ms: int) -> CeremonyId:
-    """The ceremony for new shares of this key that runs, or can be begun."""
+    """Return the id of the ceremony for resharing this key that is running or can be started."""
     return _next(active.key.key_epoch, active.key.share_epoch + 1, state, time_ms)
 
 
 def running(state: StateView, time_ms: int) -> Ceremony | None:
-    """The ceremony that is under way for a new key, or for new shares of the newest one; None: neither is."""
+    """Return the ceremony in progress for a new key or for resharing the newest key, or None."""
     active = newest_key(state)
     identifiers = [next_key(state, time_ms)] + ([] if active is None else [next_sharing(active, state, time_ms)])
     newest = (ceremony_of(identifier, state) for identifier in identifiers)

@@ -1,14 +1,15 @@
-"""What the chain waits for from one validator in a key ceremony, and the words that answer it.
+"""Work out which messages a validator still has to send in a DKG ceremony, and build them.
 
-The edge (the node) keeps the seed, decides which ceremonies to begin or to join, sends, and stores:
+The caller keeps the seed, decides which ceremonies to start or join, and does the sending and storing:
 
-1. `owed` names the phase in which this validator still owes a word. Before the first one, its seed must be durable.
-2. `answer` makes the words from the seed and the state. Before those of CONFIRM are sent, the share in them must be
-   durable.
-3. Who was away, or came after t others had confirmed, gets its share with `late_share`.
-4. When `joint_key.active_key` shows a newer sharing, older shares and the seeds of ended ceremonies are deleted.
+1. `owed` returns the phase in which this validator still has to act. Its seed must be durable before its first message.
+2. `answer` builds the operations from the seed and the state. In the CONFIRM phase, the share that it returns must be
+   durable before they are sent.
+3. A validator that was offline, or came after t others had confirmed, gets its share from `late_share`.
+4. When `contracts.active_key` shows a newer sharing, the caller deletes older shares and the seeds of finished
+   ceremonies.
 
-After a crash at any moment the same steps lead to the same words; those that the chain has already are not owed.
+After a crash at any point, the same steps produce the same messages, except for those that are already on the chain.
 """
 
 from dataclasses import dataclass
@@ -26,22 +27,23 @@ from p2pledger.threshold.participant import Participant
 
 @dataclass(frozen=True, slots=True)
 class Words:
-    """What to send, as one transaction of the validator's node."""
+    """The operations that a validator's node should send, as one transaction."""
 
     operations: tuple[Duty, ...]
     share: bytes | None = None
-    """The secret share of the new key, to be durable before anything of this is sent."""
+    """Our secret share of the new key. It must be durable before the operations are sent."""
 
     def __repr__(self) -> str:
         return f"Words({len(self.operations)} operations)"
 
 
 def owed(ceremony: Ceremony | None, validator: bytes, time_ms: int) -> Phase | None:
-    """The phase that this validator has not spoken in yet, at this block time; None: nothing is to be said now.
+    """Return the phase in which this validator still has to act at this time, or None if there is nothing to send.
 
-    JOIN also where nobody has begun; after a failure `joint_key.next_key` names the next attempt. `time_ms` is what
-    the next block's time will be at least: the own clock less the drift, or the last block's time if that is later.
-    A word that comes too early is refused (E_STATE) and said again.
+    If the ceremony has not started, the result is JOIN. After a failure, `contracts.next_key` gives the next attempt.
+
+    `time_ms` is a lower bound on the next block's time: the local clock minus the drift, or the last block's time if
+    that is later. A message that comes too early is refused with E_STATE and sent again.
     """
     if ceremony is None:
         return Phase.JOIN
@@ -70,10 +72,12 @@ def _is_owed(ceremony: Ceremony, validator: bytes) -> bool:
 
 
 def answer(identifier: CeremonyId, participant: Participant, validator: bytes, state: StateView, time_ms: int) -> Words:
-    """The words that are owed in this ceremony, perhaps none: who gave up its seat begins nothing, and deals once more.
+    """Build the operations that this validator has to send now, which may be none.
 
-    Raises ProofError where this validator cannot do its part: its seed is another than it joined with. Without a share
-    to deal anew it says nothing then, and still receives.
+    A former validator does not start ceremonies, but still deals its old share in a resharing. A validator that has no
+    old share to deal sends no deal, but still receives a new share.
+
+    Raises ProofError if the validator cannot do its part because its seed is not the one that it joined with.
     """
     ceremony = threshold_key_contracts.ceremony_of(identifier, state)
     if ceremony is None or ceremony.id != identifier:
@@ -102,10 +106,10 @@ def answer(identifier: CeremonyId, participant: Participant, validator: bytes, s
 
 
 def late_share(identifier: CeremonyId, participant: Participant, validator: bytes, state: StateView) -> bytes | None:
-    """The share of a validator that joined and was away, or not needed, when t others made the key active.
+    """Compute the share of a validator that joined a ceremony, but had not confirmed when the key became active.
 
-    None where it has none: it did not join, or a newer sharing has taken the place of this one. Raises ProofError where
-    what was dealt to it makes no share.
+    Return None if it did not join, or if a newer sharing has replaced this one. Raises ProofError if its sub-shares do
+    not add up to a valid share.
     """
     ceremony = threshold_key_contracts.ceremony_of(identifier, state)
     active = threshold_key_contracts.active_key(identifier.key_epoch, state)

@@ -1,20 +1,22 @@
-"""What one validator does about joint keys: which secrets to keep and delete, and what to send to the chain and when.
+"""Decide what a validator does about threshold keys: which secrets to store or delete, and what to send and when.
 
-Pure: told how things stand, it answers what must be done, in order. `key_duties` makes the words, `release_receipts`
-knows what is unreported; here are begin, retry, lateness, deletion and batching.
+This module does no I/O: it is given the current situation and returns effects in order. `key_duties` builds the
+messages and `release_receipts` finds unreported releases. This module adds starting ceremonies, retries, late shares,
+deleting old secrets and batching reports.
 
-Whoever drives it, the node (node/keys/threshold_key.py) or a simulator,
+Its driver (`node/keys/threshold_key.py`, or the simulator) must:
 
-1. makes one from what is durable: the secrets, the entries not yet reported, the wishes. Nothing else outlives a crash;
-2. calls `step` after executed blocks and at least every `STEP_MS`, with the state as of that moment, and performs
-   the effects in their order: one after a `WriteSecret` only when that is durable. It may crash between any two, also
-   inside `Send`: a new keeper made from what is durable ends at the same place;
-3. passes the operations of a `Send` to its engine as `engine.events.DutiesOwed`. They may be lost; they are said again;
-4. makes release entries durable (`health/key_release/policy.py`), calls `entered`, and only then lets shares leave,
-which it makes
-   with `holder`.
+1. Create a `KeyKeeper` from durable data: the secrets, the unreported release entries, and the operator's requests.
+   Nothing else survives a crash.
+2. Call `step` after executing blocks and at least every `STEP_MS`, and perform the effects in order. A `WriteSecret`
+   must be durable before the next effect. A crash at any point, even during `Send`, is safe: a new keeper created from
+   the durable data reaches the same result.
+3. Pass the operations of a `Send` to the engine as `engine.events.DutiesOwed`. If they are lost, they are sent again.
+4. Store release entries durably (`health/key_release/policy.py`) and call `entered` before it releases any share
+   computed with `holder`.
 
-That is all of a validator's part: in a simulator secrets are a dict, entries another one, and a crash keeps both.
+A validator has no other duties for threshold keys, so the simulator needs only two dicts that survive a crash: one for
+secrets and one for entries.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -39,24 +41,24 @@ from p2pledger.threshold.long_term import LongTerm, LongTermHolder
 from p2pledger.threshold.participant import Participant
 
 STEP_MS = 500
-"""Phases end by time, too."""
+"""The longest interval between calls to `step`. Ceremony phases can time out without a new block."""
 SAY_AGAIN_MS = (4_000, 60_000)
-"""Words that the chain was not seen to take are said again after the first; each time later, up to the second."""
+"""The first and the longest delay before resending operations that have not appeared on the chain."""
 REPORT_MS = 2_000
-"""Releases are gathered for so long before they are reported together."""
+"""How long releases are collected before they are reported together."""
 REPORT_AGAIN_MS = 15_000
 
 
 class SecretName(Record, frozen=True):
-    """Which secret of a ceremony."""
+    """Identifies one of a validator's secrets in a ceremony."""
 
     kind: Literal["seed", "share"]
-    """What makes this validator's words in it; what it has got from it."""
+    """`seed`: generates this validator's messages in the ceremony. `share`: the key share that it received."""
     ceremony: CeremonyId
 
     @property
     def sharing(self) -> tuple[int, int]:
-        """(key epoch, share epoch)."""
+        """The key epoch and the share epoch."""
         return self.ceremony.key_epoch, self.ceremony.share_epoch
 
     def __str__(self) -> str:
@@ -65,7 +67,7 @@ class SecretName(Record, frozen=True):
 
 
 class Wish(Record, frozen=True):
-    """A sharing that the operator wants begun; it stands until that sharing is active."""
+    """An operator's request to start a ceremony. It remains until that sharing is active."""
 
     key_epoch: int
     share_epoch: int
@@ -77,18 +79,18 @@ class Wish(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Sight:
-    """How things stand."""
+    """The validator's current situation, as passed to `KeyKeeper.step`."""
 
     state: StateView
     block_ms: int
     """Time of the last block."""
     time_ms: int
-    """What the next block's time will be at least: the own clock less the drift, or the last block's, if later."""
+    """A lower bound on the next block's time: the local clock minus the drift, or `block_ms` if that is later."""
     monotonic_ms: int
     is_at_tip: bool
-    """Whether the state is that of the chain's tip, or nearly."""
+    """Whether the state is at or near the tip of the chain."""
     all_linked: bool
-    """Whether all members can be talked to."""
+    """Whether this node is connected to all other validators."""
 
 
 # Effects, to be performed in order
@@ -96,7 +98,7 @@ class Sight:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class WriteSecret:
-    """Durable before anything after it."""
+    """Store a secret durably before performing any later effect."""
 
     name: SecretName
     secret: bytes
@@ -107,35 +109,35 @@ class WriteSecret:
 
 @dataclass(frozen=True, slots=True)
 class DeleteSecret:
-    """Beyond recovery, as far as the medium allows; whether it is gone already makes no difference."""
+    """Delete a secret as irrecoverably as the medium allows. It may already be gone."""
 
     name: SecretName
 
 
 @dataclass(frozen=True, slots=True)
 class Send:
-    """One transaction of the validator's node."""
+    """Send these operations as one transaction from the validator's node."""
 
     operations: tuple[Duty, ...]
 
 
 @dataclass(frozen=True, slots=True)
 class ReportsKnown:
-    """The chain knows of so many records of these accesses."""
+    """Note that these release counts, by access id, are now on the chain."""
 
     counts: Mapping[bytes, int]
 
 
 @dataclass(frozen=True, slots=True)
 class DropWish:
-    """Fulfilled, or never to be."""
+    """Delete an operator's request that has been fulfilled or no longer can be."""
 
     wish: Wish
 
 
 @dataclass(frozen=True, slots=True)
 class Tell:
-    """For the log: a past-tense name, and values that are never secret nor personal."""
+    """Log an event. The name is in the past tense, and the values are never secret or personal."""
 
     name: str
     values: Mapping[str, str]
@@ -146,7 +148,7 @@ KeeperEffect: TypeAlias = WriteSecret | DeleteSecret | Send | ReportsKnown | Dro
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Held:
-    """A share that is that of an active key."""
+    """Our share of an active key."""
 
     name: SecretName
     holder: LongTermHolder
@@ -154,15 +156,15 @@ class _Held:
 
 
 @dataclass(slots=True)
-class _Said:
-    """When to say it again."""
+class _Retry:
+    """When to resend a message."""
 
     due_ms: int
     wait_ms: int
 
 
 class KeyKeeper:
-    """One validator's secrets and debts."""
+    """One validator's threshold key secrets and unreported releases."""
 
     def __init__(
         self,
@@ -175,7 +177,10 @@ class KeyKeeper:
         *,
         begins: bool,
     ) -> None:
-        """`begins`: whether to begin the first key, once all members are linked. `random` makes seeds."""
+        """Start from durable data. `random` generates seeds.
+
+        With `begins`, the validator starts the ceremony for the first key once it is connected to all the others.
+        """
         self._chain = chain
         self._validator = validator
         self._secrets = dict(secrets)
@@ -183,35 +188,35 @@ class KeyKeeper:
         self._wishes = set(wishes)
         self._random = random
         self._begins = begins
-        self._said: dict[tuple[CeremonyId, Phase], _Said] = {}
+        self._retries: dict[tuple[CeremonyId, Phase], _Retry] = {}
         self._given_up: set[CeremonyId] = set()
-        """Ceremonies in which this validator cannot do its part; said once."""
+        """Ceremonies in which this validator cannot do its part. Each is logged once."""
         self._reporting: dict[bytes, int] = {}
-        """What the last report was about, until the chain knows."""
+        """The contents of the last report, kept until they appear on the chain."""
         self._report_ms: int | None = None
         self._report_most = limits.RELEASES_REPORTED_MAX
         self._reported_to = b""
-        """The last access of the last report: the next one begins after it, and comes round."""
+        """The last access id in the last report. The next report starts after it and wraps around."""
         self._holders: dict[int, _Held] = {}
-        """By key epoch; of its newest sharing."""
+        """Our share of each key's latest sharing, by key epoch."""
 
     def __repr__(self) -> str:
         return f"KeyKeeper({sorted(map(str, self._secrets))})"
 
-    # What it knows
+    # Queries
 
     @property
     def names(self) -> tuple[SecretName, ...]:
-        """Of the secrets that are kept."""
+        """The names of the stored secrets."""
         return tuple(sorted(self._secrets, key=str))
 
     @property
     def unreported(self) -> int:
-        """Accesses with releases that the chain was not seen to know."""
+        """The number of accesses with releases that have not yet been seen on the chain."""
         return len(self._unreported)
 
     def holder(self, active: ActiveKey) -> LongTermHolder | None:
-        """This validator with its share of an active key, or None where it has none: of this sharing, not of others."""
+        """Return this validator's share holder for an active key, or None if it has no share of this sharing."""
         held = self._held(active)
         return None if held is None else held.holder
 
@@ -228,31 +233,31 @@ class KeyKeeper:
             try:
                 held = _Held(name, LongTermHolder(LongTerm(active.key), index, share), share)
             except ProofError:
-                continue  # of an attempt that failed
+                continue  # This share is from a failed attempt.
             self._holders[active.key.key_epoch] = held
             return held
         return None
 
-    # What happens
+    # Events
 
     def entered(self, totals: Mapping[bytes, int]) -> None:
-        """Release entries are durable: by access, of how many different records there are entries now."""
+        """Note that release entries are durable. `totals` has the number of distinct records so far, by access id."""
         self._unreported.update(totals)
 
     def wished(self, wish: Wish) -> None:
-        """The operator wants a ceremony; the wish is durable."""
+        """Note an operator's request for a ceremony. It must already be durable."""
         self._wishes.add(wish)
 
     def step(self, sight: Sight) -> list[KeeperEffect]:
-        """What must be done now, in order. Nothing, where the state may be an old one."""
+        """Return the effects to perform now, in order. There are none while the state may be out of date."""
         if not sight.is_at_tip:
             return []
-        return [*self._speak(sight), *self._receive(sight), *self._clean(sight), *self._report(sight)]
+        return [*self._run_ceremonies(sight), *self._receive(sight), *self._clean(sight), *self._report(sight)]
 
     # Ceremonies
 
-    def _speak(self, sight: Sight) -> Iterator[KeeperEffect]:
-        self._forget_said(sight)
+    def _run_ceremonies(self, sight: Sight) -> Iterator[KeeperEffect]:
+        self._forget_retries(sight)
         for identifier in _next_ceremonies(sight):
             ceremony = _running(identifier, sight.state)
             if ceremony is not None or self._may_begin(identifier, sight):
@@ -263,7 +268,7 @@ class KeyKeeper:
             return False
         if Wish(identifier.key_epoch, identifier.share_epoch) in self._wishes:
             return True
-        if identifier.share_epoch > 0:  # those who have seats are to hold the shares, whoever left has an old one
+        if identifier.share_epoch > 0:  # Reshare when the validators change, which makes old shares useless.
             active = threshold_key_contracts.active_key(identifier.key_epoch, sight.state)
             return active is not None and _is_outdated(active, sight.state) and not _is_given_up(active, sight.state)
         newest = threshold_key_contracts.newest_key(sight.state)
@@ -277,8 +282,8 @@ class KeyKeeper:
         if phase is None or identifier in self._given_up or not self._is_due((identifier, phase), sight):
             return
         seed_name = SecretName("seed", identifier)
-        if seed_name not in self._secrets and self._is_first_word(phase, ceremony):
-            yield self._kept(seed_name, self._random(32))
+        if seed_name not in self._secrets and self._is_first_message(phase, ceremony):
+            yield self._store(seed_name, self._random(32))
         seed = self._secrets.get(seed_name)
         if seed is None:
             yield self._gave_up(identifier, "the seed that it joined with is not here")
@@ -290,40 +295,40 @@ class KeyKeeper:
             yield self._gave_up(identifier, str(error))
             return
         if words.share is not None:
-            yield self._kept(SecretName("share", identifier), words.share)
+            yield self._store(SecretName("share", identifier), words.share)
         if words.operations:
             yield Send(words.operations)
 
-    def _is_first_word(self, phase: Phase, ceremony: Ceremony | None) -> bool:
-        """To join, or, of a holder that has given up its seat, to deal."""
+    def _is_first_message(self, phase: Phase, ceremony: Ceremony | None) -> bool:
+        """Return whether this is our first message: joining or, for a former validator, dealing."""
         if phase == Phase.DEAL:
             return ceremony is not None and self._validator not in ceremony.receivers
         return phase == Phase.JOIN
 
     def _share_to_deal(self, identifier: CeremonyId, state: StateView) -> bytes | None:
-        """For new shares of a key the one of its present sharing."""
+        """Return our current share of the key if this ceremony is a resharing, else None."""
         active = threshold_key_contracts.active_key(identifier.key_epoch, state) if identifier.share_epoch else None
         held = None if active is None else self._held(active)
         return None if held is None else held.share
 
     def _is_due(self, what: tuple[CeremonyId, Phase], sight: Sight) -> bool:
-        """Whether to say it now: the first time, or again after a while."""
-        said = self._said.get(what)
-        if said is not None and sight.monotonic_ms < said.due_ms:
+        """Return whether to send now, for the first time or as a retry, and if so, schedule the next retry."""
+        retry = self._retries.get(what)
+        if retry is not None and sight.monotonic_ms < retry.due_ms:
             return False
         first_ms, most_ms = SAY_AGAIN_MS
-        wait_ms = first_ms if said is None else min(2 * said.wait_ms, most_ms)
-        self._said[what] = _Said(sight.monotonic_ms + wait_ms, wait_ms)
+        wait_ms = first_ms if retry is None else min(2 * retry.wait_ms, most_ms)
+        self._retries[what] = _Retry(sight.monotonic_ms + wait_ms, wait_ms)
         return True
 
-    def _forget_said(self, sight: Sight) -> None:
-        """Of ceremonies that are over."""
+    def _forget_retries(self, sight: Sight) -> None:
+        """Forget the retry schedules of ceremonies that have ended."""
         going_on = set(_next_ceremonies(sight))
-        self._said = {what: said for what, said in self._said.items() if what[0] in going_on}
+        self._retries = {what: retry for what, retry in self._retries.items() if what[0] in going_on}
         made = (_made_by(active, sight.state) for active in threshold_key_contracts.active_keys(sight.state))
         self._given_up &= going_on | {ceremony.id for ceremony in made if ceremony is not None}
 
-    def _kept(self, name: SecretName, secret: bytes) -> WriteSecret:
+    def _store(self, name: SecretName, secret: bytes) -> WriteSecret:
         self._secrets[name] = secret
         return WriteSecret(name, secret)
 
@@ -334,7 +339,7 @@ class KeyKeeper:
     # After a ceremony
 
     def _receive(self, sight: Sight) -> Iterator[KeeperEffect]:
-        """The share of a key that t others have made active without us."""
+        """Compute our share of any key that t other validators activated without us."""
         for active in threshold_key_contracts.active_keys(sight.state):
             ceremony = _made_by(active, sight.state)
             if ceremony is None or self.holder(active) is not None or ceremony.id in self._given_up:
@@ -349,11 +354,11 @@ class KeyKeeper:
                 yield self._gave_up(ceremony.id, str(error))
                 continue
             if share is not None:
-                yield self._kept(SecretName("share", ceremony.id), share)
+                yield self._store(SecretName("share", ceremony.id), share)
                 yield Tell("share_received_late", {"ceremony": _named(ceremony.id)})
 
     def _clean(self, sight: Sight) -> Iterator[KeeperEffect]:
-        """Secrets of what is over: whoever comes by them later must find nothing (I-10)."""
+        """Delete obsolete secrets, so that a later intruder cannot find them (I-10), and drop settled requests."""
         for name in self.names:
             if self._is_over(name, sight):
                 self._forget(name)
@@ -379,7 +384,7 @@ class KeyKeeper:
             return True
         if newest.id != of:
             return False  # the chain has not come to this attempt yet
-        ceremony = newest.at(sight.block_ms)  # not later: what the chain has not ended may still go on
+        ceremony = newest.at(sight.block_ms)  # Use block time: only the chain can end a ceremony.
         if ceremony.phase == Phase.FAILED:
             return True
         if name.kind == "share" or ceremony.phase != Phase.ACTIVE or active is None:
@@ -389,7 +394,7 @@ class KeyKeeper:
     # Reports
 
     def _report(self, sight: Sight) -> Iterator[KeeperEffect]:
-        """Tell the chain what has left, in batches; a report that was lost is made again."""
+        """Report released shares to the chain in batches, and repeat reports that were lost."""
         if self._reporting:
             owed = self._owed(self._reporting, sight)
             known = {access_id: count for access_id, count in self._reporting.items() if access_id not in owed}
@@ -405,7 +410,7 @@ class KeyKeeper:
             self._report_ms = sight.monotonic_ms + REPORT_MS
         if sight.monotonic_ms < self._report_ms:
             return
-        if self._reporting:  # lost, or refused as a whole because of one of them: fewer together, others first
+        if self._reporting:  # The last report was lost, or one entry got it refused: send fewer, others first.
             self._report_most = max(1, min(len(self._reporting), self._report_most) // 2)
         turn = sorted(self._unreported, key=lambda access_id: (access_id <= self._reported_to, access_id))
         first = turn[: self._report_most]
@@ -428,7 +433,7 @@ class KeyKeeper:
 
 
 def _next_ceremonies(sight: Sight) -> list[CeremonyId]:
-    """That run, or can be begun: for a new key, and for new shares of each that there is."""
+    """Return the ceremonies that are running or can be started: one for a new key, and one per key to reshare."""
     state, time_ms = sight.state, sight.time_ms
     sharings = [
         threshold_key_contracts.next_sharing(active, state, time_ms)
@@ -438,23 +443,23 @@ def _next_ceremonies(sight: Sight) -> list[CeremonyId]:
 
 
 def _running(identifier: CeremonyId, state: StateView) -> Ceremony | None:
-    """The ceremony of this id, which has not failed; None: nobody has begun it."""
+    """Return the ceremony with exactly this id, or None if nobody has started it."""
     newest = threshold_key_contracts.ceremony_of(identifier, state)
     return newest if newest is not None and newest.id == identifier else None
 
 
 def _is_outdated(active: ActiveKey, state: StateView) -> bool:
-    """Whether others have seats than those who hold its shares."""
+    """Return whether the key's share holders differ from the current validator set."""
     return active.holders != validator_set.members(state)
 
 
 def _is_given_up(active: ActiveKey, state: StateView) -> bool:
-    """Whether too few of its holders have seats to open anything or to share it anew (G5)."""
+    """Return whether too few of the key's holders are still validators to decrypt with it or reshare it (G5)."""
     return len(set(active.holders).intersection(validator_set.members(state))) < active.key.threshold
 
 
 def _made_by(active: ActiveKey, state: StateView) -> Ceremony | None:
-    """The ceremony that has led to it."""
+    """Return the ceremony that produced this sharing."""
     return threshold_key_contracts.ceremony_of(CeremonyId(active.key.key_epoch, active.key.share_epoch, 0), state)
 
 
@@ -463,7 +468,7 @@ def _has_joined(validator: ValidatorId, ceremony: Ceremony) -> bool:
 
 
 def _is_settled(wish: Wish, state: StateView) -> bool:
-    """Whether the sharing is there, or its key is not and the wish is not for the next one."""
+    """Return whether the requested sharing is active, or is not one that can be made next."""
     if wish.share_epoch == 0:
         return wish.key_epoch != threshold_key_contracts.newest_epoch(state) + 1
     active = threshold_key_contracts.active_key(wish.key_epoch, state)

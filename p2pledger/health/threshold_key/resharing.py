@@ -1,4 +1,4 @@
-"""New shares of a joint key after a change of members (G5): nobody waits for holders that have no seat any more."""
+"""Reshare a threshold key after a change of validators, without waiting for holders that have left (G5)."""
 
 from msgspec.structs import replace
 
@@ -13,7 +13,7 @@ from p2pledger.threshold.dkg import Ceremony, Phase
 
 
 def deal(operation: LtsDeal, call: Call, state: StateView) -> Outcome:
-    """As under rules 1. The last one that can be expected also ends the phase, where enough have dealt."""
+    """Execute `LtsDeal` as in protocol version 1, and end the phase early once all remaining holders have dealt."""
     outcome = threshold_key_contracts.deal(operation, call, state)
     where = state_keys.ceremony(operation.ceremony)
     data = outcome.writes[where]
@@ -27,7 +27,7 @@ def deal(operation: LtsDeal, call: Call, state: StateView) -> Outcome:
 
 
 def _has_all(ceremony: Ceremony, state: StateView) -> bool:
-    """Whether all holders with seats have dealt, and are enough."""
+    """Return whether all holders that are still validators have dealt, and there are enough deals."""
     members = validator_set.members(state)
     seated = {index for index, dealer in enumerate(ceremony.dealers, start=1) if dealer in members}
     return len(ceremony.dealt) >= ceremony.dealers_needed and seated.issubset(ceremony.dealt)

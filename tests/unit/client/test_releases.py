@@ -103,7 +103,7 @@ def test_a_changed_report_is_refused(chain: Chain, without: Without, change: dic
     forged = replace(genuine, releases=(*genuine.releases[:3], changed))
     with without(release_log.check_lines, "if (count, previous) !="):
         assert check_log_reply(forged, chain.founding, PID)
-    with pytest.raises(ProofError, match="end at 4, the proven head at 4"):
+    with pytest.raises(ProofError, match="end at 4, but the proven head is at 4"):
         check_log_reply(forged, chain.founding, PID)
 
 

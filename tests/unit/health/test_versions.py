@@ -180,7 +180,7 @@ def test_a_wrong_succession_is_refused(world: World, attempt: Any, code: Code) -
         (by_a_stranger_to_the_batch, Check(versions.supersede, "if batch.terms.custodian"), Code.E_ROLE),
         (of_an_earlier_block, Check(versions.supersede, "if batch.height"), Code.E_STATE),
         (of_an_erased_record, Check(versions._Succession.add, "if is_erased("), Code.E_ERASED),
-        (of_another_patient, Check(versions._Succession._demand, "raise Refused(Code.E_SCOPE)"), Code.E_SCOPE),
+        (of_another_patient, Check(versions._Succession._require_record, "raise Refused(Code.E_SCOPE)"), Code.E_SCOPE),
     ],
     ids=lambda case: getattr(case, "__name__", ""),
 )

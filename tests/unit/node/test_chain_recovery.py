@@ -105,7 +105,7 @@ def test_a_member_whose_account_key_was_replaced_goes_on_with_the_present_one(lo
     create_private(layout.account_now, coming.seed.hex().encode())
     card = new_chain.member_card(lost.home)
     assert card.card.account == coming.public
-    with pytest.raises(InvalidInput, match="is not as the old chain's directory has"):  # which knows the old key here
+    with pytest.raises(InvalidInput, match="does not match the old chain's entry for"):  # which knows the old key here
         new_chain.prepare(lost.home, [lost.paper], [card], "Alone again", BEGINS_MS)
 
 
