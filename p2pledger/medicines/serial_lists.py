@@ -13,6 +13,7 @@ from p2pledger.primitives.errors import InvalidInput
 
 _SEPARATORS = ",;\t"
 _TITLE_LINES_MAX = 50
+_PLACEHOLDER_MAX = 4
 _COLUMNS = {
     "serial": r"serial(n|no|nos|nr|num|number|numbers|s)?|sn|snr|serien(nummern?|nr)|numerodeserie",
     "gtin": r"gtin|productcode",
@@ -24,6 +25,7 @@ _COLUMNS = {
 """Patterns for the headings that we understand, in lower case and without punctuation or a suffix like (21)."""
 _ROUNDED = re.compile(r"[0-9](?:[.,][0-9]+)?[Ee]\+[0-9]+")
 _FORMATTED = re.compile(r"[0-9]+\.0|[0-9]{1,3}(?:,[0-9]{3})+")
+_PLACEHOLDER = re.compile(r"\W+|n/a|nan|-?inf|null|none", re.IGNORECASE)
 _TOTAL = re.compile(r"(?:grand)?total:?|sum(?:me)?:?|gesamt:?", re.IGNORECASE)
 _TEXT_FORMULA = re.compile(r'="(.*)"')
 """How programs export a number so that Excel keeps its leading zeros."""
@@ -65,6 +67,8 @@ def _problem(serial: str) -> str | None:
         )
     if _TOTAL.fullmatch(serial) or _column(serial) == "serial":
         return f"{serial!r} is a total or a repeated heading, not a serial number; remove the line"
+    if _PLACEHOLDER.fullmatch(serial) and len(serial) <= _PLACEHOLDER_MAX:
+        return f"{serial!r} stands for a missing value, not a serial number; correct or remove the line"
     if not SERIAL.fullmatch(serial):
         return (
             f"{serial[:40]!r} is not a serial number, which has 1 to 20 letters, digits or punctuation marks and no "
@@ -107,13 +111,15 @@ def _table(lines: Sequence[_Line], at: int, separator: str, source: str, expecte
                 f"{source}, line {number}: more values than columns; quote a serial number that contains {separator!r}"
             )
         for column, value in row.items():
-            if not _agrees(column, value, expected):
+            if column == "expiry" and expiry_ms(value) is None:
+                raise InvalidInput(f"{source}, line {number}: write the expiry date as YYYY-MM-DD or YYMMDD")
+            if not _agrees(column, _without_formula(value), expected):
                 option = {"expiry": "expires", "sscc": "pack"}.get(column or "", column)
                 raise InvalidInput(
                     f"{source}, line {number}: the {column} {value[:40]!r} differs from --{option}; "
                     "use one file for each product, lot and case"
                 )
-        yield number, row.get("serial", "")
+        yield number, _as_typed(row.get("serial", ""), f"{source}, line {number}")
 
 
 def _cells(line: _Line, separator: str, source: str) -> list[str]:
@@ -121,7 +127,7 @@ def _cells(line: _Line, separator: str, source: str) -> list[str]:
         (cells,) = csv.reader([line[1].strip(" ")], delimiter=separator, strict=True, skipinitialspace=True)
     except csv.Error as error:
         raise InvalidInput(f"{source}, line {line[0]}: this is not valid CSV: {error}") from error
-    return [_without_formula(cell.strip()) for cell in cells]
+    return [cell.strip() for cell in cells]
 
 
 def _without_formula(cell: str) -> str:
@@ -167,10 +173,20 @@ def _plain_list(lines: Sequence[_Line], source: str) -> list[_Line]:
 
 def _unquoted(text: str, where: str) -> str:
     if quoted := _QUOTED.fullmatch(text):
-        return _without_formula(quoted[1].replace('""', '"').strip())
-    if text[0] in "\"'" or text[-1] in ",;" or _FORMATTED.fullmatch(text):
+        return _as_typed(quoted[1].replace('""', '"').strip(), where)
+    if text[0] == '"' or text[-1] in ",;":
         raise InvalidInput(
             f"{where}: a spreadsheet or an editor may have added the punctuation in {text[:40]!r}. Remove it; or, if "
             "it is part of the serial number, put the serial number in double quotes as in CSV"
         )
-    return _without_formula(text)
+    return _as_typed(text, where)
+
+
+def _as_typed(cell: str, where: str) -> str:
+    """Return the serial number in a cell, unless a spreadsheet seems to have formatted it."""
+    if cell.startswith("'") or _FORMATTED.fullmatch(cell):
+        raise InvalidInput(
+            f"{where}: a spreadsheet may have added the punctuation in {cell[:40]!r}. Format the column as text; or, "
+            f'if it is part of the serial number, write ="{cell[:40]}"'
+        )
+    return _without_formula(cell)

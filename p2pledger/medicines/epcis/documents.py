@@ -242,7 +242,7 @@ def _merge_extensions(fields: Mapping[str, Any]) -> dict[str, Any]:
 
 
 _KINDS = {"str": "text", "int": "a number", "float": "a number", "array": "a list", "object": "an object"}
-_KINDS |= {"bool": "true or false", "null": "nothing"}
+_KINDS |= {"bool": "true or false", "null": "nothing", "NoneType": "nothing"}
 
 
 def _explained(error: str, fields: Mapping[str, Any]) -> str:

@@ -28,7 +28,7 @@ def test_a_list_is_read_however_it_was_saved(text: str) -> None:
 
 
 def test_quotes_protect_punctuation() -> None:
-    assert read_serials('"A,1"\n"""A2"""\n"\'3"\n', "serials.csv") == ["A,1", '"A2"', "'3"]
+    assert read_serials('"A,1"\n"""A2"""\n="\'3"\n', "serials.csv") == ["A,1", '"A2"', "'3"]
 
 
 @pytest.mark.parametrize(
@@ -43,6 +43,11 @@ def test_quotes_protect_punctuation() -> None:
         ("A1\nA2,\nA3", "line 2: .* punctuation"),
         ("'0012\n'0013", "line 1: .* punctuation"),
         ("12.0\n13.0", "line 1: .* punctuation"),
+        ("serial\n12.0", "line 2: .* punctuation"),
+        ('serial\n"1,001"', "line 2: .* punctuation"),
+        ("serial\n-\nA1", "line 2: .* a missing value"),
+        ("A1\nNaN", "line 2: .* a missing value"),
+        ("serial,expiry\nA1,31.12.2040", "line 2: write the expiry date as"),
         ("1.23457E+11", "line 1: a spreadsheet has rounded"),
         ("serial,lot\nA1,L1\nA2,L2", "line 3: the lot 'L2' differs from --lot"),
         ("serial,status\nA1,rejected", "line 1: the column 'status'"),
