@@ -59,9 +59,9 @@ __all__ = ["STRANGER", "ClientConnection", "ClientServer", "ClientSettings", "Se
 
 _log = structlog.get_logger(__name__)
 
-_REST_S = 1.0
+_EXTRA_PAUSE_S = 1.0
 """An extra pause for a throttled unregistered client, so that we wake up once for several of its requests."""
-_FAREWELL_S = 2.0
+_CLOSING_S = 2.0
 """Time allowed for writing the last replies when a session ends."""
 _RECEIVE_BYTES = 64 * 1024
 NODE = Dialect(
@@ -187,7 +187,7 @@ class ClientServer:
                 await self._run(stream, accounts)
         except Rejected as error:
             self._refuse(address, str(error))
-            await self._say_why(stream, error)
+            await self._send_refusal(stream, error)
         except (OSError, trio.BrokenResourceError, InvalidInput, PeerFault, Unavailable) as error:
             self._refuse(address, tls_reason(error))
         finally:
@@ -238,9 +238,9 @@ class ClientServer:
         self.counters.refused += 1
         self.refusals.append((address, reason))
 
-    async def _say_why(self, stream: trio.abc.Stream, error: Rejected) -> None:
+    async def _send_refusal(self, stream: trio.abc.Stream, error: Rejected) -> None:
         failure = Failure(0, error.code, error.detail[:DETAIL_CHARS_MAX])  # the handshake is the same in every dialect
-        with trio.move_on_after(_FAREWELL_S):
+        with trio.move_on_after(_CLOSING_S):
             try:
                 await stream.send_all(encode_frame(encode(failure), Tag.HELLO))
             except (trio.BrokenResourceError, trio.ClosedResourceError):
@@ -275,7 +275,7 @@ class ClientServer:
                         requests.start_soon(self._end_when_silent, connection, requests.cancel_scope)
                         await self._read(connection, requests)
                         requests.cancel_scope.cancel()
-                    scope.deadline = trio.current_time() + _FAREWELL_S
+                    scope.deadline = trio.current_time() + _CLOSING_S
                     connection.outbox.finish()
         finally:
             connection.outbox.close()
@@ -292,15 +292,15 @@ class ClientServer:
         decoder = FrameDecoder(dialect.stranger_frame_bytes_max if connection.is_stranger else dialect.frame_bytes_max)
         heard = trio.current_time()
         try:
-            await _take(connection.slots)
+            await _acquire(connection.slots)
             while data := await self._receive(connection, decoder, heard):
                 before, more = decoder.frames, 0
                 for body in decoder.feed(data):
-                    session, request = _asked(dialect, connection.accounts, body, decoder.bytes_max)
+                    session, request = _decode_request(dialect, connection.accounts, body, decoder.bytes_max)
                     count = len(request.transactions) if isinstance(request, SubmitMany) else 1
                     more += count - 1
                     if connection.is_stranger and await self._pause(self._strangers_budget, len(body), count):
-                        await trio.sleep(_REST_S)
+                        await trio.sleep(_EXTRA_PAUSE_S)
                     self.counters.requests += 1
                     if not self._is_taken(connection, session, request):
                         requests.start_soon(self._answer, connection, session, request)
@@ -318,9 +318,9 @@ class ClientServer:
 
     async def _turn(self, connection: _Connection) -> None:
         """Wait until another request may be read: a slot is free, and the client is reading its replies."""
-        await _take(connection.slots)
+        await _acquire(connection.slots)
         if connection.outbox.size > connection.unread_max:
-            with trio.move_on_after(self._patience_s(self.settings.unread_s, connection.outbox.size)) as scope:
+            with trio.move_on_after(self._timeout_s(self.settings.unread_s, connection.outbox.size)) as scope:
                 await connection.outbox.room(connection.unread_max)
             if scope.cancelled_caught:
                 connection.outbox.give_up()
@@ -335,7 +335,7 @@ class ClientServer:
 
     async def _receive(self, connection: _Connection, decoder: FrameDecoder, heard: float) -> bytes:
         """Return the next bytes, or none at the end of the stream. `heard` is when the last frame was handled."""
-        connection.silence.set(heard + self._patience_s(self.settings.silence_s, decoder.unfinished))
+        connection.silence.set(heard + self._timeout_s(self.settings.silence_s, decoder.unfinished))
         data = bytes(await connection.stream.receive_some(_RECEIVE_BYTES))
         connection.silence.set(math.inf)  # time in which we are not reading does not count as the client's silence
         self.counters.bytes_in += len(data)
@@ -346,7 +346,7 @@ class ClientServer:
         self.counters.silent += 1
         reading.cancel()
 
-    def _patience_s(self, seconds: float, size: int) -> float:
+    def _timeout_s(self, seconds: float, size: int) -> float:
         return seconds + size / self.settings.line_bytes_per_s
 
     async def _answer(self, connection: _Connection, session: Session, request: Request) -> None:
@@ -358,7 +358,7 @@ class ClientServer:
             )
         else:
             handler = self._handler
-            reply = await self._tried(request, lambda: handler(session, request))
+            reply = await self._reply_or_failure(request, lambda: handler(session, request))
             self._reply(connection, request, reply)
         connection.slots.release()
 
@@ -369,7 +369,7 @@ class ClientServer:
         def decided(reply: Reply | Rejected) -> None:
             if not isinstance(reply, Outcomes) or reply.is_last:
                 connection.slots.release()
-            self._reply(connection, request, self._in_words(request, reply) if isinstance(reply, Rejected) else reply)
+            self._reply(connection, request, self._refusal(request, reply) if isinstance(reply, Rejected) else reply)
 
         try:
             return self._taker(session, request, decided)
@@ -389,7 +389,7 @@ class ClientServer:
         connection.feeds += 1
         place = request.start
         while True:
-            reply = await self._tried(request, partial(feeder, session, request, place))
+            reply = await self._reply_or_failure(request, partial(feeder, session, request, place))
             if isinstance(reply, FeedReply):
                 place = reply.next
             self._reply(connection, request, reply)
@@ -412,10 +412,10 @@ class ClientServer:
         waited = f"{self.settings.feed_slow_s:g} s"
         detail = f"the feed was not read for {waited}; subscribe again from {place}"
         self._reply(connection, request, Failure(request.id, Code.E_BUSY, detail))
-        connection.scope.deadline = trio.current_time() + _FAREWELL_S
+        connection.scope.deadline = trio.current_time() + _CLOSING_S
         connection.outbox.finish()
 
-    async def _tried(self, request: Any, answer: Callable[[], Awaitable[Record]]) -> Record:
+    async def _reply_or_failure(self, request: Any, answer: Callable[[], Awaitable[Record]]) -> Record:
         try:
             return await answer()
         except Exception as error:
@@ -427,7 +427,7 @@ class ClientServer:
         failure = self._dialect.failure
         match error:
             case Rejected():
-                return self._in_words(request, error)
+                return self._refusal(request, error)
             case Refused():
                 return failure(request, error.code, error.code.name)
             case InvalidInput():
@@ -443,7 +443,7 @@ class ClientServer:
             request, Code.E_INTERNAL, f"internal error in this {self._dialect.place}; its log has the details"
         )
 
-    def _in_words(self, request: Any, error: Rejected) -> Record:
+    def _refusal(self, request: Any, error: Rejected) -> Record:
         return self._dialect.failure(request, error.code, error.detail[:DETAIL_CHARS_MAX])
 
     def _reply(self, connection: _Connection, request: Any, reply: Record) -> None:
@@ -468,7 +468,7 @@ def _halves(reply: Outcomes) -> tuple[Outcomes, Outcomes]:
     )
 
 
-def _asked(dialect: Dialect, accounts: Accounts, body: bytes, bytes_max: int) -> tuple[Session, Any]:
+def _decode_request(dialect: Dialect, accounts: Accounts, body: bytes, bytes_max: int) -> tuple[Session, Any]:
     """Decode a request and return (session, request). Raises InvalidInput, also for an invalid hello in InNameOf."""
     request = _parse(dialect.requests, body, bytes_max)
     if not isinstance(request, InNameOf):
@@ -483,7 +483,7 @@ def _parse(requests: Shape[Any], body: bytes, bytes_max: int) -> Any:
         raise InvalidInput(f"not a request in canonical encoding: {error.__cause__}") from error
 
 
-async def _take(slots: trio.Semaphore) -> None:
+async def _acquire(slots: trio.Semaphore) -> None:
     try:
         slots.acquire_nowait()
     except trio.WouldBlock:

@@ -218,11 +218,11 @@ async def authenticated(
 
     Yields the stream, the role that the server reports for `account`, and a `Speaker` for further accounts.
     """
-    with _blaming(server, where), trio.fail_after(CONNECT_S_MAX):
+    with _translating_errors(server, where), trio.fail_after(CONNECT_S_MAX):
         metered = MeteredStream(await transport.connect(host, port))
     secured = transport.to_client_port(metered, server)
     try:
-        with _blaming(server, where), trio.fail_after(CONNECT_S_MAX):
+        with _translating_errors(server, where), trio.fail_after(CONNECT_S_MAX):
             await secured.handshake()
             nonce = transport.random_bytes(32)
             role, challenge = await _authenticate(where, secured.stream, server, account, chain, nonce)
@@ -233,7 +233,7 @@ async def authenticated(
 
 
 @contextmanager
-def _blaming(server: NodeId, where: str) -> Iterator[None]:
+def _translating_errors(server: NodeId, where: str) -> Iterator[None]:
     """Translate errors: Unavailable if the server is unreachable, PeerFault if it violates the protocol."""
     try:
         yield

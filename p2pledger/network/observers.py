@@ -125,7 +125,7 @@ class ObserverLinks:
                 await secured.handshake()
                 knock = await self._challenge(stream)
                 node = NodeId(knock.hello.account)
-                await self._make_way(node)
+                await self._close_old_link(node)
                 reception = self._receive(node, knock)
                 answer = encode_frame(encode(reception), Tag.HELLO)
                 if reception.refusal:
@@ -150,7 +150,7 @@ class ObserverLinks:
         account_of(knock.hello, challenge, self.node)
         return knock
 
-    async def _make_way(self, node: NodeId) -> None:
+    async def _close_old_link(self, node: NodeId) -> None:
         """End any old link to a node that reconnects, so that its Disconnected comes before the new Connected."""
         while (old := self._links.get(node)) is not None:
             old.drop("replaced by a newer link")

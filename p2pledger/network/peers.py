@@ -310,7 +310,7 @@ class PeerLinks:
     async def _run_link(self, stream: trio.abc.Stream, node: NodeId, dialer: NodeId) -> None:
         link = Link(node, dialer, stream, self.settings, self.counters)
         link.is_taken = self._greeted[node] >= self._hello.version
-        if not await self._takes_its_place(link):
+        if not await self._register(link):
             return
         try:
             if link.is_taken:
@@ -323,7 +323,7 @@ class PeerLinks:
             self.counters.links_down += 1
             link.closed.set()
 
-    async def _takes_its_place(self, link: Link) -> bool:
+    async def _register(self, link: Link) -> bool:
         """Register `link` as the only link to its node, and return False if an existing link wins instead.
 
         The link dialled by the smaller id wins, so that both sides keep the same one. Of two by the same dialler the

@@ -79,7 +79,7 @@ async def _receive_exactly(stream: trio.abc.ReceiveStream, size: int) -> bytes:
 
 
 @dataclass(eq=False, slots=True)
-class _Visitor:
+class _Handshake:
     address: str
     scope: trio.CancelScope
 
@@ -91,7 +91,7 @@ class Lobby:
         self.visitors_max = visitors_max
         self.seconds = seconds
         self.crowded_out = 0
-        self._visitors: dict[_Visitor, None] = {}
+        self._visitors: dict[_Handshake, None] = {}
 
     def __len__(self) -> int:
         return len(self._visitors)
@@ -102,7 +102,7 @@ class Lobby:
         if len(self._visitors) >= self.visitors_max:
             self._make_room(address)
         with trio.move_on_after(self.seconds) as scope:
-            visitor = _Visitor(address, scope)
+            visitor = _Handshake(address, scope)
             self._visitors[visitor] = None
             try:
                 yield

@@ -120,7 +120,7 @@ class TlsOver(trio.abc.Stream):
                 raise trio.BrokenResourceError from error
             await self._send_encrypted()
             if not self._is_usable:
-                await self._take_in()
+                await self._receive_ciphertext()
 
     def send_now(self, data: Data) -> int:
         """Accept all of `data` or none. If `is_behind` afterwards, the next `send_all`, even of b"", writes
@@ -144,7 +144,7 @@ class TlsOver(trio.abc.Stream):
 
     async def send_all(self, data: Data) -> None:
         await trio.lowlevel.checkpoint_if_cancelled()
-        self._demand_usable()
+        self._require_usable()
         if self._is_sending:
             raise trio.BusyResourceError("another task is writing to this stream")
         try:
@@ -152,7 +152,7 @@ class TlsOver(trio.abc.Stream):
                 self._tls.write(data)
         except ssl.SSLError as error:
             self._fail(error)
-            self._demand_usable()
+            self._require_usable()
         await self._send_encrypted()
 
     async def _send_encrypted(self) -> None:
@@ -168,7 +168,7 @@ class TlsOver(trio.abc.Stream):
             self._is_sending = False
 
     async def wait_send_all_might_not_block(self) -> None:
-        self._demand_usable()
+        self._require_usable()
         await self._transport.wait_send_all_might_not_block()
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes:
@@ -176,10 +176,10 @@ class TlsOver(trio.abc.Stream):
         room = max_bytes or RECEIVE_BYTES
         if self._has_ended or self._incoming.pending or self._tls.pending():
             await trio.lowlevel.checkpoint()
-        self._demand_usable()
+        self._require_usable()
         while not (data := self._decrypted(room)) and not self._has_ended:
-            self._demand_usable()
-            await self._take_in()
+            self._require_usable()
+            await self._receive_ciphertext()
         return data
 
     def _decrypted(self, room: int) -> bytes:
@@ -201,7 +201,7 @@ class TlsOver(trio.abc.Stream):
                 self._fail(error)
         return b"".join(parts)
 
-    async def _take_in(self) -> None:
+    async def _receive_ciphertext(self) -> None:
         data = await self._transport.receive_some()
         if data:
             self._incoming.write(data)
@@ -211,7 +211,7 @@ class TlsOver(trio.abc.Stream):
     def _fail(self, error: ssl.SSLError) -> None:
         self._is_usable, self._failure = False, error
 
-    def _demand_usable(self) -> None:
+    def _require_usable(self) -> None:
         if self._is_closed:
             raise trio.ClosedResourceError("this stream was already closed")
         if not self._is_usable:

@@ -197,7 +197,7 @@ class Driver:
         await self._perform(self.engine.start())
         self.engine.executor.learn_tree()
         async with trio.open_nursery() as nursery:
-            self.links.report_to(_FromLinks(self))
+            self.links.report_to(_LinkEventSink(self))
             nursery.start_soon(self._ring)
             nursery.start_soon(self.verifier.run)
             nursery.start_soon(self._flush_in_background)
@@ -207,9 +207,9 @@ class Driver:
     async def _turns(self) -> None:
         while True:
             await self._news()
-            effects = self._ask_verifier(self._handle_news())
+            effects = self._ask_verifier(self._handle_events())
             self.verifier.check_few()
-            effects += self._handle_news()
+            effects += self._handle_events()
             wake = self.engine.next_wake()
             if wake is not None and wake <= self.now.monotonic_ms:
                 effects += self._handle((Woke(),))
@@ -236,7 +236,7 @@ class Driver:
             self._alarm_ms = None
             self._wake.set()
 
-    def _handle_news(self) -> list[EngineEffect]:
+    def _handle_events(self) -> list[EngineEffect]:
         events: list[EngineEvent] = [self._all_handed_in()] if self._handed_in else []
         events += [self._inbox.popleft() for _ in range(min(EVENTS_AT_ONCE, len(self._inbox)))]
         return self._handle(events) if events else []
@@ -276,7 +276,7 @@ class Driver:
 
     async def _perform(self, effects: list[EngineEffect]) -> None:
         """Perform one turn's effects, including those that follow from our own signed messages."""
-        await self._note_silence()
+        await self._persist_signing_ban()
         while effects:
             for effect in filter(goes_ahead, effects):
                 self._perform_one(effect)
@@ -292,9 +292,9 @@ class Driver:
             for effect in filterfalse(goes_ahead, effects):
                 follow += self._perform_one(effect)
             effects = follow
-            await self._note_silence()
+            await self._persist_signing_ban()
 
-    async def _note_silence(self) -> None:
+    async def _persist_signing_ban(self) -> None:
         """Persist why this run must not sign, or may yet have to stop signing, so that the next run obeys too (P20)."""
         replica, floor = self.engine.replica, self.floor
         first, found = replica.recovery.first_start, replica.recovery.found
@@ -331,7 +331,7 @@ class Driver:
                 pass
             case SignMessage():
                 signature = self.signer.sign(effect.message)
-                return () if signature is None else self._say(Signed(effect.message, signature))
+                return () if signature is None else self._send_own_vote(Signed(effect.message, signature))
             case VerifyMessage():
                 self.verifier.ask_message(effect)
             case VerifyBatch():
@@ -342,7 +342,7 @@ class Driver:
                     self.observers.send_many(effect.transmission.nodes, effect.transmission.body)
             case Disconnect():
                 self.metrics.p2p_faults.inc()
-                log.warning("peer_disconnected", **self._who(effect.node), reason=effect.reason)
+                log.warning("peer_disconnected", **self._log_fields(effect.node), reason=effect.reason)
                 self.links.disconnect(effect.node, effect.reason)
                 if self.observers is not None:
                     self.observers.drop(effect.node, effect.reason)
@@ -368,7 +368,7 @@ class Driver:
                 raise effect.cause or (Divergence if effect.is_divergence else P2PLedgerError)(effect.reason)
         return ()
 
-    def _say(self, signed: Signed) -> list[EngineEffect]:
+    def _send_own_vote(self, signed: Signed) -> list[EngineEffect]:
         """Send our vote before counting it, because counting may commit a block, which is slow to execute and write."""
         sent = self.engine.speech.directly(signed)
         if sent is not None:
@@ -393,13 +393,13 @@ class Driver:
                 for body in event.bodies:
                     self.post(FromPeer(event.node, body))
             case link_event.Connected():
-                log.info("link_came_up", **self._who(event.node))
+                log.info("link_came_up", **self._log_fields(event.node))
                 self.post(LinkUp(event.node))
             case link_event.Disconnected():
-                log.info("link_went_down", **self._who(event.node), reason=event.reason)
+                log.info("link_went_down", **self._log_fields(event.node), reason=event.reason)
                 self.post(LinkDown(event.node))
             case link_event.LinkFailed():
-                log.info("link_failed", **self._who(event.node), reason=event.reason)
+                log.info("link_failed", **self._log_fields(event.node), reason=event.reason)
 
     async def room(self) -> None:
         """Wait until the inbox has room. Readers call this for backpressure."""
@@ -443,7 +443,7 @@ class Driver:
         about = [name for value in values.values() if (name := self._member(str(value))) is not None]
         log.log(LEVELS.get(note.name, logging.INFO), note.name, **values, **({"member": about[0]} if about else {}))
 
-    def _who(self, node: NodeId) -> dict[str, object]:
+    def _log_fields(self, node: NodeId) -> dict[str, object]:
         return {"node": node, "member": self._member(node.hex())}
 
     def _member(self, text: str) -> str | None:
@@ -455,7 +455,7 @@ class Driver:
 
 
 @dataclass(frozen=True, slots=True)
-class _FromLinks:
+class _LinkEventSink:
     """The sink for link events. While the driver's inbox is full, links queue up here and stop reading."""
 
     driver: Driver

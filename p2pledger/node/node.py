@@ -101,9 +101,9 @@ class MemberNode:
         """The link to the remote signer, or None if this node signs its own votes."""
         if self.voice is not None:
             self.watch.unsigned = self.voice.failure
-        self._spared = home.spared if self.voice is None else None
+        self._standby_home = home.spared if self.voice is None else None
         """The member's own home, while this node is a standby that follows the chain as an observer."""
-        self._turn = None if self._spared is None else StandingBy(self._spared)
+        self._standby = None if self._standby_home is None else StandingBy(self._standby_home)
         self.driver = self._driver(stores, surroundings)
         self.archiving = Archiving(home.founding, stores.ledger, stores.state, lambda: self.home.archives, self.driver)
         self.driver.on_archive = self.archiving.ask
@@ -149,7 +149,7 @@ class MemberNode:
             verify_threads=self.home.config.verify_threads(os.cpu_count() or 1),
             on_executed=self.receipts.on_executed,
             surroundings=surroundings,
-            on_handed_over=self._take_over,
+            on_handed_over=self._dispatch,
             shelf=stores.shelf,
             observers=self.observing.links,
         )
@@ -225,12 +225,12 @@ class MemberNode:
             )
         self.compaction_due.set()
 
-    async def _leave_to_compact(self) -> None:
+    async def _restart_to_compact(self) -> None:
         await self.compaction_due.wait()
         await trio.sleep(ANSWERED_S)
         raise CompactionDue("this node restarts to compact its stores")
 
-    def _take_over(self, event: HandOver) -> None:
+    def _dispatch(self, event: HandOver) -> None:
         """Dispatch a peer message that is meant for the node rather than the engine."""
         match event.message:
             case ForwardRequest():
@@ -247,7 +247,7 @@ class MemberNode:
         """
         try:
             found = read_again(self.home, os.environ, {"node.log_level": log_level})
-            self._settle(found.home)
+            self._apply_settings(found.home)
         except ConfigError as error:
             log.error("settings_refused", reason=str(error))
             raise
@@ -256,7 +256,7 @@ class MemberNode:
             log.warning("settings_need_restart", settings=found.pending)
         return found
 
-    def _settle(self, home: Home) -> None:
+    def _apply_settings(self, home: Home) -> None:
         config, seats = home.config, seats_that_fit(home)
         self.home = self._readings.home = self.reports.own.home = home
         set_log_level(config.node.log_level)
@@ -303,10 +303,10 @@ class MemberNode:
                 serve, address = self.observing.links.serve, Address.parse(config.observers.listen)
                 self.ports["observers"] = await _listen(nursery, serve, "observers.listen", address)
             nursery.start_soon(self.observing.run, self.driver)
-            if self._turn is not None:
-                nursery.start_soon(self._turn.wait)
+            if self._standby is not None:
+                nursery.start_soon(self._standby.wait)
             nursery.start_soon(self.archiving.run)
-            nursery.start_soon(self._leave_to_compact)
+            nursery.start_soon(self._restart_to_compact)
             if self.voice is None:
                 nursery.start_soon(self._keep_posting)
             task_status.started()
@@ -336,12 +336,12 @@ class MemberNode:
 
     @property
     def _stands_by(self) -> bool:
-        return self._spared is not None or (self.voice is not None and not self.voice.is_speaking)
+        return self._standby_home is not None or (self.voice is not None and not self.voice.is_speaking)
 
     def _facts(self) -> Facts:
         if not self._stands_by:
             return self._readings.take()
-        failure = "" if self._turn is None else self._turn.failure
+        failure = "" if self._standby is None else self._standby.failure
         says = [STANDS_BY, f"nobody signs this node's votes: {failure}"] if failure else [STANDS_BY]
         return Facts({"speaks": False}, {"version": __version__}, says)
 
@@ -349,9 +349,9 @@ class MemberNode:
         """Do the periodic work: update the ops port, send our clock to peers, and time out waiting requests."""
         promised = encode(HeaderRequest(Height(self.watch.promised), PROMISED))
         while self._stands_by:
-            if self._spared is not None:
+            if self._standby_home is not None:
                 own, now_ms = self.observing.sources, self.driver.now.wall_ms
-                own.own_pass = own_pass(self._spared, self.engine.me, now_ms)
+                own.own_pass = own_pass(self._standby_home, self.engine.me, now_ms)
                 self._readings.take()
             self.board.post(self._facts())
             await trio.sleep(POST_EVERY_S)

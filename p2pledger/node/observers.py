@@ -36,7 +36,7 @@ class Observing:
         self._engine = engine
         self._now = surroundings.now
         self.guests = Guests(engine.chain, home.keys.node)
-        self.sources = Sources(engine.me, lambda below: _draw(surroundings, below))
+        self.sources = Sources(engine.me, lambda below: _random_below(surroundings, below))
         self.links = ObserverLinks(
             home.keys.node,
             home.card.certificate,
@@ -110,10 +110,10 @@ class Observing:
             nursery.start_soon(self._read_sources, driver)
             nursery.start_soon(self._read_observers, driver)
             while True:
-                self._look(nursery)
+                self._maintain_links(nursery)
                 await trio.sleep(LOOK_S)
 
-    def _look(self, nursery: trio.Nursery) -> None:
+    def _maintain_links(self, nursery: trio.Nursery) -> None:
         """Drop the links that are no longer wanted, and dial the sources that are missing."""
         now, served, syncer = self._now(), self.guests.served, self._engine.syncer
         for node in self.guests.unwelcome(now.wall_ms):
@@ -159,5 +159,5 @@ async def _hand_over(frames: link_event.Frames, driver: Driver) -> None:
     await driver.room()
 
 
-def _draw(surroundings: Surroundings, below: int) -> int:
+def _random_below(surroundings: Surroundings, below: int) -> int:
     return int.from_bytes(surroundings.transport.random_bytes(4), "big") % below

@@ -41,29 +41,31 @@ class Roster:
     home: Home
     engine: Engine
     links: PeerLinks
-    _speaking: frozenset[NodeId] | None = field(default_factory=frozenset)
+    _validator_nodes: frozenset[NodeId] | None = field(default_factory=frozenset)
     """The validators' nodes at the last check; empty while there are only founders, None after a settings change."""
 
     def settle(self, home: Home) -> None:
         """Apply the peer addresses in new settings."""
-        self.home, self._speaking = home, None
+        self.home, self._validator_nodes = home, None
         self.look()
 
     def look(self) -> None:
         """Link to every current or incoming validator, and drop later members that are neither. Call periodically."""
         state, last = self.engine.executor.state, self.engine.executor.last
         known = validator_set.passes(state)
-        speaking = frozenset[NodeId]()
+        validator_nodes = frozenset[NodeId]()
         if known:
-            speaking = validator_set.speakers(state) - candidates_in_vain(last.height, last.time_ms, state, two.PERIODS)
-        if speaking == self._speaking:
+            validator_nodes = validator_set.speakers(state) - candidates_in_vain(
+                last.height, last.time_ms, state, two.PERIODS
+            )
+        if validator_nodes == self._validator_nodes:
             return
-        self._speaking = speaking
+        self._validator_nodes = validator_nodes
         addresses, peers = self.home.peers(), founding_peers(self.home)
-        later = {node: known[node] for node in sorted(speaking & known.keys())}
+        later = {node: known[node] for node in sorted(validator_nodes & known.keys())}
         at_home = {one.organisation: node for node, one in later.items()}
         for card in self.home.founding.genesis.cards:
-            if card.node in addresses and card.node not in speaking and card.organisation in at_home:
+            if card.node in addresses and card.node not in validator_nodes and card.organisation in at_home:
                 # The member has a new machine: use the member's address for it, unless the new node has its own entry.
                 addresses.setdefault(at_home[card.organisation], addresses[card.node])
                 peers[card.node] = Peer(card.certificate)

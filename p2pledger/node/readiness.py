@@ -40,21 +40,24 @@ class ReadyForChange:
         """Submit announcements as they become due, until cancelled."""
         while True:
             if self.engine.is_at_tip and self.engine.admission.has_seat:
-                self._speak()
+                self._announce()
             with trio.move_on_after(LOOK_S):
                 await self.receipts.news()
 
-    def _speak(self) -> None:
+    def _announce(self) -> None:
         now_ms = self.driver.now.monotonic_ms
         cosigners = () if self.engine.validator in self.engine.replica.validators else (self.consensus,)
         if any(isinstance(key, KeyElsewhere) for key in cosigners):
             return  # a remote signer only signs votes, so a new validator's key must stay local until it has joined
-        words = {word.number: word for word in self._owed(tuple(AccountKey(key.public) for key in cosigners))}
-        self._due_ms = {number: due for number, due in self._due_ms.items() if number in words}
-        for number, word in words.items():
+        announcements = {
+            announcement.number: announcement
+            for announcement in self._owed(tuple(AccountKey(key.public) for key in cosigners))
+        }
+        self._due_ms = {number: due for number, due in self._due_ms.items() if number in announcements}
+        for number, announcement in announcements.items():
             if self._due_ms.get(number, now_ms) <= now_ms:
                 self._due_ms[number] = now_ms + SAY_AGAIN_MS
-                self.driver.post(DutiesOwed((word,), cosigners))
+                self.driver.post(DutiesOwed((announcement,), cosigners))
 
     def _owed(self, cosigners: tuple[AccountKey, ...]) -> list[Ready]:
         engine, executor = self.engine, self.engine.executor

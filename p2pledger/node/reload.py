@@ -61,18 +61,18 @@ def read_again(home: Home, environ: Mapping[str, str], flags: Mapping[str, Any])
         wanted = Home.load(home.layout.root, environ, flags).config
     except (P2PLedgerError, OSError) as error:
         raise ConfigError(str(error)) from error
-    unlike = _unlike(home.config, wanted)
-    changed = tuple(name for name in unlike if name in LIVE)
+    differences = _differences(home.config, wanted)
+    changed = tuple(name for name in differences if name in LIVE)
     sections = {}
     for section in Config.__struct_fields__:
         mine = [name.partition(".")[2] for name in changed if name.startswith(f"{section}.")]
         new = getattr(wanted, section)
         sections[section] = structs.replace(getattr(home.config, section), **{key: getattr(new, key) for key in mine})
-    pending = tuple(name for name in unlike if name not in LIVE)
+    pending = tuple(name for name in differences if name not in LIVE)
     return Reloaded(replace(home, config=structs.replace(home.config, **sections)), changed, pending)
 
 
-def _unlike(old: Config, new: Config) -> list[str]:
+def _differences(old: Config, new: Config) -> list[str]:
     return [
         f"{section}.{key}"
         for section in Config.__struct_fields__

@@ -106,7 +106,7 @@ class Verifier:
             return
         self._queued[job.node] += 1
         self._votes.append(job)
-        self._share_out()
+        self._wake_worker()
 
     def ask_batch(self, job: VerifyBatch) -> None:
         """Queue a batch. If the peer's queue is full, drop it; it is fetched again when a block refers to it."""
@@ -117,27 +117,27 @@ class Verifier:
         self._batches_queued[job.node] += 1
         self._batches.append(job)
         self._batch_bytes += len(job.data)
-        self._share_out()
+        self._wake_worker()
 
     def ask_submission(self, job: Submission) -> None:
         """Queue a client's transactions."""
         self._submissions.append(job)
         self.submissions_waiting += len(job.transactions)
         self._signatures_submitted += _signatures([job])
-        self._share_out()
+        self._wake_worker()
 
     @property
     def has_few(self) -> bool:
         """Whether there is queued work for which no worker was woken. `check_few` must handle it."""
-        return bool(self._votes or self._batches or self._submissions) and self._all_rest()
+        return bool(self._votes or self._batches or self._submissions) and self._all_idle()
 
-    def _all_rest(self) -> bool:
+    def _all_idle(self) -> bool:
         return len(self._idle) == max(1, self.threads)
 
-    def _share_out(self) -> None:
+    def _wake_worker(self) -> None:
         """Wake a worker if there is much to do, or if one is already busy: inline checks would overtake its work."""
         most = max(len(self._votes), self._batch_bytes // TRANSACTION_BYTES_LEAST, self._signatures_submitted)
-        if self._idle and (most > (INLINE if self.threads else CHUNK) or not self._all_rest()):
+        if self._idle and (most > (INLINE if self.threads else CHUNK) or not self._all_idle()):
             self._idle.unpark()
 
     def check_few(self) -> None:

@@ -14,11 +14,11 @@ from pathlib import Path
 from p2pledger.primitives.errors import StoreError
 from p2pledger.storage.files import put_private, sync_folder
 
-_SYNCED_WHOLE = frozenset({"btrfs", "ext2", "ext3", "ext4", "f2fs", "tmpfs", "xfs"})
+_SYNCFS_FILE_SYSTEMS = frozenset({"btrfs", "ext2", "ext3", "ext4", "f2fs", "tmpfs", "xfs"})
 """File systems on which `syncfs` can be trusted. FUSE and network file systems may hold data back, and overlay (a
 container's root) does not learn of failures in the file system below it.
 """
-_SAYS_FAILURES = (5, 8)
+_SYNCFS_LINUX_MIN = (5, 8)
 """The first Linux version in which `syncfs` reports failures."""
 
 Write = Callable[[Path, bytes], None]
@@ -30,7 +30,7 @@ def together(folder: Path) -> Iterator[Write]:
 
     After a power failure before that, the files may hold anything, so nothing may rely on them yet. Raises StoreError.
     """
-    if not _is_synced_whole(folder):
+    if not _can_use_syncfs(folder):
         written: list[Path] = []
 
         def write(path: Path, data: bytes) -> None:
@@ -50,11 +50,11 @@ def together(folder: Path) -> Iterator[Write]:
         os.close(descriptor)
 
 
-def _is_synced_whole(folder: Path) -> bool:
+def _can_use_syncfs(folder: Path) -> bool:
     version = re.match(r"(\d+)\.(\d+)", os.uname().release)
-    if os.uname().sysname != "Linux" or version is None or (int(version[1]), int(version[2])) < _SAYS_FAILURES:
+    if os.uname().sysname != "Linux" or version is None or (int(version[1]), int(version[2])) < _SYNCFS_LINUX_MIN:
         return False
-    return _kind_of(folder.resolve()) in _SYNCED_WHOLE
+    return _kind_of(folder.resolve()) in _SYNCFS_FILE_SYSTEMS
 
 
 def _kind_of(folder: Path) -> str:

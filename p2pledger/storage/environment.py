@@ -86,7 +86,7 @@ def failed(what: str, error: lmdb.Error) -> StoreError:
     return kind(f"{what} failed: {error}")
 
 
-def _unopened(what: str, error: lmdb.Error | OSError) -> UnusableStore | ConfigError:
+def _open_error(what: str, error: lmdb.Error | OSError) -> UnusableStore | ConfigError:
     """Convert an error from opening a store. Only real damage is UnusableStore, so nobody discards an intact store."""
     kind = UnusableStore if isinstance(error, _DAMAGE) else ConfigError
     return kind(f"{what}: {error}")
@@ -148,17 +148,17 @@ class Environment:
                 str(path), map_size=map_size, max_dbs=len(tables) + len(later) + 1, max_readers=READERS_MAX, mode=0o600
             )
         except lmdb.Error as error:
-            raise _unopened(f"{data} cannot be opened", error) from error
+            raise _open_error(f"{data} cannot be opened", error) from error
         try:
             self._page_bytes = self._env.stat()["psize"]
             self._check_flags()
-            self._back_readers_by_disk()
+            self._allocate_reader_table()
             self._check_length(data)
             self.tables = self._open_tables(labels, tables, birthmarks)
             self.tables |= {name: self._env.open_db(name.encode()) for name in later}
         except (lmdb.Error, OSError) as error:
             self.close()
-            raise _unopened(f"{data} cannot be read", error) from error
+            raise _open_error(f"{data} cannot be read", error) from error
         except BaseException:
             self.close()
             raise
@@ -168,7 +168,7 @@ class Environment:
         for name, wanted in SAFE_FLAGS.items():
             assert flags[name] == wanted, f"LMDB flag {name} of {self.path} is {flags[name]}, must be {wanted}"
 
-    def _back_readers_by_disk(self) -> None:
+    def _allocate_reader_table(self) -> None:
         """Allocate disk space for the whole reader table now: touching a new page on a full disk would cause SIGBUS.
 
         `close` closes this descriptor after LMDB's own, because closing it earlier would release LMDB's locks.

@@ -209,7 +209,7 @@ class Turn:
             raise StoreError("this validator has closed its journal, so it can never vote on this chain again")
         match record:
             case ViewRecord():
-                self._stand(record)
+                self._enter_view(record)
             case VoteRecord():
                 self._vote(record)
             case BlockRecord():
@@ -255,7 +255,7 @@ class Turn:
                     return  # the committed block stands for this vote
             case ViewChange() | NewView():
                 # Votes of earlier views have been dropped, so we could not compare a second one with the first.
-                standing = self._standing()
+                standing = self._current_view()
                 if (message.epoch, message.view) < standing:
                     raise StoreError(
                         f"{_named(message)} is older than the journal's epoch {standing[0]} view {standing[1]} (P9)"
@@ -264,17 +264,17 @@ class Turn:
                 assert_never(message)
         self._put(key, record)
 
-    def _stand(self, record: ViewRecord) -> None:
-        before, now = self._standing(), (record.epoch, record.view)
+    def _enter_view(self, record: ViewRecord) -> None:
+        before, now = self._current_view(), (record.epoch, record.view)
         if now < before:
             raise StoreError(f"epoch {now[0]} view {now[1]} does not follow epoch {before[0]} view {before[1]} (P9)")
         if now > before:
             for key, known in list(self._records.items()):
-                if isinstance(known, VoteRecord) and _is_outgrown(known.message, now):
+                if isinstance(known, VoteRecord) and _is_of_earlier_view(known.message, now):
                     self._drop_record(key)
         self._put(VIEW_KEY, record)
 
-    def _standing(self) -> tuple[Epoch, View]:
+    def _current_view(self) -> tuple[Epoch, View]:
         record = self._records.get(VIEW_KEY)
         return (record.epoch, record.view) if isinstance(record, ViewRecord) else (Epoch(0), View(0))
 
@@ -431,7 +431,7 @@ def is_settled(record: JournalRecord, tip: Height) -> bool:
             return False
 
 
-def _is_outgrown(message: Message, standing: tuple[Epoch, View]) -> bool:
+def _is_of_earlier_view(message: Message, standing: tuple[Epoch, View]) -> bool:
     return isinstance(message, ViewChange | NewView) and (message.epoch, message.view) < standing
 
 

@@ -48,7 +48,7 @@ class LmdbShelf:
             return None
         with self._open.reading() as txn:
             value = txn.get(key, db=self._open.tables[_TAKEN])
-        return _whole(value)
+        return _unsealed(value)
 
     def scan(self, prefix: bytes, start: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
         """Yield (key without `prefix`, value) in ascending order for the keys with that prefix, from `start` on."""
@@ -57,7 +57,7 @@ class LmdbShelf:
         with self._open.reading() as txn, txn.cursor(db=self._open.tables[_TAKEN]) as cursor:
             found = cursor.set_range(prefix + start)
             while found and cursor.key().startswith(prefix):
-                value = _whole(cursor.value())
+                value = _unsealed(cursor.value())
                 if value is not None:
                     yield cursor.key()[len(prefix) :], value
                 found = cursor.next()
@@ -74,7 +74,7 @@ class LmdbShelf:
             self._open = None
 
 
-def _whole(value: bytes | None) -> bytes | None:
+def _unsealed(value: bytes | None) -> bytes | None:
     """Unseal a row. A damaged row counts as missing, because it can be downloaded again."""
     try:
         return None if value is None else unseal(value, "a row")

@@ -160,7 +160,7 @@ class LmdbStateStore:
             room = max(self._room, self._waiting.size - SETTLED_BYTES)
             entry = state_log.Logged(rows, {}, [])
             patched = self._add_tree(txn, entry, flush.tree)
-            log = self._take_in(txn, entry, patched, room)
+            log = self._log_and_buffer(txn, entry, patched, room)
         self._done, self._log, self._is_ahead = flush.height, log, False
         self._make_room(room)
 
@@ -190,10 +190,12 @@ class LmdbStateStore:
         """Move buffered rows to the tables, in several transactions because LMDB holds dirty pages in memory."""
         while self._waiting.is_due(room):
             with self._environment.writing() as txn:
-                log = self._take_in(txn, state_log.Logged({}, {}, []), {}, room)
+                log = self._log_and_buffer(txn, state_log.Logged({}, {}, []), {}, room)
             self._log, self._is_ahead = log, False
 
-    def _take_in(self, txn: "lmdb.Transaction[bytes]", entry: state_log.Logged, patched: Writes, room: int) -> Log:
+    def _log_and_buffer(
+        self, txn: "lmdb.Transaction[bytes]", entry: state_log.Logged, patched: Writes, room: int
+    ) -> Log:
         """Log and buffer an entry, and move rows that no longer fit in the buffer to their tables.
 
         This must come last in a transaction. Memory is ahead of the disk until the commit, and stays so if that fails.

@@ -59,7 +59,7 @@ def close(home: Home) -> ClosingPaper:
     chain = home.founding.chain
     with stopped_ledger(home) as ledger:
         floor = SignFloor(home.layout.sign_floor)
-        _check_knows_all(floor, ledger)
+        _check_journal_complete(floor, ledger)
         closed = closing_mark(ledger) or ClosedRecord(_highest_certificate(ledger))
         ledger.apply([PutJournal(closed)])
         floor.close(chain)
@@ -68,7 +68,7 @@ def close(home: Home) -> ClosingPaper:
     return ClosingPaper(chain, home.card.name, sign_closing(chain, held.epoch, claim, home.keys.consensus), held)
 
 
-def _check_knows_all(floor: SignFloor, ledger: LmdbLedgerStore) -> None:
+def _check_journal_complete(floor: SignFloor, ledger: LmdbLedgerStore) -> None:
     """Raise ConfigError unless the journal has every vote of this key; otherwise its highest claim is unknown."""
     if not floor.exists:
         raise ConfigError(f"sign floor {floor.path} is missing, so there is no record of what this node has signed")

@@ -202,11 +202,11 @@ def install(
             installed = load_founding(layout)
             if installed.chain == genesis.chain:
                 return installed
-            _check_is_left(layout, installed.chain, genesis)
-        for path in _of_the_old_chain(layout, genesis.continues.chain):
+            _check_old_chain_closed(layout, installed.chain, genesis)
+        for path in _old_chain_paths(layout, genesis.continues.chain):
             if path.exists():
                 _set_aside(path, genesis.continues.chain)
-        _take_present_account(layout, genesis)
+        _adopt_current_account_key(layout, genesis)
         state_handover.keep(file, layout)
         return install_genesis(root, signed)
 
@@ -222,14 +222,14 @@ def _set_aside(path: Path, chain: ChainId) -> None:
     sync_folder(path.parent)
 
 
-def _check_is_left(layout: Layout, installed: ChainId, genesis: NextGenesis) -> None:
+def _check_old_chain_closed(layout: Layout, installed: ChainId, genesis: NextGenesis) -> None:
     if installed != genesis.continues.chain:
         raise InvalidInput(f"this home has chain {installed.hex()} installed, not the chain that is being recovered")
     if SignFloor(layout.sign_floor).closed != installed:
         raise ConfigError("this home has not closed the old chain; run 'p2pledger chain recover close' first")
 
 
-def _take_present_account(layout: Layout, genesis: NextGenesis) -> None:
+def _adopt_current_account_key(layout: Layout, genesis: NextGenesis) -> None:
     """If the account key was rotated and the new member card has the newer key, make that the home's only one."""
     if layout.account_now.exists():
         present = SigningKey(load_seed(layout.account_now)).public
@@ -244,7 +244,7 @@ def member_card(home: Home) -> SignedCard:
     return sign_card(replace(home.card, account=AccountKey(account.public)), account)
 
 
-def _of_the_old_chain(layout: Layout, chain: ChainId) -> Sequence[Path]:
+def _old_chain_paths(layout: Layout, chain: ChainId) -> Sequence[Path]:
     """Return the old chain's files. The genesis comes first, so that no node can start on a half-moved home."""
     data = layout.root / load_config(layout.config, os.environ).node.data
     first_start = layout.sign_floor.with_name("sign_floor.first_start")

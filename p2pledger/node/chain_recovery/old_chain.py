@@ -88,7 +88,7 @@ def execute_old(home: Home, claim: Certificate, brought: Blocks | None = None, f
         except Divergence as error:
             raise UnusableStore(f"this node's execution disagrees with its own chain: {error}") from error
         history = tuple(passages(ledger))[: executor.last.epoch]
-        return _found(executor, charters, history, (*_committed(ledger, first), *open_blocks))
+        return _final_state(executor, charters, history, (*_committed(ledger, first), *open_blocks))
 
 
 def _execute(block: LastBodies, executor: Executor, charters: Charters) -> None:
@@ -110,7 +110,7 @@ def _open_blocks(ledger: LmdbLedgerStore, claim: Certificate, brought: Blocks) -
     found: list[LastBodies] = []
     while height > tip:
         header = own.get(wanted)
-        block = brought.get(wanted) if header is None else _whole(ledger, header)
+        block = brought.get(wanted) if header is None else _with_bodies(ledger, header)
         if block is None or block.header.height != height:
             raise InvalidInput(
                 f"this member lacks block {height} {wanted.hex()}; the member whose closing statement names it has it"
@@ -126,20 +126,20 @@ def _committed(ledger: LmdbLedgerStore, first: int) -> Iterator[LastBodies]:
     blocks = []
     for height in range(ledger.tip(), first - 1, -1):
         record = ledger.block(Height(height))
-        block = None if record is None else _whole(ledger, record.header)
+        block = None if record is None else _with_bodies(ledger, record.header)
         if block is None:
             break
         blocks.append(block)
     return reversed(blocks)
 
 
-def _whole(ledger: LmdbLedgerStore, header: Header) -> LastBodies | None:
+def _with_bodies(ledger: LmdbLedgerStore, header: Header) -> LastBodies | None:
     bodies = [ledger.body(key) for key in header.batches]
     kept = tuple(data for data in bodies if data is not None)
     return LastBodies(header, kept) if len(kept) == len(bodies) else None
 
 
-def _found(
+def _final_state(
     executor: Executor, charters: Charters, history: tuple[Passage, ...], blocks: tuple[LastBodies, ...]
 ) -> OldEnd:
     tip, state = executor.last, executor.state

@@ -23,7 +23,9 @@ class OldBlocks:
             return
         record = self.ledger.block(height)
         if record is not None and not record.header.is_empty:
-            raise Rejected(Code.E_NOT_FOUND, f"this node has only the header of block {height}; {self._whom(height)}")
+            raise Rejected(
+                Code.E_NOT_FOUND, f"this node has only the header of block {height}; {self._where_to_ask(height)}"
+            )
 
     def demand_receipt(self, number: int, nonce: Nonce) -> None:
         """Raise Rejected(E_NOT_FOUND) if a receipt is missing because it was archived, not because its
@@ -32,10 +34,10 @@ class OldBlocks:
         executor = self.engine.executor
         window = keys.window_at(keys.nonces(number), executor.state)
         if executor.gone and nonce <= window.highest and window.use(nonce) is None:
-            whom = self._whom(Height(executor.genesis + 1))
+            whom = self._where_to_ask(Height(executor.genesis + 1))
             raise Rejected(Code.E_NOT_FOUND, f"this node no longer has the receipt of nonce {nonce}; {whom}")
 
-    def _whom(self, height: Height) -> str:
+    def _where_to_ask(self, height: Height) -> str:
         engine = self.engine
         keepers = [node for node in engine.pulse.keepers_of(height) if node != engine.me]
         names = ", ".join(sorted(map(engine.charters.name, keepers)))

@@ -42,14 +42,14 @@ class Affairs:
     checkpoint: Callable[[], tuple[StateSnapshot, Anchor]]
     _last: tuple[Height, Height, Anchor] | None = None
     """The cached (checkpoint, tip, anchor), so that headers are read once per block however many clients ask."""
-    _known: _Queue = field(default_factory=_Queue)
-    _strangers: _Queue = field(default_factory=_Queue)
+    _registered: _Queue = field(default_factory=_Queue)
+    _unregistered: _Queue = field(default_factory=_Queue)
     """Unregistered clients have their own queue, so that they cannot keep patients waiting."""
 
     async def answer(self, account: AccountKey, request: AffairsQuery) -> ValuesReply:
         """Return the requested values with their proofs. Raises Rejected(E_ROLE) or Unavailable."""
         is_stranger = queries.role_of(account, self.engine.executor.state) == queries.STRANGER
-        queue = self._strangers if is_stranger else self._known
+        queue = self._unregistered if is_stranger else self._registered
         async with queue.turn:
             await trio.sleep_until(queue.rests_until_s)
             began_s = trio.current_time()

@@ -35,7 +35,7 @@ _SLICE = 64
 
 
 @dataclass(frozen=True, slots=True)
-class _Told:
+class _FeedEvent:
     """An event that the feed reports."""
 
     place: int
@@ -49,7 +49,7 @@ class _Entry:
     """A transaction with at least one event that the feed reports."""
 
     executed: Executed
-    told: tuple[_Told, ...]
+    told: tuple[_FeedEvent, ...]
     persons: frozenset[Bytes16 | None]
     """Everybody its events are about, including events that the feed does not report."""
 
@@ -105,16 +105,16 @@ class Feed:
         while True:
             person = self._about(account, request)
             if place.height > self._tip():
-                if not await self._grows(deadline):
+                if not await self._wait_for_block(deadline):
                     return FeedReply(request.id, (), None, place)
                 continue
             self.demand(place.height)
-            entries = _chosen(await self._digest(place.height), place.index, set(request.topics), person)
+            entries = _matching(await self._digest(place.height), place.index, set(request.topics), person)
             if entries:
                 anchor = self.sealed(place.height)
                 if anchor is not None:
                     return self._page(request, entries, person, anchor)
-                if not await self._grows(deadline):
+                if not await self._wait_for_block(deadline):
                     return FeedReply(request.id, (), None, place)
                 continue
             place, looked_through = Cursor(Height(place.height + 1), 0), looked_through + 1
@@ -122,7 +122,7 @@ class Feed:
                 return FeedReply(request.id, (), None, place)
             await trio.lowlevel.checkpoint()
 
-    async def _grows(self, deadline: float) -> bool:
+    async def _wait_for_block(self, deadline: float) -> bool:
         with trio.move_on_at(deadline):
             await self.next_block()
             return True
@@ -189,7 +189,7 @@ class Feed:
         return FeedItem(Executed(executed.receipt, own), False, proof)  # leave out events about other people
 
 
-def _chosen(entries: Sequence[_Entry], index: int, topics: set[Topic], person: Bytes16 | None) -> list[_Entry]:
+def _matching(entries: Sequence[_Entry], index: int, topics: set[Topic], person: Bytes16 | None) -> list[_Entry]:
     return [
         entry
         for entry in entries
@@ -201,7 +201,7 @@ def _chosen(entries: Sequence[_Entry], index: int, topics: set[Topic], person: B
 def _entry(executed: Executed) -> _Entry | None:
     if not executed.events or sha256(encode(executed.events)) != executed.receipt.events_hash:
         return None  # its personal data was pruned
-    told: list[_Told] = []
+    told: list[_FeedEvent] = []
     persons: set[Bytes16 | None] = set()
     for place, data in enumerate(executed.events):
         try:
@@ -212,5 +212,5 @@ def _entry(executed: Executed) -> _Entry | None:
         person, topics = person_of(event), topics_of(event)
         persons.add(person)
         if topics:
-            told.append(_Told(place, topics, person))
+            told.append(_FeedEvent(place, topics, person))
     return _Entry(executed, tuple(told), frozenset(persons)) if told else None

@@ -35,7 +35,7 @@ Send = Callable[[NodeId, bytes], None]
 
 
 @dataclass(slots=True)
-class _Errand:
+class _Submission:
     """Transactions that were submitted together, and the outcome of each so far."""
 
     answered: Answered
@@ -51,9 +51,9 @@ class _Errand:
 
 
 @dataclass(frozen=True, slots=True)
-class _Question:
+class _PendingRequest:
     node: NodeId
-    errand: _Errand
+    errand: _Submission
     start: int
     count: int
     until_ms: int
@@ -67,7 +67,7 @@ class Forwarding:
     send: Send
     now: Callable[[], Now]
     driver: Driver
-    _asked: dict[int, _Question] = field(default_factory=dict)
+    _pending: dict[int, _PendingRequest] = field(default_factory=dict)
     _serial: int = 0
     _under_way: Counter[NodeId] = field(default_factory=Counter)
 
@@ -79,20 +79,20 @@ class Forwarding:
         if not self.engine.syncer.follows or not sources:
             self.driver.hand_in(transactions, answered)
             return
-        errand = _Errand(answered, [None] * len(transactions), len(transactions))
+        errand = _Submission(answered, [None] * len(transactions), len(transactions))
         until_ms = self.now().monotonic_ms + ANSWER_MS
         for start, part in _parts([one.data for one in transactions]):
             self._serial += 1
             node = sources[self._serial % len(sources)]
-            self._asked[self._serial] = _Question(node, errand, start, len(part), until_ms)
+            self._pending[self._serial] = _PendingRequest(node, errand, start, len(part), until_ms)
             self.send(node, encode(ForwardRequest(self._serial, tuple(part))))
 
     def hear(self, node: NodeId, answer: ForwardAnswer) -> None:
         """Handle a source's reply to forwarded transactions."""
-        question = self._asked.get(answer.serial)
+        question = self._pending.get(answer.serial)
         if question is None or question.node != node:
             return
-        del self._asked[answer.serial]
+        del self._pending[answer.serial]
         refusals: list[Rejected | None] = [None] * question.count
         for one in answer.refusals:
             if one.place < question.count and one.code in set(Code):
@@ -102,8 +102,8 @@ class Forwarding:
     def expire(self) -> None:
         """Fail the requests that a source has not answered in time. Call this periodically."""
         now_ms = self.now().monotonic_ms
-        for serial in [serial for serial, one in self._asked.items() if one.until_ms <= now_ms]:
-            question = self._asked.pop(serial)
+        for serial in [serial for serial, one in self._pending.items() if one.until_ms <= now_ms]:
+            question = self._pending.pop(serial)
             silence = Rejected(
                 Code.E_BUSY, "the node to which this observer forwards transactions has not answered; try again"
             )

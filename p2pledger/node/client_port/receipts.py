@@ -54,11 +54,11 @@ class Waiting(Protocol):
 
 _Wanted: TypeAlias = TransactionId | tuple[int, int]
 """A transaction id, or (account number, nonce) for whichever transaction uses that nonce."""
-_Awaiting: TypeAlias = tuple[Waiting, int, Transaction | None, Optional["_Awaiting"]]
+_Waiters: TypeAlias = tuple[Waiting, int, Transaction | None, Optional["_Waiters"]]
 """A linked list of waiters for one receipt: (request, index, transaction, next). It usually has one element."""
 
 
-class _One:
+class _ReceiptWait:
     """A pending AwaitReceipt request."""
 
     __slots__ = ("_forget", "_request", "decided", "session", "until_ms")
@@ -69,7 +69,7 @@ class _One:
         request: api.AwaitReceipt,
         decided: Decided,
         until_ms: int,
-        forget: Callable[["_One"], None],
+        forget: Callable[["_ReceiptWait"], None],
     ) -> None:
         self.session = session
         self.until_ms = until_ms
@@ -101,7 +101,7 @@ class Receipts:
         self._ledger = ledger
         self._submitted: OrderedDict[TransactionId, tuple[AccountKey, Nonce]] = OrderedDict()
         """Sender and nonce of submitted transactions that nobody is waiting for yet."""
-        self._awaited: dict[_Wanted, _Awaiting] = {}
+        self._awaited: dict[_Wanted, _Waiters] = {}
         self._next_block = trio.Event()
         self._trees: OrderedDict[Height, merkle.Tree] = OrderedDict()
         self._anchors: OrderedDict[Height, Anchor] = OrderedDict()
@@ -144,7 +144,7 @@ class Receipts:
 
     def forget(self, waiting: Waiting, wanted: _Wanted) -> None:
         """Stop a request from waiting for this receipt."""
-        kept: _Awaiting | None = None
+        kept: _Waiters | None = None
         others = self._awaited.pop(wanted, None)
         while others is not None:
             other, place, transaction, others = others
@@ -169,11 +169,11 @@ class Receipts:
         self.old_blocks.demand_receipt(number, request.nonce)
         wanted = (number, int(request.nonce))
 
-        def forget(one: _One) -> None:
+        def forget(one: _ReceiptWait) -> None:
             self.waiting.pop(one, None)
             self.forget(one, wanted)
 
-        one = _One(session, request, decided, self.until_ms(request.timeout_ms), forget)
+        one = _ReceiptWait(session, request, decided, self.until_ms(request.timeout_ms), forget)
         self.waiting[one] = None
         self._awaited[wanted] = (one, 0, None, self._awaited.get(wanted))
         return True
@@ -231,7 +231,7 @@ class Receipts:
         now_ms = self.now().monotonic_ms
         for waiting in list(self.waiting):
             if waiting.session.connection not in live:
-                waiting.decided = _unheard
+                waiting.decided = _discard
                 waiting.expire()
             elif waiting.until_ms <= now_ms:
                 waiting.expire()
@@ -293,5 +293,5 @@ def _sets(event: trio.Event) -> Decided:
     return lambda reply: event.set()
 
 
-def _unheard(_: object) -> None:
+def _discard(_: object) -> None:
     """Discard a reply to a client that has disconnected."""

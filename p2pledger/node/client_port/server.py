@@ -147,14 +147,14 @@ class Server:
             case _:
                 assert_never(request)
 
-    def _demand_own_key(self, session: Session) -> None:
+    def _require_own_key(self, session: Session) -> None:
         if bytes(session.account) != self.engine.me:
             raise Rejected(
                 Code.E_ROLE, f"key {session.account.hex()} is not this node's own key, which this request requires"
             )
 
     def _compact(self, session: Session, request: settings_api.Compact) -> api.Reply:
-        self._demand_own_key(session)
+        self._require_own_key(session)
         try:
             self.compact(request.anyway)
         except ConfigError as error:
@@ -162,7 +162,7 @@ class Server:
         return settings_api.CompactReply(request.id)
 
     def _reload(self, session: Session, request: settings_api.Reload) -> api.Reply:
-        self._demand_own_key(session)
+        self._require_own_key(session)
         try:
             done = self.reload(request.log_level)
         except ConfigError as error:

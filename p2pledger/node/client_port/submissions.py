@@ -53,7 +53,7 @@ class _Bulk:
         self.sees_all = sees_all
         self.open: dict[int, Transaction] = {}
         """Transactions without an outcome, by place."""
-        self.twins: dict[int, list[int]] = {}
+        self.duplicates: dict[int, list[int]] = {}
         """For a place, the later places with identical bytes. They share its signature check and its outcome."""
         self.counted = 0
         """How many transactions count against the session's limit."""
@@ -61,8 +61,8 @@ class _Bulk:
         self.refusals: list[api.Refusal] = []
         """Like `receipts`: outcomes that have not been sent yet."""
 
-    def with_twins(self, place: int) -> tuple[int, ...]:
-        return (place, *self.twins[place]) if place in self.twins else (place,)
+    def with_duplicates(self, place: int) -> tuple[int, ...]:
+        return (place, *self.duplicates[place]) if place in self.duplicates else (place,)
 
     def may_see(self, transaction: Transaction) -> bool:
         """Apply the rule of AwaitReceipt: clients may see their own receipts, and members may see all."""
@@ -96,7 +96,7 @@ class Intake:
         self, engine: Engine, receipts: Receipts, metrics: Metrics, driver: Driver, hand_in: HandIn | None = None
     ) -> None:
         """Create the handler. `hand_in` receives checked transactions; by default they go to this node's engine."""
-        self._elsewhere = hand_in
+        self._forward = hand_in
         self._engine = engine
         self._receipts = receipts
         self._metrics = metrics
@@ -106,7 +106,7 @@ class Intake:
         self._all_under_way = 0
 
     def _hand_in(self, transactions: Sequence[Transaction], answered: Answered) -> None:
-        (self._elsewhere or self._driver.hand_in)(transactions, answered)
+        (self._forward or self._driver.hand_in)(transactions, answered)
 
     # Single transactions
 
@@ -154,7 +154,7 @@ class Intake:
         until_ms = self._receipts.until_ms(request.timeout_ms)
         sees_all = queries.may_see_all(session.account, self._engine.executor.state)
         bulk = _Bulk(self, session, request, decided, until_ms, sees_all)
-        fresh = self._look_through(bulk, request.transactions)
+        fresh = self._screen(bulk, request.transactions)
         bulk.counted = len(bulk.open)
         self._under_way[session.connection] += bulk.counted
         self._all_under_way += bulk.counted
@@ -165,7 +165,7 @@ class Intake:
             self._driver.submit(Submission(group, partial(self._on_verified, bulk, of_group, group)))
         self.send(bulk)
 
-    def _look_through(self, bulk: _Bulk, transactions: Sequence[bytes]) -> dict[int, Transaction]:
+    def _screen(self, bulk: _Bulk, transactions: Sequence[bytes]) -> dict[int, Transaction]:
         """Screen a bulk request, and return the places whose signatures must be checked.
 
         Each of the others is refused, duplicates an earlier place, or is already in a block.
@@ -185,9 +185,9 @@ class Intake:
                 self._refuse(bulk, place, transaction, refusal)
                 continue
             bulk.open[place] = transaction
-            twin = first.setdefault(data, place)
-            if twin != place:
-                bulk.twins.setdefault(twin, []).append(place)
+            original = first.setdefault(data, place)
+            if original != place:
+                bulk.duplicates.setdefault(original, []).append(place)
             else:
                 fresh[place] = transaction
         return fresh
@@ -227,7 +227,7 @@ class Intake:
         if any(refusals):
             for place, transaction, refusal in zip(places, group, refusals, strict=True):
                 if refusal is not None:
-                    self._turn_away(bulk, place, transaction, refusal)
+                    self._refuse_with_duplicates(bulk, place, transaction, refusal)
             self.send(bulk)
             kept = [one for one, refusal in enumerate(refusals) if refusal is None]
             places, group = [places[one] for one in kept], [group[one] for one in kept]
@@ -239,16 +239,16 @@ class Intake:
     ) -> None:
         for place, transaction, refusal in zip(places, group, refusals, strict=True):
             if refusal is not None:
-                self._turn_away(bulk, place, transaction, refusal)
+                self._refuse_with_duplicates(bulk, place, transaction, refusal)
                 continue
-            for each in bulk.with_twins(place):
+            for each in bulk.with_duplicates(place):
                 if each in bulk.open:  # otherwise the session has ended or the request has timed out
                     self._receipts.wait(bulk, each, transaction)
         self._metrics.admission_accepted.inc(refusals.count(None))
         self.send(bulk)
 
-    def _turn_away(self, bulk: _Bulk, place: int, transaction: Transaction, refusal: Rejected) -> None:
-        for each in bulk.with_twins(place):
+    def _refuse_with_duplicates(self, bulk: _Bulk, place: int, transaction: Transaction, refusal: Rejected) -> None:
+        for each in bulk.with_duplicates(place):
             if each in bulk.open:  # otherwise it has already been reported as timed out
                 self._refuse(bulk, each, transaction, refusal)
 

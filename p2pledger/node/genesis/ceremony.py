@@ -314,16 +314,18 @@ def create_consortium(
     settings = parse_parameters(parameters or {})
     addresses = _addresses(len(members), base_port)
     homes = _home_names([member for member, _ in members])
-    offices = [folder / "organisations" / home if keys_apart else None for home in homes]
+    key_folders = [folder / "organisations" / home if keys_apart else None for home in homes]
     cards = [
         init_member(folder / home, member, kind, organisation_keys=office)
-        for home, (member, kind), office in zip(homes, members, offices, strict=True)
+        for home, (member, kind), office in zip(homes, members, key_folders, strict=True)
     ]
     genesis = assemble(name, Millis(created_ms), settings, cards, rules)
-    signatures = [sign_as_member(folder / home, genesis, office) for home, office in zip(homes, offices, strict=True)]
+    signatures = [
+        sign_as_member(folder / home, genesis, office) for home, office in zip(homes, key_folders, strict=True)
+    ]
     signed = combine_signatures(genesis, signatures)
     created = []
-    for home, (member, _), own, office in zip(homes, members, addresses, offices, strict=True):
+    for home, (member, _), own, office in zip(homes, members, addresses, key_folders, strict=True):
         install_genesis(folder / home, signed)
         others = {other: addresses[i][0] for i, (other, _) in enumerate(members) if other != member}
         write_new(folder / home / "config.toml", render_config(own, others, has_records).encode())

@@ -83,18 +83,18 @@ def _open_stores(home: Home, accept_resign_risk: bool, stack: ExitStack) -> Stor
     if state.is_new:
         state.flush(first_flush(KNOWN, home))
     if has_signer:  # The signer's journal is the one that counts, so the key must never sign with this one alone (P25).
-        floor.adopt(ELSEWHERE, ledger.tip(), _standing(ledger))
+        floor.adopt(ELSEWHERE, ledger.tip(), _view_record(ledger))
     elif (not floor.exists and is_new(home, ledger)) or accept_resign_risk:
-        floor.adopt(ledger.identity, ledger.tip(), _standing(ledger))
+        floor.adopt(ledger.identity, ledger.tip(), _view_record(ledger))
     else:
-        floor.check(ledger.identity, ledger.tip(), _standing(ledger))
-    shelf = _shelf(home)
+        floor.check(ledger.identity, ledger.tip(), _view_record(ledger))
+    shelf = _staging_store(home)
     stack.callback(shelf.close)
     take_in(shelf, ledger, state)
     if state.is_torn:
         raise UnusableStore(
             f"state sync was interrupted while writing {home.state}, and the rest of the downloaded state is missing "
-            f"or damaged. {_ANOTHERS_STATE}"
+            f"or damaged. {_INSTALL_SNAPSHOT}"
         )
     releases = ReleaseEntries(home.releases, founding.chain, home.node, home.map_size)
     stack.callback(releases.close)
@@ -113,16 +113,16 @@ def check_stores(home: Home) -> None:
     require_room(home)
     floor, executed = SignFloor(home.layout.sign_floor), Height(0)
     _check_not_closed(floor.closed is not None)
-    if _is_there(home.state):
+    if _store_exists(home.state):
         with closing(_state(home)) as state:
             executed = state.height()
-    if floor.exists or _is_there(home.ledger):
+    if floor.exists or _store_exists(home.ledger):
         with closing(_ledger(home, may_create=False)) as ledger:
             _check_not_halted(home, ledger)
             if (floor.exists or not is_new(home, ledger)) and not home.config.signer.at:
-                floor.check(ledger.identity, ledger.tip(), _standing(ledger))
+                floor.check(ledger.identity, ledger.tip(), _view_record(ledger))
             check_not_ahead(executed, ledger.tip())
-    if _is_there(home.releases):
+    if _store_exists(home.releases):
         ReleaseEntries(home.releases, home.founding.chain, home.node, home.map_size).close()
 
 
@@ -131,7 +131,7 @@ def promise(home: Home) -> None:
 
     Raises ConfigError or StoreError.
     """
-    if not _is_there(home.ledger):
+    if not _store_exists(home.ledger):
         raise ConfigError(f"{home.ledger} is missing: start the node once, and let it catch up")
     with ExitStack() as stack:
         try:
@@ -143,13 +143,13 @@ def promise(home: Home) -> None:
 
 def has_promised(home: Home) -> bool:
     """Return whether `promise` has marked the ledger. The node may be running. Raises ConfigError or StoreError."""
-    if not _is_there(home.ledger):
+    if not _store_exists(home.ledger):
         return False
     with closing(_ledger(home, may_create=False)) as ledger:
         return ledger.has_promised
 
 
-_ANOTHERS_STATE = "Install another member's state with 'p2pledger node snapshot install'"
+_INSTALL_SNAPSHOT = "Install another member's state with 'p2pledger node snapshot install'"
 
 
 def _ledger(home: Home, may_create: bool) -> LmdbLedgerStore:
@@ -170,7 +170,7 @@ def _state(home: Home) -> LmdbStateStore:
         ) from error
 
 
-def _shelf(home: Home) -> LmdbShelf:
+def _staging_store(home: Home) -> LmdbShelf:
     try:
         return LmdbShelf(home.taken, home.founding.chain, home.map_size)
     except UnusableStore as error:
@@ -179,11 +179,11 @@ def _shelf(home: Home) -> LmdbShelf:
         ) from error
 
 
-def _is_there(store: Path) -> bool:
+def _store_exists(store: Path) -> bool:
     return (store / "data.mdb").exists()
 
 
-def _standing(ledger: LmdbLedgerStore) -> ViewRecord | None:
+def _view_record(ledger: LmdbLedgerStore) -> ViewRecord | None:
     return next((record for record in ledger.journal() if isinstance(record, ViewRecord)), None)
 
 

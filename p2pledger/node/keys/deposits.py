@@ -76,14 +76,14 @@ class Depositing:
             return
         while True:
             state = self.engine.executor.state
-            if self.engine.is_at_tip and self._speaks(state):
+            if self.engine.is_at_tip and self._acts_for_validator(state):
                 now_ms = self.surroundings.now().monotonic_ms
                 for effect in self.keeper.step(state, now_ms):
                     await self._perform(effect)
             with trio.move_on_after(STEP_MS / 1000):
                 await self.news()
 
-    def _speaks(self, state: StateView) -> bool:
+    def _acts_for_validator(self, state: StateView) -> bool:
         """Return whether the chain accepts this node as acting for its validator.
 
         After a change of consensus key, that is only so once the new key is in the validator set.

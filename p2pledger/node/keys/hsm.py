@@ -16,7 +16,7 @@ from p2pledger.storage.files import erase_private, read_private
 PIN_BYTES_MAX = 256
 _ED25519 = bytes.fromhex("06032b6570")
 """The DER-encoded object identifier of Ed25519."""
-_TRIAL = b"p2pledger tries whether this key signs"
+_TEST_MESSAGE = b"p2pledger tries whether this key signs"
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +79,7 @@ def move_key(layout: Layout, signer: SignerSection, key: SigningKey) -> None:
             f"token {signer.token!r} refused to import the key: {type(error).__name__} {error}"
         ) from error
     there = token_key(layout, signer)
-    if there.public != key.public or not verify(key.public, _TRIAL, there.sign(_TRIAL)):
+    if there.public != key.public or not verify(key.public, _TEST_MESSAGE, there.sign(_TEST_MESSAGE)):
         raise ConfigError(
             f"token {signer.token!r} does not produce valid signatures with the imported key; the key file was kept"
         )

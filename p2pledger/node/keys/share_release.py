@@ -53,7 +53,7 @@ WriteDown = Callable[[Sequence[ReleaseEntry]], Awaitable[None]]
 
 
 @dataclass(frozen=True, slots=True)
-class _Held:
+class _OwnShare:
     """This node's share of the secret that a request needs: a threshold key or a one-time secret."""
 
     holder: ShareHolder
@@ -89,7 +89,7 @@ class Releasing:
         """Return the decryption shares for a request, encrypted to the reader. Raises Rejected."""
         request = question.request
         try:
-            await self._seen(lambda state: recovery_release.asker_of(request, state))
+            await self._wait_for(lambda state: recovery_release.asker_of(request, state))
             self._demand_reader(session, request)
             held = self._held(request)
             with room(self._under_way, session, len(request.openings)):
@@ -131,17 +131,17 @@ class Releasing:
 
     async def is_reader(self, session: Session, access_id: bytes) -> bool:
         """Return whether the session's account requested this access."""
-        decided = await self._seen(lambda state: access_contracts.access_of(access_id, state))
+        decided = await self._wait_for(lambda state: access_contracts.access_of(access_id, state))
         return decided is not None and decided.author == session.account
 
-    async def _seen(self, find: Callable[[StateView], T | None]) -> T | None:
+    async def _wait_for(self, find: Callable[[StateView], T | None]) -> T | None:
         """Return the result of `find`, waiting up to ACCESS_WAIT_S for a block that makes it other than None."""
         with trio.move_on_after(ACCESS_WAIT_S):
             while find(self.engine.executor.state) is None:
                 await self.next_block()
         return find(self.engine.executor.state)
 
-    async def _released(self, request: ShareRequest, held: _Held) -> tuple[bytes, ...]:
+    async def _released(self, request: ShareRequest, held: _OwnShare) -> tuple[bytes, ...]:
         entries, judged_at = self._permitted(request), self.engine.executor.executed
         await self.write_down(entries)
         shares = await self._computed(entries, request, held.holder)
@@ -151,7 +151,7 @@ class Releasing:
             raise Rejected(Code.E_NO_SHARE, f"key epoch {held.key_epoch} was reshared during the request; ask again")
         return shares
 
-    def _is_newest(self, held: _Held) -> bool:
+    def _is_newest(self, held: _OwnShare) -> bool:
         active = threshold_key_contracts.active_key(held.key_epoch, self.engine.executor.state)
         return active is not None and active.key.share_epoch == held.share_epoch
 
@@ -187,7 +187,7 @@ class Releasing:
                 Code.E_ROLE, f"access {request.access_id.hex()} was not requested by key {session.account.hex()}"
             )
 
-    def _held(self, request: ShareRequest) -> _Held:
+    def _held(self, request: ShareRequest) -> _OwnShare:
         epochs = {opening.key_epoch for opening in request.openings}
         if len(epochs) > 1:
             raise Rejected(
@@ -205,9 +205,9 @@ class Releasing:
                 Code.E_NO_SHARE, f"this node holds no share of key epoch {epoch}, share epoch {active.key.share_epoch}"
             )
         validator = active.holders[holder.index - 1]
-        return _Held(holder, ValidatorId(validator), epoch, active.key.share_epoch)
+        return _OwnShare(holder, ValidatorId(validator), epoch, active.key.share_epoch)
 
-    def _held_of_table(self, request: ShareRequest) -> _Held:
+    def _held_of_table(self, request: ShareRequest) -> _OwnShare:
         try:
             numbers = {read_capsule(capsule).table for capsule in recovery_release.capsules_of(request)}
         except InvalidInput as error:
@@ -224,7 +224,7 @@ class Releasing:
         if holder is None:
             raise Rejected(Code.E_NO_SHARE, f"this node has no key in deposit table {number}")
         validator = table.holders[holder.index - 1]
-        return _Held(holder, ValidatorId(validator), ONE_TIME_EPOCH, number)
+        return _OwnShare(holder, ValidatorId(validator), ONE_TIME_EPOCH, number)
 
     async def _computed(
         self, entries: Sequence[ReleaseEntry], request: ShareRequest, holder: ShareHolder

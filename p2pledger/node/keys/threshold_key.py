@@ -101,7 +101,7 @@ class Sharing:
                 self.keeper.wished(wish)
             for effect in self.keeper.step(self._sight()):
                 await self._perform(effect)
-            self._read(self.keeper)
+            self._update_gauges(self.keeper)
             with trio.move_on_after(STEP_MS / 1000):
                 await self.news()
 
@@ -137,7 +137,7 @@ class Sharing:
             case _:
                 assert_never(effect)
 
-    def _read(self, keeper: KeyKeeper) -> None:
+    def _update_gauges(self, keeper: KeyKeeper) -> None:
         """Bring the gauges up to date."""
         state, metrics = self.engine.executor.state, self.metrics
         active = threshold_key_contracts.newest_key(state)

@@ -152,13 +152,13 @@ class Archiving:
                 await self._disk(step.more)
                 await trio.sleep(trio.current_time() - began_s)
             await self._disk(step.keep)
-            self._notes(
+            self._record_failure(
                 "" if step.upto is not None else f"this node has no certificate that proves block {step.first} yet"
             )
         except (OSError, StoreError) as error:
-            self._notes(str(error))
+            self._record_failure(str(error))
 
-    def _notes(self, failure: str) -> None:
+    def _record_failure(self, failure: str) -> None:
         if failure and failure != self.failure:
             log.warning("archive_failed", reason=failure)
         self.failure = failure

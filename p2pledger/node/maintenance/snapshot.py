@@ -226,7 +226,7 @@ def parts(source: BinaryIO) -> Iterator[tuple[bytes, Part]]:
 
 def check(founding: Founding, source: BinaryIO) -> Checked:
     """Verify a snapshot against this chain's genesis. Raises ProofError that names what is wrong."""
-    reading = _Reading(Charters(founding))
+    reading = _SnapshotChecker(Charters(founding))
     for data, part in parts(source):
         reading.digests.append(sha256(data))
         try:
@@ -237,7 +237,7 @@ def check(founding: Founding, source: BinaryIO) -> Checked:
 
 
 @dataclass(slots=True)
-class _Reading:
+class _SnapshotChecker:
     """The state of verifying a snapshot, part by part."""
 
     charters: Charters
@@ -417,7 +417,7 @@ def install(home: Home, source: BinaryIO) -> Saved:
             _note_start(home, ledger, floor)
             _append(ledger, checked, source)
             _replace_state(home, checked)
-            _lift(ledger, checked)
+            _lift_halt(ledger, checked)
         finally:
             ledger.close()
     return checked.saved
@@ -477,7 +477,7 @@ def _replace_state(home: Home, checked: Checked) -> None:
     replace_store(home.state, fresh)
 
 
-def _lift(ledger: LmdbLedgerStore, checked: Checked) -> None:
+def _lift_halt(ledger: LmdbLedgerStore, checked: Checked) -> None:
     """Lift a halt if the certified chain has the disputed header, which shows that our own execution was wrong."""
     for record in ledger.journal():
         if isinstance(record, HaltRecord) and record.disputed is not None:

@@ -43,7 +43,7 @@ class Readings:
     """The driver's CPU time by phase."""
     _counted: dict[Counter, float] = field(default_factory=dict)
 
-    _takes: int = 0
+    _readings_taken: int = 0
 
     def __post_init__(self) -> None:
         self.metrics.node_info.labels(__version__, str(PROTOCOL_VERSION), self.engine.chain.hex()).set(1)
@@ -56,10 +56,10 @@ class Readings:
         self._read_network()
         self._read_stores()
         self._read_work()
-        if self._takes % ERASURES_EVERY == 0:
+        if self._readings_taken % ERASURES_EVERY == 0:
             last = self.engine.executor.last
             read_erasures(self.metrics, self.home.card.organisation, last.time_ms, self.engine.executor.state)
-        self._takes += 1
+        self._readings_taken += 1
         engine, troubles = self.engine, self.watch.troubles
         return Facts(
             {str(check): check not in failed(troubles) for check in Check},

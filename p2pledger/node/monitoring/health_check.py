@@ -57,7 +57,7 @@ class Watch:
     """The wall clock minus the monotonic clock, as it was before any clock step."""
     _set_at_ms: int | None = None
     _since: dict[_Key, int] = field(default_factory=dict)
-    _said: dict[_Key, int] = field(default_factory=dict)
+    _logged_at: dict[_Key, int] = field(default_factory=dict)
     """When each problem was last logged. `_since` has when it began."""
 
     def __post_init__(self) -> None:
@@ -75,7 +75,7 @@ class Watch:
         now = self.now()
         self.condition = self._facts(now)
         self.troubles = judge(self.condition)
-        self._say(now.monotonic_ms)
+        self._log_changes(now.monotonic_ms)
 
     def _facts(self, now: Now) -> Condition:
         engine = self.engine
@@ -140,18 +140,18 @@ class Watch:
             self._clock_ms += set_ms
         return set_ms
 
-    def _say(self, now_ms: int) -> None:
+    def _log_changes(self, now_ms: int) -> None:
         found = {(trouble.kind, trouble.member): trouble for trouble in self.troubles}
         self._since = {key: self._since.get(key, now_ms) for key in found}
         for key, trouble in found.items():
-            said_ms = self._said.get(key)
+            said_ms = self._logged_at.get(key)
             if now_ms - self._since[key] < SETTLED_MS or (said_ms is not None and now_ms - said_ms < REPEAT_MS):
                 continue
-            self._said[key] = now_ms
+            self._logged_at[key] = now_ms
             tell = log.error if trouble.breaks in LOUD else log.warning
             tell("trouble_seen", **_about(key), reason=trouble.reason, remedy=trouble.remedy)
-        for key in self._said.keys() - found.keys():
-            del self._said[key]
+        for key in self._logged_at.keys() - found.keys():
+            del self._logged_at[key]
             log.info("trouble_over", **_about(key))
 
 

@@ -40,7 +40,7 @@ _PERSONAL = frozenset(
 REDACTED = "[redacted]"
 
 Level = Literal["debug", "info", "warning", "error"]
-_LOUDNESS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
+_SEVERITY = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 
 
 def configure_logs(level: Level, form: Literal["json", "console"], stream: TextIO | None = None) -> None:
@@ -74,7 +74,7 @@ class Threshold:
         self.level = level
 
     def __call__(self, _logger: WrappedLogger, method: str, event: EventDict) -> EventDict:
-        if _LOUDNESS.get(method, logging.CRITICAL) < _LOUDNESS[self.level]:
+        if _SEVERITY.get(method, logging.CRITICAL) < _SEVERITY[self.level]:
             raise structlog.DropEvent
         return event
 

@@ -107,7 +107,7 @@ def _machine(home: Home) -> MachineFacts:
 
 
 @dataclass
-class _Question:
+class _PendingRequest:
     """A pending request to one peer, shared by all clients that want its report."""
 
     serial: int
@@ -122,7 +122,7 @@ class Reports:
 
     own: OwnReport
     links: PeerLinks
-    _asked: dict[NodeId, _Question] = field(default_factory=dict)
+    _asked: dict[NodeId, _PendingRequest] = field(default_factory=dict)
     _known: dict[NodeId, tuple[float, Report]] = field(default_factory=dict)
     """When each peer's last report arrived, and the report."""
     _answered_s: dict[NodeId, float] = field(default_factory=dict)
@@ -137,7 +137,7 @@ class Reports:
             case ConditionRequest():
                 self._answer(event.node, event.message.serial)
             case ConditionAnswer():
-                self._hear(event.node, event.message)
+                self._on_report(event.node, event.message)
             case _:
                 pass
 
@@ -148,7 +148,7 @@ class Reports:
             report = Report(self.own.status(), self.own.condition())
             self.links.send(node, encode(ConditionAnswer(serial, encode(report))))
 
-    def _hear(self, node: NodeId, answer: ConditionAnswer) -> None:
+    def _on_report(self, node: NodeId, answer: ConditionAnswer) -> None:
         question = self._asked.get(node)
         if question is None or question.serial != answer.serial or question.answered.is_set():
             return
@@ -181,11 +181,11 @@ class Reports:
         failure = "" if question.report else "its answer cannot be read"
         return MemberReply(request.id, question.report, failure)
 
-    async def _ask(self, node: NodeId) -> _Question:
+    async def _ask(self, node: NodeId) -> _PendingRequest:
         question, now_s = self._asked.get(node), trio.current_time()
         if question is None or question.answered.is_set() or now_s - question.asked_s >= ANSWER_S_MAX:
             self._serial += 1
-            question = self._asked[node] = _Question(self._serial, now_s)
+            question = self._asked[node] = _PendingRequest(self._serial, now_s)
             self.links.send(node, encode(ConditionRequest(self._serial)))
         with trio.move_on_after(ANSWER_S_MAX):
             await question.answered.wait()

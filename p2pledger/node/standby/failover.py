@@ -56,7 +56,7 @@ class Voice:
     """Whether the signer answers."""
     _wanted: list[Message] = field(default_factory=list)
     _wake: trio.Event = field(default_factory=trio.Event)
-    _news: JournalNews = field(init=False)
+    _updates: JournalNews = field(init=False)
     _lost_s: float = 0.0
     """When contact with the signer was lost."""
     _asked: int = 0
@@ -80,7 +80,7 @@ class Voice:
         while True:
             try:
                 async with open_signer(self.at.host, self.at.port, self.node_key, self.engine.chain) as signer:
-                    await self._converse(signer, task_status)
+                    await self._run_session(signer, task_status)
             except (Unavailable, PeerFault) as error:
                 self._note(str(error))
             except Rejected as error:
@@ -100,9 +100,9 @@ class Voice:
             self._reason = reason
             log.warning("signer_away" if self.is_speaking else "standing_by", reason=reason)
 
-    async def _converse(self, signer: SignerConnection, task_status: trio.TaskStatus[None]) -> None:
+    async def _run_session(self, signer: SignerConnection, task_status: trio.TaskStatus[None]) -> None:
         await self._ask_for_turn(signer)
-        self._news, self._wanted, self._reason = JournalNews(self.life, self.ledger), [], ""
+        self._updates, self._wanted, self._reason = JournalNews(self.life, self.ledger), [], ""
         self.is_heard = self.links.is_calling = True
         if not self.is_speaking:
             self.is_speaking = True
@@ -124,9 +124,9 @@ class Voice:
         if not self.is_speaking:
             self.engine.replica.recall(given.lost, None)
         if given.journal is not None:
-            await self._inherit(given.journal)
+            await self._take_over_journal(given.journal)
 
-    async def _inherit(self, journal: KeyJournal) -> None:
+    async def _take_over_journal(self, journal: KeyJournal) -> None:
         """Take over the key's vote journal from the signer, as if recovering from a crash. The engine has
         not started.
         """
@@ -139,7 +139,7 @@ class Voice:
         messages, self._wanted = self._wanted[:MESSAGES_MAX], self._wanted[MESSAGES_MAX:]
         if self._wanted:
             self._wake.set()
-        answer = await signer.ask(self._news.about(self._next(), messages), SignedReply)
+        answer = await signer.ask(self._updates.about(self._next(), messages), SignedReply)
         for message, signature in zip(messages, answer.signatures, strict=True):
             if signature is not None:
                 self.driver.post(OwnSigned(Signed(message, signature)))
