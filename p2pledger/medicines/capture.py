@@ -287,6 +287,8 @@ class _Planner:
     """The names of the SGTINs that are cases."""
     cases: dict[str, str] = field(default_factory=dict)
     """For each package, the first pack that the document puts it into."""
+    rejects: set[str] = field(default_factory=set)
+    """The packages that the document destroys or decommissions, which need no case."""
     destinations: set[str] | None = None
     """The GLNs of the shipments that were planned with `unsaid.to`."""
 
@@ -296,6 +298,8 @@ class _Planner:
             self.packs.add(parent)
             for child in _printed(event, event.child_epcs) if meaning_of(event).packs else ():
                 self.cases.setdefault(_name(child), parent)
+        elif meaning_of(event).fate in (Fate.DESTROYED, Fate.INACTIVE):
+            self.rejects.update(map(_name, _printed(event, _listed(event))))
 
     def plan(self, event: Event) -> EventPlan:
         meaning = meaning_of(event)
@@ -370,6 +374,8 @@ class _Planner:
         together: dict[tuple[str, str | None, int | None, str], list[Handle]] = defaultdict(list)
         for one in made.packages:
             case = self.cases.get(_name(one), self.unsaid.pack)
+            if case is None and _name(one) in self.rejects:
+                case = f"rejects of {one.gtin}"
             if case is None:
                 raise InvalidInput(f"no event says in which case {one.serial} is: name it with --pack")
             together[one.gtin or "", one.lot, one.expires_ms, case].append(

@@ -109,7 +109,7 @@ class OrderExecutor:
     def carry_out(self, plan: EventPlan, is_resumed: bool = False, on_send: Callable[[], None] = lambda: None) -> bool:
         """Carry out a plan, calling `on_send` before each transaction. Return whether anything was left to do.
 
-        If an earlier attempt broke off (`is_resumed`), whatever the ledger already shows as done by us is skipped.
+        If an earlier attempt was interrupted (`is_resumed`), whatever the ledger shows as done by us is skipped.
         """
         account, claim = self.trader.wallet.account, None if is_resumed else plan.containment
         if self._time_ms is None:  # Ask now, because it blocks and `key_of` is called from coroutines.

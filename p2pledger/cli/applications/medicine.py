@@ -258,13 +258,13 @@ def check(connection: Connection, codes: tuple[str, ...]) -> None:
 
 
 def _checked(connection: Connection, codes: tuple[str, ...]) -> "list[tuple[Printed, PackageCheck]]":
-    from p2pledger.medicines.client import check as judge
+    from p2pledger.medicines.client import check as check_package
 
     trader, naming, own = _trader(connection), _names(connection), _own_node(connection)
     printed, now_ms = [_printed(code) for code in codes], own.time_ms(trader.wallet.account)
 
     async def work(ledger: "LedgerClient") -> "list[tuple[Printed, PackageCheck]]":
-        return [(one, await judge(ledger, naming, one, trader, now_ms)) for one in printed]
+        return [(one, await check_package(ledger, naming, one, trader, now_ms)) for one in printed]
 
     return own.ask(trader.wallet.account, work)
 
@@ -361,11 +361,11 @@ def holders(connection: Connection, gtin: str, lot: str) -> None:
     from p2pledger.medicines.client import holders as ask
     from p2pledger.medicines.client import opened_contact
 
-    house, handle = connection.organisation(), _lot(connection, gtin, lot)
+    wallet, handle = connection.organisation(), _lot(connection, gtin, lot)
     members = {member.organisation: member.name for member in connection.members()}
     rows = []
-    for one in connection.ask(house.account, lambda ledger: ask(ledger, handle)):
-        known = opened_contact(one.contacts, house.custodian.box)
+    for one in connection.ask(wallet.account, lambda ledger: ask(ledger, handle)):
+        known = opened_contact(one.contacts, wallet.custodian.box)
         name = None if known is None else members.get(known, known.hex())
         rows.append({"holder": name or one.owner.hex(), "units": one.units, "on its way": one.to is not None})
     connection.session.show_all(rows, ["holder", "units", "on its way"])

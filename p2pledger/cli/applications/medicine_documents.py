@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from p2pledger.cli.applications import medicine as desk
+from p2pledger.cli.applications import medicine as commands
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.output import CommandContext, say, with_session
 from p2pledger.cli.common.values import Hex
@@ -49,7 +49,7 @@ def capture(
     from p2pledger.node.home.home import read_text
     from p2pledger.primitives.ids import AccountKey
 
-    case, receiver = None if pack is None else desk._pack_name(pack), None if to is None else AccountKey(to)
+    case, receiver = None if pack is None else commands._pack_name(pack), None if to is None else AccountKey(to)
     known = {} if partners is None else read_partners(read_text(partners), partners.name)
     unsaid = None if keep_only else Unsaid(case, receiver, units, contacts(connection, tell), known)
     rows: list[dict[str, object]] = []
@@ -67,7 +67,7 @@ def capture_job(connection: Connection, events: "Sequence[Event]", unsaid: "Unsa
     """Prepare the capture of some events, which are only stored if `unsaid` is None. Raises InvalidInput."""
     from p2pledger.medicines.capture_job import CaptureJob
 
-    ledger = None if unsaid is None else (desk._executor(connection), unsaid)
+    ledger = None if unsaid is None else (commands._executor(connection), unsaid)
     return CaptureJob(events, _captured(connection), ledger, now)
 
 
@@ -122,7 +122,7 @@ def document(connection: Connection, code: str, xml: bool) -> None:
     from p2pledger.medicines.epcis.xml import write_xml
     from p2pledger.medicines.history import known_as, way_of
 
-    name = known_as(desk._printed(code))
+    name = known_as(commands._printed(code))
     if name is None:
         raise InvalidInput("the code has no serial number (21): scan the square code on the package itself")
     events = way_of(name, _captured(connection).about)
@@ -163,9 +163,9 @@ def _captured(connection: Connection) -> "CapturedEvents":
 
 def _join() -> None:
     """Add these commands to the `medicine` group, whose module imports this one last."""
-    desk.medicine.add_command(capture)
-    desk.medicine.add_command(document)
-    desk.medicine.add_command(validate)
+    commands.medicine.add_command(capture)
+    commands.medicine.add_command(document)
+    commands.medicine.add_command(validate)
 
 
 _join()

@@ -120,6 +120,12 @@ def test_a_pallet_is_built_shipped_received_and_dispensed(maker: House, houses: 
         maker.captures(document(seen("DELETE", "destroying", CASE)))
 
 
+def test_a_package_rejected_on_the_line_needs_no_case(houses: dict[str, House]) -> None:
+    made = seen("ADD", "commissioning", A, B, ilmd=LOT)
+    houses["Maker"].captures(document(made, seen("DELETE", "decommissioning", B), packed(CASE, A)))
+    assert (fate(houses["Maker"], "B"), pack(houses["Maker"], 1).units) == (INACTIVE, 1)
+
+
 def test_events_with_one_time_may_list_commissioning_last(houses: dict[str, House]) -> None:
     events = [one | {"eventTime": "2026-03-01T08:00:00Z"} for one in reversed(production())]
     houses["Maker"].captures(document(*events))
