@@ -4,8 +4,8 @@ An Observation from a monitor becomes a patient's record, so it has to be valid 
 checks element names, types, cardinalities, the required codes of `status` and `comparator`, and the invariants that
 decide what a value means. It does not check terminology, profiles, or the inside of extensions and contained resources.
 
-A few common slips have only one reading and are corrected: empty elements are removed, a number in quotes is read as a
-number, and a missing `status`, `dimensions` or unit system is filled in. Errors name the element, never its value.
+A few common slips have only one reading and are corrected: empty elements are removed, numbers and times are respelled,
+and a missing `status`, `dimensions` or unit system is filled in. Errors name the element, never its value.
 """
 
 import re
@@ -80,6 +80,9 @@ _TEXT = {
 _CHOICES = {"status": STATUSES, "comparator": COMPARATORS}
 _CONTAINABLE = ("Device", "DeviceMetric", "Location", "Organization", "Practitioner", "PractitionerRole")
 _MODIFIERS = ("modifierExtension", "implicitRules")
+_ISO_TIME = re.compile(
+    r"(?P<day>[0-9-]{10})[T ](?P<clock>[0-9:.]+)((?P<utc>Z)|(?P<hours>[+-][0-9]{2}):?(?P<minutes>[0-9]{2})?)"
+)
 _NAME = re.compile(r"_?[a-z][A-Za-z0-9]{0,39}")
 
 
@@ -132,8 +135,7 @@ def _checked_object(value: Any, kind: str, path: str) -> dict[str, Any]:
 def _checked(value: Any, kind: str, path: str) -> Any:
     if kind in _ELEMENTS:
         return _checked_object(value, kind, path)
-    if kind == "decimal" and isinstance(value, str) and DECIMAL.fullmatch(value):
-        return Decimal(value)
+    value = _corrected(value, kind)
     if kind in _CHOICES:
         if value not in _CHOICES[kind]:
             _refuse(path, f"must be one of {', '.join(_CHOICES[kind])}")
@@ -142,6 +144,17 @@ def _checked(value: Any, kind: str, path: str) -> Any:
             _refuse(path, f"must be one of {', '.join(_CONTAINABLE)}, and must not name a patient")
     elif not _is_a(value, kind):
         _refuse(path, f"is not a valid {kind}")
+    return value
+
+
+def _corrected(value: Any, kind: str) -> Any:
+    """Return a number or a time in FHIR's spelling, if it was written in another that means the same."""
+    if kind in ("decimal", "integer") and isinstance(value, str) and DECIMAL.fullmatch(value):
+        value = Decimal(value)
+    if kind == "integer" and isinstance(value, Decimal) and -(2**31) <= value < 2**31 and value == int(value):
+        return int(value)
+    if kind in ("dateTime", "instant") and isinstance(value, str) and (time := _ISO_TIME.fullmatch(value)):
+        return f"{time['day']}T{time['clock']}{time['utc'] or time['hours'] + ':' + (time['minutes'] or '00')}"
     return value
 
 

@@ -43,6 +43,8 @@ _UNIX_TIME = re.compile(r"[1-3][0-9]{9}(\.[0-9]+)?")
 """Seconds since 1970, for 2001 to 2096. A smaller number is more likely a spreadsheet's count of days."""
 _DECIMAL_COMMA = re.compile(r"-?(0,\d+|\d+,(\d{1,2}|\d{4,}))")
 """A number with a decimal comma. 1,200 does not match, because its comma may separate thousands."""
+_THOUSANDS_POINT = re.compile(r"-?[1-9]\d{0,2}\.\d{3}")
+_CONTROL = re.compile(r"[\x00-\x1f\x7f]")
 _COMPARED = re.compile(r"([<>]=?)\s*(.+)")
 _SYSTEM = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*:\S+")
 _FHIR_DOCUMENT = re.compile(r'\s*(\[\s*[{\]]|\{[ \t]*[\r\n]|\{[^\r\n]*"resourceType"\s*:\s*"Bundle")')
@@ -156,6 +158,8 @@ def sample(
 def _check_names(device: str, code: str, unit: str) -> None:
     if not 0 < len(device.strip()) <= len(device) <= NAME_MAX or not 0 < len(code) <= NAME_MAX or len(unit) > NAME_MAX:
         raise InvalidInput(f"device and code must have 1 to {NAME_MAX} characters, and unit at most {NAME_MAX}")
+    if _CONTROL.search(device + code + unit):
+        raise InvalidInput("device, code and unit must not contain control characters")
     if not CODE.fullmatch(code):
         raise InvalidInput("code must not have leading, trailing or repeated spaces")
 
@@ -293,14 +297,23 @@ def _read_document(file: IO[bytes], source: str) -> Iterator[list[Sample]]:
             else:
                 bundles.append((source, seen))
     except Rejected as error:
-        raise InvalidInput(f"{source}, {error.detail}") from error
+        raise InvalidInput(f"{source}, {error.detail}. Samples that are not FHIR must be one per line") from error
     for message in missing_pages(bundles):
         raise InvalidInput(f"{message}; put all pages into one file, one after the other")
 
 
 def read_csv(lines: Iterator[str], source: str = "table") -> Iterator[Sample]:
     """Yield the sample of each row of a CSV export. Raises InvalidInput naming `source` and the line."""
+    comma_line = point_line = 0
     for line, row in stream_rows(lines, source, ("device", "code", "time", "value")):
+        value = row.get("value", "").lstrip("<>= ")
+        comma_line = comma_line or (line if _DECIMAL_COMMA.fullmatch(value) else 0)
+        point_line = point_line or (line if _THOUSANDS_POINT.fullmatch(value) else 0)
+        if comma_line and point_line:
+            raise InvalidInput(
+                f"{source}, line {point_line}: the point in this value may separate thousands, because line "
+                f"{comma_line} has a decimal comma. Export the values without thousands separators"
+            )
         try:
             yield _read_fields(row | _value_cell(row), is_text=True)
         except InvalidInput as error:

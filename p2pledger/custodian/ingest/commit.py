@@ -1,4 +1,4 @@
-"""A custodian's work with records: seal to the patient the chain knows, keep, then commit."""
+"""The custodian's steps around a record batch: look up the keys to encrypt to, store the batch, and commit it."""
 
 from collections.abc import Collection, Iterable
 from functools import partial
@@ -26,11 +26,11 @@ from p2pledger.wallet.keyring import Patient
 
 
 async def patient_of(ledger: LedgerClient, pid: bytes, box: bytes | None = None) -> Patient:
-    """The patient with the box key that the chain proves; members only.
+    """Return the patient with the box key that the chain proves. Only members may ask.
 
-    A new patient is proven from the next checkpoint on; until then `box`, from the patient's own card, is taken.
-    Raises InvalidInput where the card says another key than the chain, or the pid is no patient's, and
-    Rejected(E_NOT_FOUND) where neither knows the patient.
+    A new patient can be proven only from the next checkpoint on. Until then `box`, from the patient card, is used.
+    Raises InvalidInput if the card has a different key than the chain or the pid is not a patient's, and
+    Rejected(E_NOT_FOUND) if the chain does not know the patient and no `box` is given.
     """
     _, data = await ledger.state(state_keys.identity(pid))
     if data is None:
@@ -41,14 +41,15 @@ async def patient_of(ledger: LedgerClient, pid: bytes, box: bytes | None = None)
     if identity.kind != "patient":
         raise InvalidInput(f"{pid.hex()} is a {identity.kind}, not a patient")
     if box not in (None, identity.box):
-        raise InvalidInput(f"box key {box.hex() if box else ''} is not the one of patient {pid.hex()} on the chain")
+        raise InvalidInput(f"box key {box.hex() if box else ''} is not the key of patient {pid.hex()} on the chain")
     return Patient(pid, identity.box)
 
 
 async def register_holders(ledger: LedgerClient, custodian: bytes, keepers: Collection[bytes]) -> list[bytes]:
-    """Enter those who keep copies for us and are not entered yet, so that they certify erasures (F-26); who that were.
+    """Register the custodians that keep replicas for us, so that they must certify erasures.
 
-    To be done before the first copy leaves. Raises what `LedgerClient.submit` raises: Refused(E_QUOTA, E_NOT_FOUND).
+    Call this before the first replica is sent. Returns those that were not registered yet. Raises what
+    `LedgerClient.submit` raises, such as Refused(E_QUOTA) and Refused(E_NOT_FOUND).
     """
     entered = []
     for keeper in sorted(keepers):
@@ -58,7 +59,7 @@ async def register_holders(ledger: LedgerClient, custodian: bytes, keepers: Coll
         try:
             await ledger.submit(HolderRegister(Bytes16(custodian), Bytes16(keeper), True))
         except Refused as error:
-            if error.code is not Code.E_DUP:  # since the checkpoint
+            if error.code is not Code.E_DUP:  # E_DUP: it was registered after the checkpoint.
                 raise
         else:
             entered.append(keeper)
@@ -72,11 +73,11 @@ async def keep_and_commit(
     progress: Progress = silent,
     replicas: Replicas | None = None,
 ) -> Receipt:
-    """Keep a batch, with its copies elsewhere (F-09), and then commit to it on the chain (F-35).
+    """Store a batch in the vault and its replicas, and only then commit it to the chain.
 
-    Where a crash came in between, or too few copies were durable, doing it again commits to what was kept. Raises
-    Refused or Rejected with E_DUP where the batch is on the chain already, Unavailable where copies are missing, and
-    what `Vault.put_batch` and `LedgerClient.submit` raise.
+    If a crash came in between, or too few replicas were durable, calling this again commits what was stored. Raises
+    Refused or Rejected with E_DUP if the batch is already on the chain, Unavailable if replicas are missing, and what
+    `Vault.put_batch` and `LedgerClient.submit` raise.
     """
     batch_id = prepared.operation.batch_id
     if not vault.has_batch(batch_id):
@@ -86,9 +87,10 @@ async def keep_and_commit(
 
 
 async def commit_kept(ledger: LedgerClient, vault: Vault, batch_id: bytes, replicas: Replicas | None = None) -> Receipt:
-    """Commit to a batch that the vault has. Raises as `keep_and_commit` does.
+    """Commit a batch that is already in the vault. Raises as `keep_and_commit` does.
 
-    One that cannot supersede what it says is dropped: Unavailable, or Refused(E_ERASED) while an erasure is under way.
+    If the batch can no longer supersede the records that it names, it is removed from the vault. This raises
+    Unavailable, or Refused(E_ERASED) while an erasure is under way.
     """
     manifest = await trio.to_thread.run_sync(vault.manifest, batch_id)
     if replicas is not None:
@@ -100,21 +102,21 @@ async def commit_kept(ledger: LedgerClient, vault: Vault, batch_id: bytes, repli
     except Refused as error:
         if not succession or error.code not in (Code.E_STATE, Code.E_ERASED):
             raise
-        await trio.to_thread.run_sync(vault.drop_batch, batch_id)  # it can never be committed to
+        await trio.to_thread.run_sync(vault.drop_batch, batch_id)  # It can never be committed.
         if error.code is Code.E_ERASED:
             raise
         raise Unavailable(
             "E_STATE: the chain has a newer version of one of these records than this vault. If another command has "
-            "just taken it in, run this one again; if it was lost, 'vault repair' comes first"
+            "just ingested it, run this command again; if the vault has lost it, run 'vault repair' first"
         ) from error
 
 
 async def commit_missing(
     ledger: LedgerClient, vault: Vault, batches: Iterable[bytes], replicas: Replicas | None = None
 ) -> dict[bytes, Receipt]:
-    """Commit to those of these batches that were kept before an interruption and are not on the chain; which that were.
+    """Commit those batches that an interruption left in the vault but not on the chain, and return their receipts.
 
-    Raises as `commit_kept` does, but not with E_DUP.
+    Raises as `commit_kept` does, except for E_DUP.
     """
     committed = {}
     for batch_id in sorted(batches):
@@ -123,48 +125,53 @@ async def commit_missing(
             try:
                 committed[batch_id] = await commit_kept(ledger, vault, batch_id, replicas)
             except (Refused, Rejected) as error:
-                if error.code is not Code.E_DUP:  # since the last checkpoint
+                if error.code is not Code.E_DUP:  # E_DUP: it was committed after the last checkpoint.
                     raise
     return committed
 
 
 async def capsules_of(ledger: LedgerClient) -> Capsules | None:
-    """What seals to the newest joint key; None: the chain has none at its last checkpoint. Members only."""
+    """Return a maker of capsules for the newest threshold key, or None if the last checkpoint has no such key.
+
+    Only members may ask.
+    """
     _, newest = await ledger.state(state_keys.NEWEST_KEY)
     if newest is None:
         return None
     _, data = await ledger.state(state_keys.joint_key(decode(int, newest, 9)))
     if data is None:
-        raise ProofError(f"key epoch {decode(int, newest, 9)} is the newest, and the chain has no key of it")
+        raise ProofError(f"key epoch {decode(int, newest, 9)} is the newest, but the chain has no key for it")
     return Capsules.to_key(decode(ActiveKey, data, limits.STATE_VALUE_BYTES_MAX).key, ledger.founding.chain)
 
 
 async def one_time_of(ledger: LedgerClient) -> Capsules:
-    """What shares each key by itself among the validators, to whom it will have to be deposited.
+    """Return a maker of capsules that split each record's key among the validators as a one-time secret.
 
-    Raises Unavailable while too few have announced a key, InvalidInput where we could not show it to enough of them.
+    The shares must be deposited afterwards. Raises Unavailable while too few validators have announced a deposit key,
+    and InvalidInput if we know the addresses of too few of them.
     """
     table = await newest_table(ledger)
     if table is None or not table.is_usable:
         standing = 0 if table is None else len(table.holders)
         raise Unavailable(
             f"E_UNAVAILABLE: {counted(standing, 'validator has', 'validators have')} announced a deposit key "
-            "at the last checkpoint, "
-            f"{'n - f' if table is None else table.threshold} are needed; their nodes do it by themselves"
+            "as of the last checkpoint, but "
+            f"{'n - f' if table is None else table.threshold} are needed; "
+            "nodes announce automatically, so try again later"
         )
     known = {node.key for node in ledger.nodes}
     names, holders = ledger.epochs.names, [seat for seat in ledger.epochs.charters.seats if seat.id in table.holders]
     missing = [names.get(seat.id, seat.node.hex()) for seat in holders if seat.node not in known]
     if len(holders) - len(missing) < table.threshold:
         raise InvalidInput(
-            f"{table.threshold} validators must be shown their shares, and the nodes of {', '.join(missing)} are not "
-            "known here: say where they are with --node, each"
+            f"{table.threshold} validators must receive their shares, but the addresses of {', '.join(missing)} are "
+            "unknown: pass --node for each of them"
         )
     return Capsules.one_time(table, ledger.founding.chain)
 
 
 async def committed_root(ledger: LedgerClient, ref: RecordRef) -> bytes:
-    """The proven root of a record's batch; members only. Raises Rejected(E_NOT_FOUND)."""
+    """Return the proven Merkle root of a record's batch. Only members may ask. Raises Rejected(E_NOT_FOUND)."""
     height, data = await ledger.state(state_keys.batch(ref.batch_id))
     if data is None:
         raise Rejected(Code.E_NOT_FOUND, f"no batch {ref.batch_id.hex()} on the chain at checkpoint {height}")

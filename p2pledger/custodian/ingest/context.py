@@ -1,4 +1,4 @@
-"""What a house seals records with and judges them by: from its vault, its tables of codes and the chain."""
+"""Gather what an organisation needs to encrypt and label records, from its vault, its code tables and the chain."""
 
 from collections.abc import Iterable
 
@@ -21,7 +21,10 @@ async def house_origin(
     capsules: Capsules | None,
     source: str = "",
 ) -> Origin:
-    """For records of these patients; `capsules`: None where nobody else may ever read them. Members only."""
+    """Return the ingest context for records of these patients. Only members may ask the chain for their consents.
+
+    Pass None as `capsules` if nobody but the custodian and the patient may ever read the records.
+    """
     consents = {patient.pid: await ledger.consents(patient.pid) for patient in patients}
     return Origin(
         custodian,

@@ -1,11 +1,12 @@
-"""A writer's deposit of one-time secrets: show each validator its boxes, and wait until enough have acknowledged them.
+"""Deposit a batch's one-time secrets with the validators, and wait until enough of them have acknowledged.
 
-1. The batch is on the chain, committed to with the capsules' hashes.
-2. Every validator that has not acknowledged all of them is shown all capsules with their leaves, at the same time. Each
-   says at once which of its shares are no good, and acknowledges the others on the chain.
-3. The writer reads the acknowledgements from proven state. Before t of them nobody can be given a record.
+1. The batch is already on the chain, and commits to the hashes of its capsules.
+2. The writer sends all capsules with their leaves, concurrently, to every validator that has not acknowledged them all.
+   Each validator replies at once with the shares that are invalid, and acknowledges the others on the chain.
+3. The writer reads the acknowledgements from proven state. A record cannot be released to a reader until the threshold
+   of validators has acknowledged it.
 
-Nothing of this is remembered here: whoever was interrupted does it again, and what is acknowledged already stays so.
+This module keeps no state. After an interruption, deposit again; what was acknowledged stays acknowledged.
 """
 
 from collections.abc import Collection, Iterable, Sequence
@@ -29,41 +30,41 @@ from p2pledger.threshold.one_time import ONE_TIME_EPOCH
 
 _FAULTS = (Unavailable, PeerFault, ProofError, InvalidInput, trio.TooSlowError)
 WAIT_S = 60.0
-"""For enough acknowledgements to be proven."""
+"""How long to wait until enough acknowledgements are proven."""
 STRAGGLERS_S = 3.0
-"""For the others, once enough are."""
+"""How long to wait for the remaining validators once enough have acknowledged."""
 POLL_S = 0.2
 _ID = 0
 
 
 @dataclass(frozen=True, slots=True)
 class Custody:
-    """What one member of the table has of a batch."""
+    """How much of a batch one validator in the deposit table has acknowledged."""
 
     validator: bytes
     organisation: str
     acknowledged: int
-    """Records, as the chain has it."""
+    """The number of records, according to the chain."""
     reason: str
-    """Why not all; empty where it is all of them."""
+    """Why it has not acknowledged all records, or "" if it has."""
 
 
 @dataclass(frozen=True, slots=True)
 class Deposited:
-    """How a deposit stands, as a checkpoint proves it."""
+    """The status of a deposit, as proven at a checkpoint."""
 
     batch_id: bytes
     records: int
     threshold: int
     custody: tuple[Custody, ...]
-    """One for each member of the table, in its order."""
+    """One entry for each validator in the deposit table, in the table's order."""
     open: int
-    """Records that fewer than t have acknowledged: nobody can be given them."""
+    """The number of records that too few validators have acknowledged, so that no reader can be given them."""
 
 
 @dataclass(slots=True)
-class _Heard:
-    """What the validators have said at the door, by their ids."""
+class _Replies:
+    """The validators' immediate replies to a deposit, by validator id."""
 
     bad: dict[bytes, int] = field(default_factory=dict)
     silent: dict[bytes, str] = field(default_factory=dict)
@@ -71,7 +72,7 @@ class _Heard:
 
 
 def with_one_time_secrets(vault: Vault, batches: Iterable[bytes]) -> list[bytes]:
-    """Those of these batches that are to be deposited: a chart may have others beside them."""
+    """Return those batches that use one-time secrets and therefore need a deposit."""
     manifests = map(vault.manifest, batches)
     return [
         one.batch_id
@@ -81,39 +82,39 @@ def with_one_time_secrets(vault: Vault, batches: Iterable[bytes]) -> list[bytes]
 
 
 async def undeposited(ledger: LedgerClient, vault: Vault, batches: Iterable[bytes]) -> list[bytes]:
-    """Those of these batches with records that too few validators have acknowledged, as an interruption leaves them."""
+    """Return those batches with records that too few validators have acknowledged, as after an interruption."""
     found = []
     for batch_id in await trio.to_thread.run_sync(with_one_time_secrets, vault, batches):
         openings = await trio.to_thread.run_sync(vault.openings, batch_id)
         table = await deposit_table(ledger, secret_of(openings[0])[1])
         indices = {opening.proof.leaf.index for opening in openings}
-        if _open(await _acknowledged(ledger, table, batch_id), indices, table.threshold):
+        if _count_below_threshold(await _acknowledged(ledger, table, batch_id), indices, table.threshold):
             found.append(batch_id)
     return found
 
 
 async def deposit(ledger: LedgerClient, vault: Vault, batch_id: bytes, wait_s: float = WAIT_S) -> Deposited:
-    """Deposit all records of a kept batch that is on the chain; as the custodian or the author.
+    """Deposit all records of a batch that is in the vault and on the chain. Call it as custodian or author.
 
-    Raises InvalidInput for a batch without one-time secrets, Unavailable where no checkpoint proves its table yet, and
-    what `LedgerClient.state` raises. Too few acknowledgements are no error here: `Deposited.open` counts.
+    Raises InvalidInput for a batch without one-time secrets, Unavailable if no checkpoint proves its deposit table yet,
+    and what `LedgerClient.state` raises. Too few acknowledgements are not an error here; check `Deposited.open`.
     """
     openings = await trio.to_thread.run_sync(vault.openings, batch_id)
     if not openings or openings[0].key_epoch != ONE_TIME_EPOCH:
         raise InvalidInput(f"batch {batch_id.hex()} has no one-time secrets: there is nothing to deposit")
     table = await deposit_table(ledger, secret_of(openings[0])[1])
     said = await _acknowledged(ledger, table, batch_id)
-    heard = await _show(ledger, table, openings, {one for one in said if len(said[one]) < len(openings)})
-    return await _awaited(ledger, table, openings, heard, wait_s)
+    heard = await _send_capsules(ledger, table, openings, {one for one in said if len(said[one]) < len(openings)})
+    return await _wait_for_acknowledgements(ledger, table, openings, heard, wait_s)
 
 
-async def _show(
+async def _send_capsules(
     ledger: LedgerClient, table: DepositTable, openings: Sequence[RecordOpening], lacking: Collection[bytes]
-) -> _Heard:
-    """All portions to the nodes of all validators that lack some, each node for itself."""
-    heard = _Heard()
+) -> _Replies:
+    """Send all capsules to each validator in `lacking`, concurrently, and collect the replies."""
+    heard = _Replies()
     validators = {seat.node: seat.id for seat in ledger.epochs.charters.seats if seat.id in lacking}
-    heard.silent.update(dict.fromkeys(table.holders, "no node of it is known here"))
+    heard.silent.update(dict.fromkeys(table.holders, "the address of its node is unknown"))
 
     async def show(node: Node, validator: bytes) -> None:
         bad = 0
@@ -140,15 +141,18 @@ async def _show(
     return heard
 
 
-async def _awaited(
-    ledger: LedgerClient, table: DepositTable, openings: Sequence[RecordOpening], heard: _Heard, wait_s: float
+async def _wait_for_acknowledgements(
+    ledger: LedgerClient, table: DepositTable, openings: Sequence[RecordOpening], heard: _Replies, wait_s: float
 ) -> Deposited:
-    """What is proven once all have acknowledged who said that they would, or t have and the others take their time."""
+    """Wait until every validator that accepted its shares has acknowledged them, and return what is proven.
+
+    Once the threshold is reached, the others get only `STRAGGLERS_S` more.
+    """
     batch_id, indices = openings[0].batch_id, {opening.proof.leaf.index for opening in openings}
     said = await _acknowledged(ledger, table, batch_id)
     with trio.move_on_after(wait_s) as waiting:
         while any(len(said[one]) < len(indices) - heard.bad[one] for one in heard.accepted):
-            if not _open(said, indices, table.threshold):
+            if not _count_below_threshold(said, indices, table.threshold):
                 waiting.deadline = min(waiting.deadline, trio.current_time() + STRAGGLERS_S)
             await trio.sleep(POLL_S)
             said = await _acknowledged(ledger, table, batch_id)
@@ -158,11 +162,13 @@ async def _awaited(
         Custody(one, names.get(one, one.hex()), len(said[one]), _reason(one, len(indices - said[one]), heard))
         for one in table.holders
     )
-    return Deposited(batch_id, len(indices), table.threshold, custody, _open(said, indices, table.threshold))
+    return Deposited(
+        batch_id, len(indices), table.threshold, custody, _count_below_threshold(said, indices, table.threshold)
+    )
 
 
 async def _acknowledged(ledger: LedgerClient, table: DepositTable, batch_id: bytes) -> dict[bytes, set[int]]:
-    """By member of the table, the records that it has acknowledged at the last checkpoint."""
+    """Return, for each validator in the table, the records that it had acknowledged at the last checkpoint."""
     found: dict[bytes, set[int]] = {}
     for validator in table.holders:
         _, data = await ledger.state(state_keys.deposited(batch_id, validator))
@@ -172,26 +178,26 @@ async def _acknowledged(ledger: LedgerClient, table: DepositTable, batch_id: byt
     return found
 
 
-def _open(said: dict[bytes, set[int]], indices: set[int], threshold: int) -> int:
+def _count_below_threshold(said: dict[bytes, set[int]], indices: set[int], threshold: int) -> int:
     return sum(sum(index in own for own in said.values()) < threshold for index in indices)
 
 
-def _reason(validator: bytes, missing: int, heard: _Heard) -> str:
+def _reason(validator: bytes, missing: int, heard: _Replies) -> str:
     if not missing:
         return ""
     if validator in heard.silent:
         return heard.silent[validator]
     if heard.bad.get(validator):
         return f"its shares of {counted(heard.bad[validator], 'record')} do not fit"
-    return "took them, and the chain has no acknowledgement yet"
+    return "accepted its shares, but the chain has no acknowledgement yet"
 
 
 def demand_enough(done: Deposited) -> None:
-    """Raises Unavailable naming who is missing and why, unless every record can be given to a reader."""
+    """Check that every record can be released to a reader. Raises Unavailable naming who is missing and why."""
     if done.open:
         missing = "; ".join(f"{one.organisation}: {one.reason}" for one in done.custody if one.reason)
         raise Unavailable(
             f"{Code.E_DEAL.name}: {done.open} of {counted(done.records, 'record')} of batch {done.batch_id.hex()} "
             f"{'is' if done.records == 1 else 'are'} not acknowledged by {done.threshold} validators yet; {missing}; "
-            f"go on with: p2pledger record deposit {done.batch_id.hex()}"
+            f"to continue, run: p2pledger record deposit {done.batch_id.hex()}"
         )

@@ -1,7 +1,7 @@
-"""Records that are no FHIR resources: PDF, DICOM, C-CDA, pictures, tables, any bytes.
+"""Ingest records that are not FHIR resources: PDF, DICOM, C-CDA, images, tables or any other bytes.
 
-Nobody can read from them what a consent needs to know, so the custodian states it: date, labels, authors, encounter.
-What it states is written down as a FHIR DocumentReference would say it, and is judged in the same way.
+What a consent needs to know cannot be read from such a file, so the custodian states the date, labels, authors and
+encounter. That statement is written as a FHIR DocumentReference, and is labelled in the same way as one.
 """
 
 import re
@@ -31,29 +31,31 @@ _NORMAL = re.compile(rb"""\bcode\s*=\s*["'][ULMN]["']""")
 
 @dataclass(frozen=True, slots=True)
 class Stated:
-    """What a custodian says of a document."""
+    """The metadata that a custodian states for a document."""
 
     date: str
-    """As FHIR writes dates."""
+    """A FHIR date or dateTime."""
     labels: Sequence[str]
-    """Sensitivity codes of HL7, or `N`; at least one."""
+    """At least one HL7 sensitivity code, or `N` for normal."""
     authors: Sequence[str] = ()
-    """Like `Practitioner/7`."""
+    """FHIR references, such as `Practitioner/7`."""
     encounter: str | None = None
-    """Its FHIR id."""
+    """The FHIR id of the encounter."""
     identifier: str | None = None
-    """The id of the DocumentReference that presents it, by which consents can name it."""
+    """The id of the DocumentReference that represents the document. Consents can name it by this id."""
 
 
 def document(data: bytes, media_type: str, stated: Stated) -> Extracted:
-    """A document as `ingest` takes it in; raises InvalidInput for an unknown type or label, and for one too large."""
+    """Wrap a document for ingestion. Raises InvalidInput for an unknown media type or label, or a wrong size."""
     if media_type not in MEDIA_TYPES:
-        raise InvalidInput(f"media type {media_type!r} is none of {', '.join(MEDIA_TYPES)}")
+        raise InvalidInput(f"media type {media_type!r} is not one of {', '.join(MEDIA_TYPES)}")
     if not 0 < len(data) <= limits.FHIR_RESOURCE_BYTES_MAX:
         raise InvalidInput(f"document of {len(data)} bytes, the limit is {limits.FHIR_RESOURCE_BYTES_MAX}")
     unknown = [label for label in stated.labels if label not in LABELS]
     if unknown or not stated.labels:
-        raise InvalidInput(f"label {unknown[0]!r} is none of {', '.join(LABELS)}" if unknown else "it needs a label")
+        raise InvalidInput(
+            f"label {unknown[0]!r} is not one of {', '.join(LABELS)}" if unknown else "a document needs a label"
+        )
     codes = [*stated.labels, *(["R"] if _is_marked(data, media_type) else [])]
     resource: dict[str, Any] = {
         "resourceType": "DocumentReference",
@@ -71,13 +73,14 @@ def document(data: bytes, media_type: str, stated: Stated) -> Extracted:
 def prepare_document(
     item: Extracted, origin: Origin, patient: Patient, standing: ChartStanding | None = None
 ) -> Prepared:
-    """A batch of one document; raises Rejected(E_FHIR_INVALID) for a date that is none.
+    """Prepare a batch of one document. Raises Rejected(E_FHIR_INVALID) for an invalid date.
 
-    `standing` is the patient's chart, if the document can be a new version of one there: by its id, else its bytes.
+    Pass the patient's chart as `standing` if the document may be a new version of one in it. Documents are matched by
+    id, or else by their bytes.
     """
     part = Part((item,), Origins.of(()), sha256(item.data), False)
     if standing is not None:
-        is_begun = standing.has(batch_id_of(part, origin, patient))  # also where it goes back to what it was
+        is_begun = standing.has(batch_id_of(part, origin, patient))  # Also true for a return to an old version.
         part = next(standing.portions(replace(part, judged=judge(part, origin, patient)), is_begun=is_begun), part)
     return prepare_part(part, origin, patient)
 
@@ -89,10 +92,10 @@ async def commit_document(
     standing: ChartStanding | None = None,
     replicas: Replicas | None = None,
 ) -> Receipt:
-    """Keep it and commit to it; raises as `keep_and_commit` does.
+    """Store a document's batch and commit it. Raises as `keep_and_commit` does.
 
-    After an interruption the vault may have an earlier version that the ledger has not: that one comes first. If it is
-    the same one, the ledger has it then, which E_DUP says.
+    After an interruption, the vault may hold an earlier version that is not on the ledger; that version is committed
+    first. If it is the same document, the ledger then has it, and the result is E_DUP.
     """
     if standing is not None:
         before = {*standing.relied_on, *(ref.batch_id for ref in prepared.manifest.revisions.values())}
@@ -101,6 +104,6 @@ async def commit_document(
 
 
 def _is_marked(data: bytes, media_type: str) -> bool:
-    """Whether a C-CDA document says of itself, or of a part, that it is not normal."""
-    marks = _CONFIDENTIALITY.finditer(data.replace(b"\0", b"")) if media_type == "text/xml" else ()  # UTF-16, too
+    """Check whether a C-CDA document marks itself, or one of its parts, as more confidential than normal."""
+    marks = _CONFIDENTIALITY.finditer(data.replace(b"\0", b"")) if media_type == "text/xml" else ()  # Also UTF-16.
     return any(_NORMAL.search(mark[1]) is None for mark in marks)

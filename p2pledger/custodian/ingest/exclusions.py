@@ -1,4 +1,4 @@
-"""What consents exclude of records that are still to come: their custodian marks them when it takes them in."""
+"""Work out which future records a patient's consents exclude, so that the custodian can mark them on ingestion."""
 
 from collections.abc import Iterable, Sequence
 
@@ -10,25 +10,25 @@ from p2pledger.records.version_history import Lineage
 
 
 def names_records(terms: ConsentGrant) -> bool:
-    """Whether it is about single records anywhere."""
+    """Check whether a consent names individual records, in its scope or in an exception."""
     return bool(_named_records(terms))
 
 
 def excluded(consents: Sequence[Consent]) -> frozenset[bytes]:
-    """The handles by which consents exclude all copies of a record, also those that are still to come."""
+    """Return the handles by which consents exclude all copies of a record, including future ones."""
     parts = [one.compartments or () for held in consents if held.revoked is None for one in held.terms.exceptions]
     return frozenset(handle for handles in parts for handle in handles)
 
 
 def outgrown(consents: Sequence[Consent], manifests: Sequence[Manifest], now_ms: int) -> list[bytes]:
-    """The ids of lasting consents that name a record and do not reach all of its copies."""
+    """Return the ids of the consents in force that name a record but do not cover all of its copies."""
     copies: dict[str, set[bytes]] = {}
     marked: dict[bytes, set[bytes]] = {}
     lineage = Lineage(manifests)
     for manifest in manifests:
         marks, lasting = {one.name: one.handle for one in manifest.handles}, manifest.lasting
         for entry in manifest.entries:
-            first = lineage.first(manifest.ref(entry.index))  # by which consents reach every version
+            first = lineage.first(manifest.ref(entry.index))  # Consents name all versions by the first.
             record = record_handle(first.batch_id, first.index)
             copies.setdefault(copies_of(entry), set()).add(record)
             marked[record] = {*lasting.get(entry.index, {}).values(), marks.get(copies_of(entry), b"")}
@@ -49,6 +49,6 @@ def _named_records(terms: ConsentGrant) -> set[bytes]:
 
 
 def excluded_months(consents: Iterable[Consent]) -> frozenset[Months]:
-    """The times that consents exclude, which reach records that began earlier and lasted into them."""
+    """Return the periods that consents exclude. They also apply to records that began earlier and lasted into them."""
     held = (one.terms for one in consents if one.revoked is None and one.terms.base == "permit")
     return frozenset(part.months for terms in held for part in terms.exceptions if part.months is not None)

@@ -1,4 +1,4 @@
-"""What a patient's chart has already, for those who take in more of it (`ingest.Origin`)."""
+"""Look up what a patient's chart already holds, so that new records can be labelled in context (see `seal.Origin`)."""
 
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 def _of_each_batch(vault: Vault, read: Callable[[Manifest], Iterable[T]]) -> Callable[[bytes], Iterator[T]]:
-    """What is found in the batches of a patient. While the same one is asked about, each is opened once."""
+    """Return a function that applies `read` to each batch of a patient. It caches the last patient's results."""
     found: dict[bytes, dict[bytes, tuple[T, ...]]] = {}
 
     def of(pid: bytes) -> Iterator[T]:
@@ -30,7 +30,7 @@ def _of_each_batch(vault: Vault, read: Callable[[Manifest], Iterable[T]]) -> Cal
 
 
 def earlier_records(vault: Vault) -> Callable[[bytes], Iterator[Known]]:
-    """The sensitive records of each patient in a vault, for `Origin.earlier`."""
+    """Return a function that yields a patient's sensitive records by id, for `Origin.earlier`."""
 
     def tell(_: Manifest, entry: ManifestEntry) -> Iterator[Known]:
         if entry.resource_id is not None:
@@ -40,7 +40,10 @@ def earlier_records(vault: Vault) -> Callable[[bytes], Iterator[Known]]:
 
 
 def earlier_identifiers(vault: Vault) -> Callable[[bytes], Iterator[Known]]:
-    """As `earlier_records`, for `Origin.identified`: only the records themselves say how else they are called."""
+    """Return a function that yields a patient's sensitive records by identifier, for `Origin.identified`.
+
+    Identifiers are not in the manifest, so this decrypts the records.
+    """
 
     def tell(manifest: Manifest, entry: ManifestEntry) -> Iterator[Known]:
         if entry.media_type == FHIR_JSON:
@@ -53,7 +56,7 @@ def earlier_identifiers(vault: Vault) -> Callable[[bytes], Iterator[Known]]:
 def _of_sensitive(
     vault: Vault, tell: Callable[[Manifest, ManifestEntry], Iterable[Known]]
 ) -> Callable[[bytes], Iterator[Known]]:
-    """What is told of sensitive records, each in its last version."""
+    """Return a function that applies `tell` to the latest version of each sensitive record of a patient."""
 
     def read(manifest: Manifest) -> Iterator[tuple[RecordRef, Known | None]]:
         yield from ((superseded, None) for superseded in manifest.revisions.values())
@@ -71,7 +74,7 @@ def _of_sensitive(
 
 
 def earlier_stays(vault: Vault) -> Callable[[bytes], Mapping[str, str]]:
-    """What the encounters of each patient in a vault are part of, for `Origin.stays`."""
+    """Return a function that maps a patient's encounters to those they are part of, for `Origin.stays`."""
 
     def read(manifest: Manifest) -> Iterator[tuple[str, str]]:
         for entry in manifest.entries:

@@ -1,13 +1,14 @@
-"""Who judges at a house which records are sensitive: its own tables of codes and its own program, beside our table.
+"""Decide which records are sensitive, using the built-in code table and an organisation's own tables and program.
 
-They lie in the folder `labels` of its home:
+The organisation's files are in the folder `labels` of its home:
 
-    *.csv          code system, code or the beginning of one (F1*), label
-    HIV.*.json     a FHIR ValueSet: all its codes get the label that its name begins with
-    ask            a program: it reads records, one a line, and answers each with a line of labels, as in PSY+R; an
-                   empty line says that it does not know
+    *.csv          rows of code system, code or code prefix (F1*), and label
+    HIV.*.json     a FHIR ValueSet, whose codes all get the label that the file name begins with
+    ask            a program that reads one record per line and replies to each with a line of labels, such as PSY+R,
+                   or with an empty line if it does not know
 
-Tables decide about codes, also against ours; the program only adds. What a record's source has marked stays restricted.
+The organisation's tables override the built-in one. The program can only add labels. A record that its source marked as
+sensitive always stays restricted.
 """
 
 import hashlib
@@ -35,43 +36,43 @@ _BYTES_MAX = 64 * 1024 * 1024
 
 @dataclass(frozen=True, slots=True)
 class Judged:
-    """What was found of some records of one chart."""
+    """The labels that were found for some records of one chart."""
 
     labels: Sequence[tuple[str, ...]]
-    """Of each, with what it takes over from others."""
+    """The labels of each record, including those that it inherits from others."""
     unjudged: frozenset[int]
-    """Which have clinical codes of which no table knows any, by their places."""
+    """The positions of the records that have clinical codes, none of which is in any table."""
     by_reason: Sequence[tuple[str, ...]] = ()
-    """The labels, told apart by `sensitivity.by_reason`, for chains whose rules can do so."""
+    """The labels with implied ones marked (`sensitivity.by_reason`), for protocol versions that support this."""
 
     def between(self, first: int, end: int) -> "Judged":
-        """Of the records from one place until before another, which count from 0 then."""
+        """Return the results for the records from `first` up to but excluding `end`, renumbered from 0."""
         unjudged = frozenset(place - first for place in self.unjudged if first <= place < end)
         return Judged(self.labels[first:end], unjudged, self.by_reason[first:end])
 
 
 @dataclass(frozen=True, slots=True)
 class Judges:
-    """Tables, of which the first count most, and a program that is asked as well."""
+    """Code tables in order of precedence, and an optional labelling program."""
 
     tables: tuple[CodeTable, ...] = (DEFAULT_CODES,)
     program: Path | None = None
 
     @staticmethod
     def of_folder(folder: Path) -> "Judges":
-        """What lies in a folder, if it is there. Raises InvalidInput for a file that is none of the three."""
+        """Load a `labels` folder, if it exists. Raises InvalidInput for a file that is not a table or the program."""
         if not folder.is_dir():
             return Judges()
         paths = [path for path in sorted(folder.iterdir()) if not path.name.startswith(".")]
         tables = [_table(path) for path in paths if path.name != _PROGRAM]
         program = folder / _PROGRAM
         if program in paths and not os.access(program, os.X_OK):
-            raise InvalidInput(f"{program} cannot be run: chmod 700 {program}")
+            raise InvalidInput(f"{program} is not executable; run: chmod 700 {program}")
         return Judges((*tables, DEFAULT_CODES), program if program in paths else None)
 
     @property
     def names(self) -> tuple[str, ...]:
-        """What a manifest says who judged."""
+        """The names under which a manifest records the tables and the program that labelled it."""
         tables = tuple(table.name for table in self.tables)
         if self.program is None:
             return tables
@@ -83,7 +84,7 @@ class Judges:
         earlier: Callable[[], Iterable[Known]] = nothing,
         identified: Callable[[], Iterable[Known]] = nothing,
     ) -> Judged:
-        """The labels of records of one chart, with the others of that chart as `inherited` wants them.
+        """Label records of one chart. `earlier` and `identified` supply the rest of the chart, as for `inherited`.
 
         Raises InvalidInput as `ask` does.
         """
@@ -99,7 +100,9 @@ class Judges:
         return Judged([*map(restricted, judged)], frozenset(unjudged), [*map(by_reason, judged)])
 
     def ask(self, items: Sequence[Extracted]) -> Sequence[Labels | None]:
-        """What the program says of each record; None where it does not know. Raises InvalidInput where it fails."""
+        """Return the program's labels for each record, or None where it does not know. Raises InvalidInput
+        if it fails.
+        """
         if self.program is None:
             return [None] * len(items)
         answers, lines, size = list[Labels | None](), list[bytes](), 0
@@ -112,10 +115,10 @@ class Judges:
         return answers + self._answers(lines)
 
     def _answers(self, lines: Sequence[bytes]) -> list[Labels | None]:
-        """Of one call of the program: it gets no more than fits into memory."""
-        assert self.program is not None, "asked for by `ask` alone"
+        """Run the program once. The caller limits `lines` to what fits into memory."""
+        assert self.program is not None, "only `ask` calls this, and it checks for a program"
         try:
-            done = subprocess.run([self.program], input=b"".join(lines), capture_output=True, check=False)  # noqa: S603 -- the house's own
+            done = subprocess.run([self.program], input=b"".join(lines), capture_output=True, check=False)  # noqa: S603 -- the organisation's own program
         except OSError as error:
             raise InvalidInput(f"{self.program} cannot be run: {error.strerror}") from error
         if done.returncode:
@@ -134,14 +137,14 @@ class Judges:
 
 
 def _line(item: Extracted) -> bytes:
-    """The resource, or the one that describes a document."""
+    """Return a resource as one line. For a document, that is the resource that describes it."""
     data = item.data if item.media_type == FHIR_JSON else json.dumps(item.resource).encode()
     return data.replace(b"\r", b" ").replace(b"\n", b" ") + b"\n"
 
 
 def _table(path: Path) -> CodeTable:
     if path.suffix.lower() not in (".csv", ".json") or not path.is_file():
-        raise InvalidInput(f"{path} is no table of codes: it must be a .csv, or a value set like HIV.hospital.json")
+        raise InvalidInput(f"{path} is not a code table: it must be a .csv file or a ValueSet like HIV.hospital.json")
     text = text_of(path.read_bytes(), str(path), _BYTES_MAX)
     if path.suffix.lower() == ".csv":
         return read_table(text, path.name)

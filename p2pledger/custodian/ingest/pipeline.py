@@ -1,4 +1,4 @@
-"""Charts on their way into vault and ledger, one batch after the other; what was interrupted goes on where it was."""
+"""Ingest charts into the vault and the ledger, one batch at a time. An interrupted run resumes where it stopped."""
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -24,30 +24,31 @@ from p2pledger.wallet.keyring import Patient
 
 
 class Taking:
-    """What was taken in so far."""
+    """One ingest run, with counts of what it has done so far."""
 
     def __init__(self, charts: Charts, origin: Origin, vault: Vault, replicas: Replicas | None = None) -> None:
         self._charts, self._origin = charts, origin
         self._vault, self._replicas = vault, replicas
         self._together: tuple[Sequence[Extracted], Judged] | None = None
-        """A chart in several parts, and what was found of it."""
+        """The last chart that came in several parts, and its labels."""
         self.committed: list[tuple[RecordBatch, Receipt]] = []
         self._refusal: Refused | Rejected | None = None
         self.known: list[bytes] = []
-        """Batches that the ledger had before."""
+        """The batches that were already on the ledger."""
         self.restricted = self.unjudged = 0
-        """How many of the records are sensitive, and how many of the others have codes that nobody could judge."""
+        """The number of sensitive records, and the number of records whose codes no table knows."""
         self.sensitive_additions: set[bytes] = set()
-        """Patients who had records before, and got sensitive ones now."""
+        """The patients who already had records, and have now received sensitive ones."""
         self.unchanged = self.revised = self.beside = self.unclear = 0
-        """How many records were there already; how many are new versions; how many would be, if the chain's rules knew
-        versions; and how many may be, but nobody says which of several servers they come from."""
+        """The numbers of records that were unchanged; that became new versions; that changed but were stored separately
+        because the protocol version has no record versions; and that were stored separately because their server is
+        unknown."""
 
     async def take(self, ledger: LedgerClient, people: Mapping[str, Patient], progress: Progress = silent) -> None:
-        """Take in the charts of these patients, by FHIR id, and count everybody else's records as left out.
+        """Ingest the charts of these patients, keyed by FHIR id, and count all other records as left out.
 
-        A batch that the ledger has already is passed over; where it has all of them, its refusal with E_DUP is raised.
-        Raises what `keep_and_commit` raises; whatever was committed before stays.
+        A batch that is already on the ledger is skipped. If all of them are, the E_DUP refusal is raised. Otherwise
+        this raises what `keep_and_commit` raises, and batches that were committed before the error stay committed.
         """
         charts = self._charts
         total, done = sum(map(charts.records, people)), 0
@@ -80,7 +81,7 @@ class Taking:
     ) -> None:
         batch_id = batch_id_of(part, self._origin, patient)
         is_begun = await trio.to_thread.run_sync(self._vault.has_batch, batch_id)
-        if is_begun and await self._commit_again(ledger, batch_id) == len(part.items):  # nothing is sealed twice
+        if is_begun and await self._commit_again(ledger, batch_id) == len(part.items):  # Do not encrypt twice.
             return
         judged = await trio.to_thread.run_sync(self._judged, part, patient)
         portions = standing.portions(replace(part, judged=judged), is_begun=is_begun)
@@ -94,7 +95,7 @@ class Taking:
             await trio.to_thread.run_sync(standing.add, prepared.manifest)
 
     async def _commit_again(self, ledger: LedgerClient, batch_id: bytes) -> int:
-        """Commit to a batch that was kept from the same files; how many records it had."""
+        """Commit a batch that an earlier run stored from the same files, and return its number of records."""
         manifest = await trio.to_thread.run_sync(self._vault.manifest, batch_id)
         with self._passing_over(batch_id):
             self._count(manifest, await commit_kept(ledger, self._vault, batch_id, self._replicas))
@@ -102,7 +103,7 @@ class Taking:
 
     @contextmanager
     def _passing_over(self, batch_id: bytes) -> Iterator[None]:
-        """A batch that the ledger has is no reason to stop."""
+        """Note a batch that is already on the ledger, and carry on."""
         try:
             yield
         except (Refused, Rejected) as error:
@@ -112,7 +113,7 @@ class Taking:
             self.known.append(batch_id)
 
     def _judged(self, part: Part, patient: Patient) -> Judged:
-        """Of a chart that is cut into parts, all are judged at the first one."""
+        """Return a part's labels. A chart in several parts is labelled as a whole, when its first part comes up."""
         if not part.chart:
             return judge(part, self._origin, patient)
         if self._together is None or self._together[0] is not part.chart:
@@ -124,7 +125,7 @@ class Taking:
         self.restricted += sum(entry.labels != ("N",) for entry in manifest.entries)
 
     async def _demand_committed(self, ledger: LedgerClient, batches: Iterable[bytes]) -> None:
-        """What the chart had before must be on the ledger, also after an interruption between vault and ledger."""
+        """Make sure that batches we rely on are on the ledger, in case a run stopped after storing them."""
         unsure = {*batches} - {*self.known, *(operation.batch_id for operation, _ in self.committed)}
         committed = await commit_missing(ledger, self._vault, unsure, self._replicas)
         for batch_id, receipt in committed.items():
@@ -141,5 +142,5 @@ class Taking:
 
 
 def _from(progress: Progress, before: int, total: int, done: int, _: int) -> None:
-    """The progress of one part as that of all; what records merely name is not in the total."""
+    """Report a part's progress as overall progress. The total does not include shared resources."""
     progress(min(before + done, total), total)

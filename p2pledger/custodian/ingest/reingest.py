@@ -1,11 +1,11 @@
-"""A chart that is taken in again: what of it is new, what has changed, and what is there already (F-28).
+"""Compare incoming records with a patient's chart, to tell which are new, which have changed, and which are known.
 
-A record is known by its type, its FHIR id and the server whose id that is (`fhir.identity`). If one of two sides does
-not say the server, it counts as the other's, unless the chart has this id from several. A record without an id is known
-by an identifier that no other has, and else by its bytes.
+A record is identified by its type, its FHIR id and the server that issued the id (see `fhir.identity`). If only one
+side names the server, both count as the same, unless the chart has this id from several servers. A record without an id
+is identified by an identifier that no other record has, or else by its bytes.
 
-The same is not taken in twice. A changed one is a new version of the one that is there, if the chain's rules know
-versions; else it stands beside it, as a record of its own.
+An unchanged record is not ingested twice. A changed one becomes a new version of the existing record if the chain's
+protocol version supports record versions. Otherwise it is stored as a separate record.
 """
 
 import json
@@ -30,18 +30,18 @@ from p2pledger.records.manifest import Manifest, ManifestEntry
 from p2pledger.records.vault import Vault
 
 REVISIONS_IN_BATCH = 2 * limits.REVISIONS_MAX
-"""The batch and all that it supersedes fit into one transaction."""
+"""The most new versions in a batch, so that the batch and what it supersedes fit into one transaction."""
 OLDER_VERSION = "an older version of a record that the chart has"
 """The reason under which a record is left out because the chart has a newer version of it."""
-_BATCHES_AT_HAND = 4
+_CACHED_BATCHES = 4
 
 Taken = tuple[int, RecordRef | None]
-"""Which item of a part, and of what it is a new version."""
+"""The position of an item in a part, and the record of which it is a new version, if any."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Held:
-    """A record of the chart."""
+class _StoredRecord:
+    """A record that is already in the chart."""
 
     manifest: Manifest
     entry: ManifestEntry
@@ -53,30 +53,30 @@ class _Held:
 
 
 class ChartStanding:
-    """The records of a patient's chart as they are now, and what became of those that came.
+    """An index of a patient's current records, with counts of how incoming records compared with them.
 
-    A chart may have millions of them: of each it knows by heart only where it is, in a hundred bytes.
+    A chart may have millions of records, so only the location of each is held in memory, in about a hundred bytes.
     """
 
     def __init__(self, vault: Vault, pid: bytes, origin: Origin, *, knows_versions: bool) -> None:
-        """`origin` is that of what comes."""
+        """Index the patient's chart. `origin` describes the incoming records."""
         self.unchanged = self.revised = self.beside = 0
         self.unclear = 0
-        """How many are new because nobody says which of several servers they come from."""
+        """The number of records that count as new because it is unknown which of several servers they came from."""
         self.older: list[str] = []
-        """Where records stand of which the chart has a newer version."""
+        """The places of the incoming records of which the chart has a newer version."""
         self.relied_on: set[bytes] = set()
-        """Batches with records that were not taken in again."""
+        """The batches that hold the records which were not ingested again."""
         self._vault, self._pid, self._origin = vault, pid, origin
-        self._opened = lru_cache(_BATCHES_AT_HAND)(self._open_batch)
+        self._opened = lru_cache(_CACHED_BATCHES)(self._open_batch)
         self._knows_versions = knows_versions
         self._shared: frozenset[tuple[str, str]] = frozenset()
-        """Types and identifiers that several records of the part at hand have."""
+        """The types and identifiers that several records of the current part share."""
         self._sources: dict[int, str] = {}
-        """Of the part at hand, from where those records come of which the chart knows it."""
+        """By position in the current part, the server of each record for which the chart knows it."""
         self._batches: list[bytes] = []
         self._places: dict[int, tuple[int, ...] | int] = {}
-        """By the hash of its name, the number of a record's batch and its index there, as one number."""
+        """By the hash of a record's name: its batch number and its index in the batch, packed into one integer."""
         self._superseded: set[tuple[bytes, int]] = set()
         for manifest in vault.chart(pid):
             self._enter(manifest)
@@ -87,11 +87,11 @@ class ChartStanding:
         return not self._batches
 
     def has(self, batch_id: bytes) -> bool:
-        """Whether a batch is in the chart."""
+        """Check whether a batch is in the chart."""
         return batch_id in self._batches
 
     def add(self, manifest: Manifest) -> None:
-        """A batch was taken in."""
+        """Add a batch that was just ingested."""
         self.revised += len(manifest.revisions)
         if self._knows_versions:
             self._enter(manifest)
@@ -110,13 +110,13 @@ class ChartStanding:
             else:
                 self._places[name] = place
 
-    def _open_batch(self, batch_id: bytes) -> dict[int, _Held]:
+    def _open_batch(self, batch_id: bytes) -> dict[int, _StoredRecord]:
         manifest = self._vault.manifest(batch_id)
         sources = manifest.sources
-        return {entry.index: _Held(manifest, entry, sources.get(entry.index, "")) for entry in manifest.entries}
+        return {entry.index: _StoredRecord(manifest, entry, sources.get(entry.index, "")) for entry in manifest.entries}
 
-    def _held(self, name: tuple[str, str]) -> Iterator[_Held]:
-        """The records of this type and name that no other has superseded."""
+    def _held(self, name: tuple[str, str]) -> Iterator[_StoredRecord]:
+        """Yield the records with this type and name that have not been superseded."""
         places = self._places.get(hash(name), ())
         for place in places if isinstance(places, tuple) else (places,):
             batch_id, index = self._batches[place >> 32], place & 0xFFFFFFFF
@@ -126,11 +126,12 @@ class ChartStanding:
                     yield held
 
     def portions(self, part: Part, *, is_begun: bool = False) -> Iterator[Part]:
-        """What of a part is to be taken in, batch by batch; add each before you ask for the next.
+        """Yield the records of a part that need ingesting, one batch at a time. `add` each before taking the next.
 
-        The first is made from the part as a whole, so that the same files are known again. `is_begun`: it is there.
+        The first batch gets the digest of the whole part, so that the same files are recognised later. Set `is_begun`
+        if that batch already exists.
         """
-        assert part.judged is not None, "what has become more sensitive is not the same"
+        assert part.judged is not None, "labels are needed, since a more sensitive record counts as changed"
         labels, self._sources = part.judged.labels, {}
         for places in self._rounds(part.items):
             taken = [one for place in places for one in self._taken(place, part.items[place], labels[place])]
@@ -140,7 +141,7 @@ class ChartStanding:
                 is_begun = True
 
     def _rounds(self, items: Sequence[Extracted]) -> Iterator[Sequence[int]]:
-        """All places. Of a record in several versions each has a round of its own, the oldest first."""
+        """Yield all positions in rounds, so that each version of a record has its own round, oldest first."""
         if not self._knows_versions:
             yield range(len(items))
             return
@@ -157,7 +158,10 @@ class ChartStanding:
             yield sorted(places[number] for places in alike.values() if number < len(places))
 
     def _taken(self, place: int, item: Extracted, labels: Sequence[str]) -> list[Taken]:
-        """Nothing, if it is there. Where the chart has several copies from earlier rules, each gets a new version."""
+        """Return what to ingest for one item, which is nothing if the chart already has it.
+
+        If an earlier protocol version left several copies of the record in the chart, each copy gets a new version.
+        """
         held = self._earlier(place, item)
         same = [one for one in held if covers(one.entry.labels, labels) and self._is_same(one, item)]
         if same:
@@ -172,8 +176,8 @@ class ChartStanding:
             self.older.append(item.place)
         return [(place, one.ref) for one in earlier] if held else [(place, None)]
 
-    def _earlier(self, place: int, item: Extracted) -> list[_Held]:
-        """What the chart has of this record."""
+    def _earlier(self, place: int, item: Extracted) -> list[_StoredRecord]:
+        """Return the chart's existing copies of this record."""
         name = self._origin.known_by(item, self._pid)
         named, source = list(self._held((item.resource_type, name))), source_of(item, self._origin.source)
         if are_several({source, *(one.source for one in named)}):
@@ -192,12 +196,14 @@ class ChartStanding:
         self.unclear += bool(perhaps) and not same
         return same
 
-    def _is_alike(self, held: _Held, item: Extracted) -> bool:
-        """Whether two with the same identifier say the same kind of thing: all results of one order may have it."""
+    def _is_alike(self, held: _StoredRecord, item: Extracted) -> bool:
+        """Check whether two records with the same identifier have the same code. All results of one order may share an
+        identifier.
+        """
         resource = self._read(held)
         return resource is None or resource.get("code") == item.resource.get("code")
 
-    def _is_same(self, held: _Held, item: Extracted) -> bool:
+    def _is_same(self, held: _StoredRecord, item: Extracted) -> bool:
         entry = held.entry
         if self._origin.capsules is not None and entry.capsule is None:
             return False
@@ -205,24 +211,24 @@ class ChartStanding:
             return True
         return item.media_type == FHIR_JSON and self._read(held) == item.resource
 
-    def _is_newer(self, held: _Held, item: Extracted) -> bool:
+    def _is_newer(self, held: _StoredRecord, item: Extracted) -> bool:
         resource = self._read(held) if item.media_type == FHIR_JSON else None
         told = _version if _updated(item.resource) == _updated(resource) else _updated
         mine, its = told(item.resource), told(resource)
         return mine is not None and its is not None and its > mine
 
-    def _read(self, held: _Held) -> Any:
-        """The resource; None for what is none, or cannot be read."""
+    def _read(self, held: _StoredRecord) -> Any:
+        """Return a record's resource, or None if it is not FHIR or cannot be decrypted."""
         if held.entry.media_type != FHIR_JSON:
             return None
         try:
             return json.loads(self._vault.open_entry(held.manifest, held.entry), parse_float=str)
-        except Rejected:  # a damaged one is found by whoever reads or audits it
+        except Rejected:  # Reading or auditing the record will report the damage.
             return None
 
 
 def _updated(resource: Any) -> float | None:
-    """When its server says that it has changed it last."""
+    """Return `meta.lastUpdated` as a timestamp, or None."""
     try:
         return datetime.fromisoformat(resource["meta"]["lastUpdated"]).timestamp()
     except (KeyError, TypeError, ValueError):
@@ -230,7 +236,7 @@ def _updated(resource: Any) -> float | None:
 
 
 def _version(resource: Any) -> int | None:
-    """Its number among the versions, if its server counts them."""
+    """Return `meta.versionId` if it is a number, or else None."""
     try:
         return int(resource["meta"]["versionId"])
     except (KeyError, TypeError, ValueError):
@@ -238,13 +244,13 @@ def _version(resource: Any) -> int | None:
 
 
 def _order(item: Extracted, place: int) -> tuple[float, int, int]:
-    """Among the versions of a record, the oldest first. A history lists the newest first."""
+    """Return a key that sorts the versions of a record oldest first. A history Bundle lists the newest first."""
     is_history = item.around.get("type") == "history"
     return _updated(item.resource) or 0.0, _version(item.resource) or 0, -place if is_history else place
 
 
 def _cut(taken: list[Taken]) -> Iterator[list[Taken]]:
-    """In pieces with as many new versions as a transaction holds."""
+    """Split the items into batches that each have no more new versions than fit into one transaction."""
     start = revisions = 0
     for number, (_, earlier) in enumerate(taken):
         if revisions == REVISIONS_IN_BATCH:
@@ -256,13 +262,13 @@ def _cut(taken: list[Taken]) -> Iterator[list[Taken]]:
 
 
 def _digest(part: Part, taken: Sequence[Taken]) -> bytes:
-    """Another one for each choice from the same files."""
+    """Return a digest that differs for each selection from the same files."""
     chosen = (f"{place} {earlier}" for place, earlier in taken)
     return sha256(part.digest + "\n".join(chosen).encode())
 
 
 def succession_of(manifest: Manifest, vault: Vault) -> Iterator[RecordSupersede]:
-    """What tells the chain which records of a batch are new versions; nothing, if none is."""
+    """Yield the operations that tell the chain which records of a batch are new versions, if any are."""
     leaves = {leaf.index: leaf for leaf in manifest.leaves()}
     revisions = sorted(manifest.revisions.items())
     before = {batch_id: _labels(vault.manifest(batch_id)) for batch_id in {ref.batch_id for _, ref in revisions}}

@@ -1,8 +1,8 @@
-"""Records that would have other labels if they were taken in today: the tables have changed, or the chart has grown.
+"""Find records that would get different labels today, because the code tables have changed or the chart has grown.
 
-Where the chain's rules know versions of records, such a one becomes a new version with the same bytes and the labels of
-today. Else its custodian withholds it, so that nobody reads it by a consent for less: without what the vault has of a
-record, the shares of its key open nothing.
+If the chain's protocol version supports record versions, such a record gets a new version with the same bytes and the
+current labels. Otherwise the custodian withholds it, so that nobody can read it under a consent that should no longer
+cover it. Key shares are useless to a reader without the encrypted record from the vault.
 """
 
 import json
@@ -25,17 +25,17 @@ from p2pledger.records.version_history import last_versions
 from p2pledger.storage.files import make_folder, put_private, sync_folder
 
 _JUDGED_IN_PASSING_MAX = 20_000
-"""Records of a chart that are opened again without being asked for: a matter of seconds."""
+"""The largest chart that is rechecked automatically after an ingest. This takes a few seconds."""
 
 
 @dataclass(frozen=True, slots=True)
 class Relabelled:
-    """One such record."""
+    """A record, with the labels that it would get today."""
 
     batch: Manifest
     entry: ManifestEntry
     labels: tuple[str, ...]
-    """As they would be today."""
+    """The labels that it would get today."""
 
     @property
     def ref(self) -> RecordRef:
@@ -43,22 +43,23 @@ class Relabelled:
 
     @property
     def is_more_sensitive(self) -> bool:
-        """Today; what is not would only lose labels."""
+        """Whether the record would gain a label today. If not, it would only lose labels."""
         return not covers(self.entry.labels, by_reason(plain(self.labels)))
 
     @property
     def joined(self) -> tuple[str, ...]:
-        """Those that it has, and those of today."""
+        """The record's existing labels together with today's."""
         return by_reason({*plain(self.entry.labels), *plain(self.labels)})
 
 
 def relabelled(
     vault: Vault, pid: bytes, judges: Judges, *, tells_reasons: bool = False, also_less: bool = False
 ) -> Iterator[Relabelled]:
-    """Those of a patient's chart that would be more sensitive, judged as if all of it came in one file.
+    """Yield the records that would be more sensitive if the patient's whole chart were ingested today as one file.
 
-    `also_less`: or less. A mark that stood in a Bundle and not in the record is not seen any more, so that somebody has
-    to look at these. `tells_reasons` is said of the chain as in `ingest.Origin`. Raises as `Vault.open_record` does.
+    With `also_less`, also yield those that would be less sensitive. A person must review these, because a label that
+    was on the Bundle and not on the record is no longer visible. `tells_reasons` is as in `seal.Origin`. Raises as
+    `Vault.open_record` does.
     """
     found = last_versions(vault.chart(pid))
     items = OneByOne(lambda index: _item(index, found[index][1], vault.open_entry(*found[index])), len(found))
@@ -70,7 +71,10 @@ def relabelled(
 
 
 def may_need_labels(vault: Vault, pid: bytes, judges: Judges) -> bool:
-    """Whether readers get a record that would be more sensitive today, or the chart is too long or damaged to tell."""
+    """Check whether readers can get a record that would be more sensitive today.
+
+    Also returns True if the chart is too long or too damaged to tell.
+    """
     if sum(len(manifest.entries) for manifest in vault.chart(pid)) > _JUDGED_IN_PASSING_MAX:
         return True
     withheld = vault.withheld()
@@ -81,7 +85,7 @@ def may_need_labels(vault: Vault, pid: bytes, judges: Judges) -> bool:
 
 
 def _item(index: int, entry: ManifestEntry, data: bytes) -> Extracted:
-    """The resource; of a document what its custodian has stated."""
+    """Rebuild the item that was ingested: the resource, or for a document the labels that its custodian stated."""
     if entry.media_type == FHIR_JSON:
         return Extracted(index, data, json.loads(data, parse_float=str))
     stated = [coding_of(label) for label in plain(entry.labels)]
@@ -90,7 +94,7 @@ def _item(index: int, entry: ManifestEntry, data: bytes) -> Extracted:
 
 
 def withhold(path: Path, refs: Sequence[RecordRef], known: frozenset[str]) -> None:
-    """Add records to those of which no reader is given anything."""
+    """Add records to the list of those that the vault does not give to any reader."""
     make_folder(path.parent)
     put_private(path, "".join(f"{ref}\n" for ref in sorted({*known, *map(str, refs)})).encode())
     sync_folder(path.parent)

@@ -1,4 +1,4 @@
-"""Records as new versions with the same bytes and other labels. All else that was known of them stays."""
+"""Re-encrypt records as new versions with the same bytes, under new labels or keys. All other metadata is kept."""
 
 import secrets
 from collections import defaultdict
@@ -43,13 +43,19 @@ from p2pledger.wallet.keyring import Patient
 
 
 def with_one_time_secrets(vault: Vault, pid: bytes, but_table: int | None) -> Iterator[Relabelled]:
-    """A patient's records that open by shares which leave with their holders; `but_table`: not those of this table."""
+    """Yield a patient's records that use one-time secrets, whose shares are lost when validators leave.
+
+    Records that were shared under the deposit table `but_table` are skipped.
+    """
     for manifest, entry in _one_time(vault, last_versions(vault.chart(pid)), but_table):
         yield Relabelled(manifest, entry, entry.labels)
 
 
 def earlier_with_one_time_secrets(vault: Vault, pid: bytes, but_table: int | None) -> list[RecordRef]:
-    """The same of earlier versions with other bytes than the one after: those are never sealed anew."""
+    """Return the superseded versions that use one-time secrets and differ in content from their successors.
+
+    These versions are never re-encrypted. `but_table` is as in `with_one_time_secrets`.
+    """
     chart = list(vault.chart(pid))
     revised = {(ref.batch_id, ref.index) for one in chart if one.change == "revised" for ref in one.revisions.values()}
     earlier = [(one, entry) for one in chart for entry in one.entries if (one.batch_id, entry.index) in revised]
@@ -70,14 +76,14 @@ def _one_time(
 
 
 def with_shares(vault: Vault, pid: bytes) -> Iterator[Relabelled]:
-    """All of a patient's records that open by validators' shares, whosoever they are."""
+    """Yield all of a patient's records whose keys are released through validators' shares, of either kind."""
     for manifest, entry in last_versions(vault.chart(pid)):
         if entry.capsule is not None:
             yield Relabelled(manifest, entry, entry.labels)
 
 
 def lasting_into(vault: Vault, pid: bytes, first: int) -> Iterator[Relabelled]:
-    """A patient's records that had begun before a month and lasted into it, and have no mark that says so."""
+    """Yield a patient's records that began before the month `first` and lasted into it, but are not marked so."""
     marked: dict[bytes, Mapping[int, Mapping[int, bytes]]] = {}
     for manifest, entry in last_versions(vault.chart(pid)):
         if entry.capsule is None or entry.month >= first:
@@ -90,7 +96,7 @@ def lasting_into(vault: Vault, pid: bytes, first: int) -> Iterator[Relabelled]:
 
 
 def prepared_for(origin: Origin, people: Iterable[bytes], first: int) -> Origin:
-    """As if each of these patients had excluded a time that begins with this month."""
+    """Return a context in which each of these patients has excluded a period that begins with the month `first`."""
     excluded, months = dict(origin.excluded), dict(origin.excluded_months)
     for pid in people:
         mark = lasting_mark(origin.custodian.handle(pid, "author", LASTING), first)
@@ -102,27 +108,32 @@ def prepared_for(origin: Origin, people: Iterable[bytes], first: int) -> Origin:
 def sealed_anew(
     vault: Vault, found: Sequence[Relabelled], origin: Origin, patient: Patient, *, also_less: bool = False
 ) -> Iterator[Prepared]:
-    """New versions of records of one patient, with the labels of today. Unless `also_less`, none loses a label."""
+    """Yield batches with new versions of one patient's records, under today's labels.
+
+    No record loses a label unless `also_less` is set.
+    """
     alike: dict[tuple[bytes, bool], list[Relabelled]] = defaultdict(list)
     for one in found:
         alike[one.batch.author_org, one.entry.capsule is not None].append(one)
     for (author_org, is_released), some in sorted(alike.items()):
         capsules = origin.capsules if is_released else None
-        house = replace(origin, author_org=author_org, capsules=capsules)
+        context = replace(origin, author_org=author_org, capsules=capsules)
         for start in range(0, len(some), REVISIONS_IN_BATCH):
-            yield _sealed_anew(vault, some[start : start + REVISIONS_IN_BATCH], house, patient, also_less)
+            yield _sealed_anew(vault, some[start : start + REVISIONS_IN_BATCH], context, patient, also_less)
 
 
 def _sealed_anew(
     vault: Vault, found: Sequence[Relabelled], origin: Origin, patient: Patient, also_less: bool
 ) -> Prepared:
     custodian, handles = origin.custodian, Handles(origin.custodian, patient.pid)
-    told = [(one, one.labels if also_less else one.joined) for one in found]
-    digest = sha256("\n".join(f"{one.ref} {labels}" for one, labels in told).encode())
+    labelled = [(one, one.labels if also_less else one.joined) for one in found]
+    digest = sha256("\n".join(f"{one.ref} {labels}" for one, labels in labelled).encode())
     batch_id = Bytes16(custodian.derived(b"labels" + patient.pid + digest))
     entries, sources, objects = list[ManifestEntry](), list[str](), dict[bytes, bytes]()
-    batches = {batch.batch_id: _Said.of(batch) for batch in {one.batch.batch_id: one.batch for one in found}.values()}
-    for index, (one, labels) in enumerate(told):
+    batches = {
+        batch.batch_id: _BatchMetadata.of(batch) for batch in {one.batch.batch_id: one.batch for one in found}.values()
+    }
+    for index, (one, labels) in enumerate(labelled):
         data, salt = vault.open_entry(one.batch, one.entry), secrets.token_bytes(SALT_BYTES)
         sealed = Sealed.of(data, RecordRef(batch_id, index), origin, patient)
         objects |= sealed.objects
@@ -158,21 +169,21 @@ def _sealed_anew(
 
 
 @dataclass(frozen=True, slots=True)
-class _Said:
-    """What a batch says of its records beside their entries."""
+class _BatchMetadata:
+    """What a batch's manifest records in addition to its entries."""
 
     names: frozenset[str]
     sources: Mapping[int, str]
     lasting: Mapping[int, Mapping[int, bytes]]
 
     @staticmethod
-    def of(batch: Manifest) -> "_Said":
-        """Found out once, for a batch is long."""
-        return _Said(frozenset(one.name for one in batch.handles), batch.sources, batch.lasting)
+    def of(batch: Manifest) -> "_BatchMetadata":
+        """Extract these facts once, since a manifest can be long."""
+        return _BatchMetadata(frozenset(one.name for one in batch.handles), batch.sources, batch.lasting)
 
 
-def _name(handles: Handles, entry: ManifestEntry, one: Relabelled, before: _Said) -> None:
-    """All that consents can call it by, as before."""
+def _name(handles: Handles, entry: ManifestEntry, one: Relabelled, before: _BatchMetadata) -> None:
+    """Add all handles by which consents could name the previous version."""
     handles.add("class", entry.resource_class)
     for label in entry.labels:
         handles.add("label", label)

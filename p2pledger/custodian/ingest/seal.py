@@ -1,8 +1,8 @@
-"""From a FHIR file to a batch: all of its records sealed and committed to, or nothing at all (F-35).
+"""Turn FHIR files into record batches, in which every record is encrypted and committed to, or none is.
 
-Everything that can be wrong with the file is found before anything is kept: preparing changes nothing,
-`Vault.put_batch` keeps, and the RecordBatch is submitted after that, so that the chain never commits to records
-that nobody holds. After a crash in between, `batch_operation` of the kept manifest gives the same RecordBatch again.
+Every fault in a file is found before anything is stored. Preparing changes nothing, `Vault.put_batch` stores the batch,
+and only then is the RecordBatch submitted, so the chain never commits to records that nobody holds. After a crash in
+between, `batch_operation` rebuilds the same RecordBatch from the stored manifest.
 """
 
 import secrets
@@ -64,19 +64,19 @@ _SCHEMAS = {"application/dicom": 3, "application/pdf": 4}
 
 @dataclass(frozen=True, slots=True)
 class Prepared:
-    """A batch that is ready to be kept and submitted."""
+    """A batch that is ready to be stored and submitted."""
 
     operation: RecordBatch
     manifest: Manifest
     sealed_manifest: bytes
     objects: Mapping[bytes, bytes]
-    """Name to sealed object or capsule; each record has an object, and unless its origin makes none a capsule."""
+    """The encrypted records and their capsules, by name. There are no capsules if the origin makes none."""
     unjudged: int = 0
-    """How many records have clinical codes of which no table knows any."""
+    """The number of records that have clinical codes, none of which is in any table."""
 
 
 class Capsules:
-    """Seals content keys to the validators together, so that whom the chain allows can be given them."""
+    """Encrypts content keys to the validators jointly, so that they can release a key to a permitted reader."""
 
     def __init__(self, release: KeyRelease, key_epoch: int, chain: ChainId) -> None:
         self.key_epoch, self.chain = key_epoch, chain
@@ -84,21 +84,21 @@ class Capsules:
 
     @staticmethod
     def to_key(key: JointKey, chain: ChainId) -> "Capsules":
-        """To a joint key. Raises InvalidInput where it has a commitment that is no point."""
+        """Encrypt to a threshold key. Raises InvalidInput if one of its commitments is not a curve point."""
         return Capsules(LongTerm(key), key.key_epoch, chain)
 
     @staticmethod
     def one_time(table: DepositTable, chain: ChainId) -> "Capsules":
-        """To the deposit keys of a table, each record by itself. Raises InvalidInput where too few stand in it."""
+        """Share each record's key separately, to a table's deposit keys. Raises InvalidInput if it has too few."""
         return Capsules(table.release, ONE_TIME_EPOCH, chain)
 
     @property
     def is_one_time(self) -> bool:
-        """Whether nobody can be given anything before the validators have acknowledged their shares."""
+        """Whether the validators must acknowledge their shares before any key can be released."""
         return self.key_epoch == ONE_TIME_EPOCH
 
     def seal(self, content_key: bytes, ref: RecordRef, pid: bytes, custodian: bytes) -> bytes:
-        """The capsule of the key of this record, and of no other."""
+        """Return the capsule for a record's key. The capsule is bound to this record."""
         label = label_of(ref, pid, custodian, self.chain, self.key_epoch)
         return self._release.wrap(content_key, label, secrets.token_bytes)
 
@@ -113,43 +113,44 @@ def _no_stays(pid: bytes) -> Mapping[str, str]:
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """Where the records of a batch come from."""
+    """The context in which records are ingested: the custodian, how keys are protected, and how labels are found."""
 
     custodian: Custodian
     author_org: bytes | None = None
-    """None: the custodian itself."""
+    """The organisation that wrote the records, or None for the custodian itself."""
     received: datetime | None = None
-    """Undated records count for this month; None: now."""
+    """The time whose month undated records are assigned to, or None for now."""
     capsules: Capsules | None = None
-    """None: nobody but custodian and patient can ever be given these records' keys."""
+    """If None, nobody but the custodian and the patient can ever obtain these records' keys."""
     judges: Judges = field(default_factory=Judges)
-    """Who says which codes are sensitive."""
+    """The tables and the program that decide which codes are sensitive."""
     earlier: Callable[[bytes], Iterable[Known]] = _nothing
-    """The sensitive records that a patient's chart has already."""
+    """Returns the sensitive records that are already in a patient's chart, by id."""
     identified: Callable[[bytes], Iterable[Known]] = _nothing
-    """The same by their identifiers, which is costlier to find out."""
+    """Returns the same records by identifier, which costs more."""
     stays: Callable[[bytes], Mapping[str, str]] = _no_stays
-    """By id what the encounters are part of that a patient's chart has already."""
+    """Returns, for each encounter already in a patient's chart, the id of the encounter that it is part of."""
     tells_reasons: bool = False
-    """Whether the chain's rules know labels that a record has only because of its others (`sensitivity.by_reason`)."""
+    """Whether the chain's protocol version distinguishes implied labels (`sensitivity.by_reason`)."""
     source: str = ""
-    """The address of the server from which files come that do not say it."""
+    """The address of the FHIR server that the files came from, for files that do not state it."""
     excluded: Mapping[bytes, Collection[bytes]] = field(default_factory=dict)
-    """By pid the handles of records that consents leave out, whatever their copies (`exclusions.excluded`)."""
+    """By pid, the handles of records that consents exclude in all their copies (`exclusions.excluded`)."""
     excluded_months: Mapping[bytes, Collection[Months]] = field(default_factory=dict)
-    """By pid the times that consents leave out (`exclusions.excluded_months`)."""
+    """By pid, the periods that consents exclude (`exclusions.excluded_months`)."""
 
     @property
     def month(self) -> int:
+        """The month for undated records, as YYYYMM."""
         received = self.received or datetime.now(UTC)
         return received.year * 100 + received.month
 
     def known_by(self, item: Extracted, pid: bytes) -> str:
-        """By what a record is known when it comes again: a name, or for want of one a keyed hash of its bytes."""
+        """Return the name by which a record is recognised when it comes again, or else a keyed hash of its bytes."""
         return name_of(item) or BY_BYTES + self.custodian.derived(b"record" + pid + sha256(item.data)).hex()
 
     def capsule_of(self, key: bytes, ref: RecordRef, pid: bytes) -> bytes | None:
-        """The capsule of a record's content key, where its origin makes any."""
+        """Return the capsule for a record's content key, or None if this origin makes no capsules."""
         if self.capsules is None:
             return None
         return self.capsules.seal(key, ref, pid, self.custodian.organisation)
@@ -290,12 +291,14 @@ def _group_by_patient(items: Sequence[Extracted], on_left_out: OnLeftOut) -> dic
 
 
 def _check_one_patient(items: Sequence[Extracted]) -> None:
-    """Raises Rejected(E_FHIR_INVALID) naming the element by which an entry, or what it contains, is about another."""
+    """Check that all entries, and all they contain, are about one patient. Raises Rejected(E_FHIR_INVALID)."""
     people = People()
     subjects = [people.add(item.resource, item.full_url) for item in items]
     patients = [item for item in items if item.resource_type == "Patient"]
     if len(patients) > 1:
-        raise Rejected(Code.E_FHIR_INVALID, f"bundle: {len(patients)} Patient resources, one batch is about one")
+        raise Rejected(
+            Code.E_FHIR_INVALID, f"bundle: {len(patients)} Patient resources, but a batch must be about one patient"
+        )
     named = [people.who(found) for found in subjects]
     owner = next((who for item, who in zip(items, named, strict=True) if item in patients), None)
     owner = owner or next((who for who in named if who and UNKNOWN not in who), None)
@@ -312,19 +315,19 @@ def _check_one_patient(items: Sequence[Extracted]) -> None:
 
 
 def batch_id_of(part: Part, origin: Origin, patient: Patient) -> bytes:
-    """The same for the same files, so that what was taken in once is known again."""
+    """Return a batch id that is the same for the same files, so that a repeated ingest is recognised."""
     return origin.custodian.derived(b"batch" + patient.pid + part.digest)
 
 
 def judge(part: Part, origin: Origin, patient: Patient) -> Judged:
-    """How sensitive its records are, beside those that the patient's chart has already."""
+    """Label a part's records, taking into account the records that are already in the patient's chart."""
     earlier, identified = partial(origin.earlier, patient.pid), partial(origin.identified, patient.pid)
     judged = origin.judges.label(part.items, earlier, identified)
     return replace(judged, labels=judged.by_reason) if origin.tells_reasons else judged
 
 
 def prepare_part(part: Part, origin: Origin, patient: Patient, progress: Progress = silent) -> Prepared:
-    """A batch of records of one patient; raises Rejected(E_FHIR_INVALID) naming the entry and the rule."""
+    """Prepare a batch of one patient's records. Raises Rejected(E_FHIR_INVALID) naming the entry and the rule."""
     custodian, items = origin.custodian, part.items
     if len(items) > limits.FHIR_ENTRIES_MAX:
         raise Rejected(Code.E_FHIR_INVALID, f"{len(items)} records, the limit is {limits.FHIR_ENTRIES_MAX}")
@@ -367,31 +370,31 @@ def prepare_part(part: Part, origin: Origin, patient: Patient, progress: Progres
 
 
 class Handles:
-    """What the handles of a batch stand for."""
+    """The handles of a batch, with the names that they stand for."""
 
     def __init__(self, custodian: Custodian, pid: bytes) -> None:
         self._custodian, self.pid = custodian, pid
         self.names: dict[tuple[str, str], HandleName] = {}
 
     def add(self, kind: HandleKind, name: str, made_from: str | None = None) -> bytes:
-        """The handle of this name, which stands in the manifest from now on."""
+        """Add a name to the manifest, and return its handle."""
         if (kind, name) not in self.names:
             self.names[kind, name] = HandleName(self.of(kind, made_from or name), kind, name)
         return self.names[kind, name].handle
 
     def put(self, named: HandleName) -> None:
-        """One that is no hash of its name."""
+        """Add a handle that is not derived from its name."""
         self.names[named.kind, named.name] = named
 
     def of(self, kind: HandleKind, name: str) -> bytes:
-        """The handle alone."""
+        """Return a name's handle without adding it."""
         if kind == "label":
             return label_handle(self._custodian, self.pid, name)
         return self._custodian.handle(self.pid, kind, name)
 
 
 def _mark(handles: Handles, index: int, about: "_Facts", origin: Origin) -> None:
-    """Let consents find what they exclude and could not know: another copy, or what lasts into an excluded time."""
+    """Mark a record that an existing consent excludes: a further copy, or one that lasts into an excluded period."""
     copies = copies_name(f"{about.resource_type}/{about.resource_id or ''}")
     if handles.of("author", copies) in origin.excluded.get(handles.pid, ()):
         handles.add("author", copies)
@@ -399,7 +402,7 @@ def _mark(handles: Handles, index: int, about: "_Facts", origin: Origin) -> None
 
 
 def mark_lasting(handles: Handles, index: int, lasted: Months, origin: Origin, before: Collection[int] = ()) -> None:
-    """Mark a record for the excluded times into which it lasted; `before` are those for which it had been marked."""
+    """Mark a record for each excluded period that it lasted into. `before` holds its previous version's marks."""
     times, named = origin.excluded_months.get(handles.pid, ()), origin.excluded.get(handles.pid, ())
     into = excluded_from(handles.of("author", LASTING), lasted, times, named)
     for mark in marks(origin.custodian, handles.pid, index, into.union(before)):
@@ -408,16 +411,16 @@ def mark_lasting(handles: Handles, index: int, lasted: Months, origin: Origin, b
 
 @dataclass(frozen=True, slots=True)
 class Sealed:
-    """One record as the vault gets it."""
+    """One encrypted record, as the vault receives it."""
 
     name: bytes
     objects: Mapping[bytes, bytes]
     capsule: bytes | None
-    """Its name, where there is one."""
+    """The name of its capsule, if it has one."""
 
     @staticmethod
     def of(data: bytes, ref: RecordRef, origin: Origin, patient: Patient) -> "Sealed":
-        """With a key of its own."""
+        """Encrypt a record under a fresh key."""
         key = new_key()
         name, sealed = seal_record(data, ref, origin.custodian, patient, key)
         capsule = origin.capsule_of(key, ref, patient.pid)
@@ -457,7 +460,7 @@ def _schema_of(media_types: Collection[str], part: Part) -> int:
 
 
 def compartment_name(resource_class: str, labels: Sequence[str]) -> str:
-    """`class` for what is not sensitive, `class/label+label` for what is."""
+    """Return `class` for normal records, and `class/label+label` for sensitive ones."""
     sensitive = [label for label in labels if label != "N"]
     return f"{resource_class}/{'+'.join(sensitive)}" if sensitive else resource_class
 
@@ -469,14 +472,14 @@ class _Facts:
     date: str | None
     month: int
     last_month: int
-    """Until when it lasted."""
+    """The last month that the record covers."""
     resource_class: str
     labels: tuple[str, ...]
     authors: tuple[str, ...]
     encounter: str
 
     def named(self) -> Iterator[tuple[HandleKind, str]]:
-        """Kind and name of all that consents can call the record by, but for its compartment."""
+        """Yield the kind and name of everything by which consents can select the record, except its compartment."""
         yield from (("label", label) for label in self.labels)
         yield "class", self.resource_class
         yield from (("author", author) for author in self.authors)
@@ -505,15 +508,17 @@ def _read(
 
 
 def batch_operation(manifest: Manifest) -> RecordBatch:
-    """What the chain is told about a batch: handles, counts, months and the root.
+    """Return the operation that tells the chain about a batch: its handles, counts, months and root.
 
-    Raises Rejected(E_ERASED) for a batch of which something was erased: the chain has it, and it is not taken in again.
+    Raises Rejected(E_ERASED) if any record of the batch was erased. Such a batch is on the chain and is not ingested
+    again.
     """
     if manifest.erased:
         raise Rejected(
             Code.E_ERASED,
             f"batch {manifest.batch_id.hex()}: "
-            f"{counted(len(manifest.erased), 'record of it was', 'records of it were')} erased",
+            f"{counted(len(manifest.erased), 'of its records was', 'of its records were')} erased, "
+            "so it cannot be ingested again",
         )
     counts = Counter(entry.compartment for entry in manifest.entries)
     months = [entry.month for entry in manifest.entries]

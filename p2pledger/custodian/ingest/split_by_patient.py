@@ -1,7 +1,7 @@
-"""FHIR files of any size, sorted into charts: what they say about one patient, in the order in which they say it.
+"""Sort FHIR files of any size into charts, each with one patient's records in their original order.
 
-Everything is read before anything is kept. Meanwhile it lies in a spool, so that memory holds one part of one chart at
-a time. Each resource ends up in a chart, or is counted with the reason why it does not.
+All files are read before anything is stored. Meanwhile the resources wait in an encrypted temporary file, so that only
+one part of one chart is in memory at a time. Each resource ends up in a chart, or is counted with the reason why not.
 """
 
 import hashlib
@@ -35,7 +35,7 @@ _FHIR_FILE = re.compile(r"\.(json|ndjson|jsonl)(\.gz)?$", re.IGNORECASE)
 _REFERENCE = re.compile(rb'"reference"\s*:\s*"([^"]+)"|"url"\s*:\s*"([^"]*Binary\\?/[^"]+)"')
 _PLACES_SHOWN = 3
 _JUDGED_TOGETHER_MAX = 100_000
-"""Records of one chart that are judged together: what each refers to is in memory then."""
+"""The most records of one chart that are labelled together, which keeps all their references in memory."""
 _KEPT_BYTES_MAX = 2 * limits.FHIR_RESOURCE_BYTES_MAX
 
 OnLeftOut: TypeAlias = Callable[[str, str], object]
@@ -44,7 +44,7 @@ OnLeftOut: TypeAlias = Callable[[str, str], object]
 
 @dataclass(slots=True)
 class Reason:
-    """How many things are left out for it, and where the first of them stand."""
+    """How many items were left out for one reason, and where the first few are."""
 
     count: int = 0
     places: list[str] = field(default_factory=list)
@@ -59,24 +59,24 @@ class Part:
     """Records of one patient for one batch."""
 
     items: Sequence[Extracted]
-    """Each is looked at one after the other, and as seldom as can be: it may lie on disk."""
+    """The records. They may be on disk, so read them in order and as seldom as possible."""
     origins: Origins
-    """Of everything that came with them."""
+    """The authors and encounters of everything that came with these records."""
     digest: bytes
-    """Of what it is made from: the same files give the same batch."""
+    """The digest of the input, so that the same files give the same batch."""
     is_bundle: bool
     taken: Sequence[tuple[int, RecordRef | None]] | None = None
-    """The places of the items that are to be taken in, and of which record each is a new version; None: all are new."""
+    """The positions of the items to ingest, each with the record that it supersedes. None means that all are new."""
     sources: Mapping[int, str] = field(default_factory=dict)
-    """By place from where items come that do not say it as clearly (`identity.source_of`)."""
+    """By position, the server of items that do not state it as clearly themselves (`identity.source_of`)."""
     judged: Judged | None = None
-    """Their labels, if somebody has asked for them before."""
+    """The items' labels, if they were already computed."""
     change: Change = "revised"
-    """What makes the new versions."""
+    """Why the new versions are made."""
     chart: Sequence[Extracted] = ()
-    """All records that came, if these are a part of them: what refers to a sensitive one is as sensitive."""
+    """All incoming records, if this part has only some. A record inherits the labels of those that it refers to."""
     first: int = 0
-    """The place of the first item among them."""
+    """The position of this part's first item in `chart`."""
 
 
 class _Kept(Record, frozen=True):
@@ -84,12 +84,12 @@ class _Kept(Record, frozen=True):
     data: bytes
     full_url: str | None
     bundle: int | None
-    """Where in `_around` stands what is around it."""
+    """The index of the enclosing Bundle in `Charts._around`."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Shared:
-    """A resource about nobody, like an organisation: it belongs to the charts whose records name it."""
+    """A resource that is not about a patient, such as an organisation. It goes into each chart that refers to it."""
 
     at: int
     kind: str
@@ -98,16 +98,16 @@ class _Shared:
 
 
 def _forget(why: str, place: str) -> None:
-    """For those to whom the counts are enough."""
+    """Do nothing. This is the default callback, for callers that need only the counts."""
 
 
 class Charts:
-    """What was read so far."""
+    """The resources that were read so far, sorted by patient."""
 
     def __init__(self, folder: Path | None = None, on_left_out: OnLeftOut = _forget) -> None:
-        """`folder` is where the spool takes its room; by default where temporary files go.
+        """Start with no resources. The temporary file goes into `folder`, or into the system's default.
 
-        `on_left_out` is told of everything that is left out: why, and where it stands.
+        `on_left_out` is called with the reason and the place of everything that is left out.
         """
         self._on_left_out = on_left_out
         self.left_out: dict[str, Reason] = {}
@@ -117,44 +117,47 @@ class Charts:
         self._around: list[Resource] = []
         self._people = People()
         self._about: dict[Subjects, array[int]] = {}
-        """Where the records lie that name their patients in the same way."""
+        """The spool positions of records, grouped by how they refer to their patients."""
         self._inside: list[tuple[str, Subjects, Subjects]] = []
-        """Places of records that contain some about others, perhaps; whom they and the contained ones are about."""
+        """For each contained resource: the place and subjects of its container, and its own subjects."""
         self._own: dict[str, array[int]] = {}
-        """Where the records about each patient lie."""
+        """The spool positions of each patient's records."""
         self._described: set[str] = set()
-        """Patients who have a resource of their own here."""
+        """The patients who have a Patient resource in the files."""
         self._shared: list[_Shared] = []
         self._names: dict[str, int] = {}
-        """Which shared resource each reference means."""
+        """The index of the shared resource that each reference resolves to."""
         self._attached: dict[str, list[int]] = defaultdict(list)
-        """Shared resources that belong to whatever this reference means."""
+        """By reference, the shared resources that are attached to its target, such as a Provenance."""
         self._wanted: set[int] = set()
         self._bundle: bytes | None = None
-        """The digest of the only file, where that is one Bundle."""
+        """The digest of the input, if it is one file with one Bundle."""
 
     @property
     def patients(self) -> list[str]:
-        """Whom the files are about, by FHIR id, or by the name that records give who is not described here."""
+        """The patients in the files: by FHIR id, or as records refer to them if there is no Patient resource."""
         return list(self._own)
 
     @property
     def described(self) -> list[str]:
-        """Those of them who have a resource of their own here."""
+        """The patients who have a Patient resource in the files."""
         return sorted(self._described)
 
     def records(self, patient: str) -> int:
-        """How many are about one."""
+        """Return the number of records about a patient."""
         return len(self._own[patient])
 
     def server(self, patient: str) -> str:
-        """Whose id a patient has; empty where the files do not say it."""
+        """Return the server that issued a patient's id, or "" if the files do not say."""
         return self._people.server(patient)
 
     # Reading
 
     def read(self, paths: Sequence[Path], progress: Progress = silent) -> None:
-        """Take in files and folders. Raises InvalidInput, or Rejected(E_FHIR_INVALID) with file, line and rule."""
+        """Read files and folders. Raises InvalidInput, or Rejected(E_FHIR_INVALID) naming the file, line and rule.
+
+        The files may be only some pages of a search; check `missing_pages` afterwards.
+        """
         found = list(self._files_in(paths))
         total, before = sum(path.stat().st_size for path in found), 0
         for path in found:
@@ -164,18 +167,18 @@ class Charts:
             except Rejected as error:
                 raise Rejected(error.code, f"{path}, {error.detail}") from error
             except OSError as error:
-                raise InvalidInput(f"{path} cannot be taken in: {error.strerror}") from error
+                raise InvalidInput(f"{path} cannot be read: {error.strerror}") from error
             self._bundle = bundle if len(found) == 1 else None
             before += path.stat().st_size
         self._sort()
 
     def read_data(self, data: bytes, name: str) -> None:
-        """Take in one file that is in memory. Raises as `read` does, with places that begin with the name."""
+        """Read one file from memory, as `read` does. Places begin with `name`."""
         self._bundle = self._read_file(BytesIO(data), name, name, lambda done: None)
         self._sort()
 
     def _read_file(self, file: BinaryIO, name: str, where: str, done: Callable[[int], None]) -> bytes | None:
-        """The digest of a file that is one Bundle; `done` is told how far it is."""
+        """Read a file, reporting its position to `done`. Return its digest if it is a single Bundle."""
         hashed, places = hashlib.sha256(), 0
         for seen in read(_hashed(pieces_of(file, where), hashed)):
             self._take(name, seen)
@@ -192,7 +195,7 @@ class Charts:
                 continue
             found = sorted(path.rglob("*"))
             if not any(_FHIR_FILE.search(one.name) for one in found if one.is_file()):
-                raise InvalidInput(f"{path} has no file that ends in .json, .ndjson or .jsonl, packed with gzip or not")
+                raise InvalidInput(f"{path} has no file that ends in .json, .ndjson or .jsonl, with or without .gz")
             for one in found:
                 if one.is_file() and _FHIR_FILE.search(one.name) and _has_resources(one):
                     yield one
@@ -212,7 +215,7 @@ class Charts:
                     self._around.append({name: seen.head.get(name) for name in ("meta", "link", "type")})
             case Extracted():
                 try:
-                    months_of(seen.resource)  # before anything is kept
+                    months_of(seen.resource)  # Find invalid dates before anything is stored.
                     self._keep(seen, f"{name}, {seen.place}")
                 except Rejected as error:
                     raise Rejected(error.code, f"{seen.place}: {error.detail}") from error
@@ -232,7 +235,7 @@ class Charts:
         self._shared.append(_Shared(at, found.resource_type, place, bundle is not None))
 
     def _sort(self) -> None:
-        """Now that all patients are known: who is meant by whatever records call them."""
+        """Assign records to patients. This must wait until all Patient resources have been read."""
         own: dict[str, array[int]] = defaultdict(lambda: array("Q"))
         for subjects, places in self._about.items():
             people = self._people.who(subjects)
@@ -272,7 +275,7 @@ class Charts:
     # Charts
 
     def parts(self, patient: str) -> Iterator[Part]:
-        """All that belongs to a patient, in batches that fit into memory and into the ledger's limits."""
+        """Yield everything that belongs to a patient, in parts that fit into memory and within the batch limits."""
         own, digest = self._own[patient], hashlib.sha256()
         is_alone = len(self._own) == 1
         wanted = {index for index, one in enumerate(self._shared) if one.is_bundled} if is_alone else set()
@@ -303,13 +306,13 @@ class Charts:
             self.leave_out(why, self._kept(at).place)
 
     def leave_unnamed(self) -> None:
-        """Count what is about nobody and was named by no record of the charts that were made."""
+        """Count as left out the shared resources that no record in the yielded parts refers to."""
         for index, one in enumerate(self._shared):
             if index not in self._wanted:
                 self.leave_out(f"{one.kind} that no record of these patients names", one.place)
 
     def _add_named(self, data: bytes, wanted: set[int]) -> None:
-        """The shared resources to which one refers, and to which those refer."""
+        """Add the shared resources that a record refers to, directly or through each other, to `wanted`."""
         for match in _REFERENCE.finditer(data):
             address = (match[1] or match[2].partition(b"?")[0]).decode().replace("\\/", "/")
             index = self._names.get(_plain(address))
@@ -346,13 +349,13 @@ def _added(progress: Progress, before: int, total: int, done: int) -> None:
 
 
 def _has_resources(path: Path) -> bool:
-    """Whether a file of a folder is one to read: exports come with logs and lists of their files."""
+    """Check whether a file in a folder holds FHIR resources. Exports also come with logs and manifests."""
     with path.open("rb") as file:
         return '"resourceType"' in next(pieces_of(file, str(path)), "")
 
 
 def _names_of(found: Extracted) -> Iterator[str]:
-    """How other resources refer to one."""
+    """Yield the references by which other resources may refer to this one."""
     kind = found.resource_type
     yield f"{kind}/{found.resource.get('id')}"
     if found.full_url is not None:
@@ -364,7 +367,7 @@ def _names_of(found: Extracted) -> Iterator[str]:
 
 
 def _plain(reference: str) -> str:
-    """Type and id, without server and version; what is no address stays as it is."""
+    """Reduce a reference to type and id, without server and version. Anything that is not a URL stays as it is."""
     if "?" in reference or "/" not in reference:
         return reference
     return "/".join(reference.split("/_history/", maxsplit=1)[0].rsplit("/", 2)[-2:])

@@ -1,4 +1,4 @@
-"""Room on disk for what does not fit into memory, readable by nobody else and by nobody after a crash."""
+"""Temporary storage on disk for data that does not fit into memory. Nobody else can read it, even after a crash."""
 
 import tempfile
 from collections.abc import Callable, Sequence
@@ -13,18 +13,20 @@ T = TypeVar("T")
 
 
 class Spool:
-    """Things in a file without a name, encrypted with a key that only this process has."""
+    """An anonymous temporary file, encrypted with a key that only this process has."""
 
     def __init__(self, folder: Path | None = None) -> None:
-        """In the folder's file system; by default where temporary files go. Raises ConfigError if there is no room."""
+        """Create the file in `folder`, or in the system's temporary folder. Raises ConfigError if that fails."""
         try:
             self._file = tempfile.TemporaryFile(dir=folder)  # noqa: SIM115  # it lives as long as this
         except OSError as error:
-            raise ConfigError(f"no temporary file can be made in {folder or tempfile.gettempdir()}: {error}") from error
+            raise ConfigError(
+                f"cannot create a temporary file in {folder or tempfile.gettempdir()}: {error}"
+            ) from error
         self._key, self._end = new_key(), 0
 
     def put(self, data: bytes) -> int:
-        """Keep it; where it lies."""
+        """Store data, and return its position."""
         place = self._end
         nonce, box = encrypt(self._key, data, place.to_bytes(_SIZE_BYTES))
         self._file.seek(place)
@@ -34,17 +36,17 @@ class Spool:
         return place
 
     def get(self, place: int) -> bytes:
-        """What `put` was given."""
+        """Return the data that `put` stored at this position."""
         self._file.seek(place)
         sealed = self._file.read(int.from_bytes(self._file.read(_SIZE_BYTES)))
         return decrypt(self._key, sealed[: self._nonce_bytes], sealed[self._nonce_bytes :], place.to_bytes(_SIZE_BYTES))
 
 
 class OneByOne(Sequence[T]):
-    """Things of which only the one that is looked at takes memory. Each look gets it anew."""
+    """A sequence that loads an item each time it is accessed, so that only that item takes memory."""
 
     def __init__(self, get: Callable[[int], T], size: int) -> None:
-        """`get` gives the thing at a place."""
+        """Wrap `get`, which loads the item at an index."""
         self._get, self._size = get, size
 
     def __len__(self) -> int:

@@ -369,7 +369,7 @@ async def test_records_are_sealed_to_the_key_that_the_chain_knows(without: Witho
     async with client_of(chain, [HonestNode(chain)], BERG) as client:
         with without(custody.patient_of, "if box not in (None, identity.box)"):
             await custody.patient_of(client, PID, hash32("the thief's box"))
-        with pytest.raises(InvalidInput, match="is not the one of patient"):
+        with pytest.raises(InvalidInput, match="is not the key of patient"):
             await custody.patient_of(client, PID, hash32("the thief's box"))
 
 

@@ -74,10 +74,10 @@ def test_what_a_clinical_document_says_of_itself_counts_too(encoding: str) -> No
 @pytest.mark.parametrize(
     ("data", "kind", "stated", "reason"),
     [
-        (PDF, "application/zip", STATED, "'application/zip' is none of"),
+        (PDF, "application/zip", STATED, "'application/zip' is not one of"),
         (b"", "application/pdf", STATED, "document of 0 bytes"),
-        (PDF, "application/pdf", Stated("2022", ()), "it needs a label"),
-        (PDF, "application/pdf", Stated("2022", ("SECRET",)), "'SECRET' is none of"),
+        (PDF, "application/pdf", Stated("2022", ()), "a document needs a label"),
+        (PDF, "application/pdf", Stated("2022", ("SECRET",)), "'SECRET' is not one of"),
     ],
 )
 def test_what_is_not_stated_or_not_known_is_refused(data: bytes, kind: str, stated: Stated, reason: str) -> None:

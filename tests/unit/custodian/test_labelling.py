@@ -82,7 +82,7 @@ def test_a_program_that_does_not_answer_stops_it(tmp_path: Path, text: str, reas
 
 def test_nothing_in_the_folder_is_passed_over(tmp_path: Path) -> None:
     (tmp_path / "codes.xlsx").write_bytes(b"PK")
-    with pytest.raises(InvalidInput, match=r"codes\.xlsx is no table of codes"):
+    with pytest.raises(InvalidInput, match=r"codes\.xlsx is not a code table"):
         taken_in(tmp_path)
 
 

@@ -413,7 +413,7 @@ async def test_an_erased_record_does_not_come_back_with_the_same_file(house: Hou
     (second,) = batches(await house.take(weight("71 kg"), weight("180 cm", "height")))
     manifest = house.vault.manifest(second)
     house.vault.store.replace(second, seal_manifest(manifest.without([0]), CUSTODIAN, WHO))
-    with pytest.RaisesGroup(pytest.RaisesExc(Rejected, match="1 record of it was erased"), flatten_subgroups=True):
+    with pytest.RaisesGroup(pytest.RaisesExc(Rejected, match="1 of its records was erased"), flatten_subgroups=True):
         await house.take_again(house.folder / "2.json")
 
 

@@ -223,7 +223,7 @@ def test_a_bad_file_is_named(tmp_path: Path) -> None:
         read(tmp_path, json.dumps(record("a")) + '\n{"export": 1}')
     with pytest.raises(InvalidInput, match="does not exist"):
         Charts().read([tmp_path / "absent"])
-    with pytest.raises(ConfigError, match="no temporary file can be made in"):
+    with pytest.raises(ConfigError, match="cannot create a temporary file in"):
         Charts(tmp_path / "absent")
 
 

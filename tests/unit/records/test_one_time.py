@@ -277,7 +277,7 @@ async def test_who_accepts_and_never_acknowledges_is_named(ward: OneTimeWard) ->
         done = await ward.deposited(ledger)
     demand_enough(done)
     (late,) = [one for one in done.custody if one.reason]
-    assert (late.organisation, late.reason) == ("See", "took them, and the chain has no acknowledgement yet")
+    assert (late.organisation, late.reason) == ("See", "accepted its shares, but the chain has no acknowledgement yet")
 
 
 async def test_who_answers_for_another_validator_is_named(ward: OneTimeWard) -> None:

@@ -146,6 +146,13 @@ def test_every_kind_of_time_is_understood(effective):
     assert samples_in(*records) == [(at(TIME), 80, "mm[Hg]")]
 
 
+def test_a_slip_with_one_reading_is_corrected():
+    sloppy = observation(
+        effectiveDateTime="2026-03-01 09:00:00+0100", valueSampledData=sampled(dimensions="1"), note=[]
+    )
+    assert streams_of(json.dumps(sloppy)) == streams_of(json.dumps(observation(valueSampledData=sampled())))
+
+
 def test_a_decimal_keeps_its_precision():
     (record,) = records_of(json.dumps(observation(valueQuantity=quantity(1))).replace('"value": 1', '"value": 37.50'))
     assert str(record["valueQuantity"]["value"]) == "37.50"

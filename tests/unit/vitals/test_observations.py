@@ -123,6 +123,12 @@ def test_a_row_with_no_single_meaning_is_refused_by_its_line(row, reason):
         streams_of(f"{HEADER}bed-1,8867-4,/min,{row}\n")
 
 
+@pytest.mark.parametrize("values", [("36,6", "1.072"), ("1.072", "36,6")])
+def test_a_point_among_decimal_commas_is_not_guessed_at(values):
+    with pytest.raises(InvalidInput, match="may separate thousands"):
+        streams_of("device;code;time;value\n" + "".join(f"bed-1;8867-4;{TIME};{value}\n" for value in values))
+
+
 def test_unix_time_is_understood():
     assert streams_of(f"{HEADER}bed-1,8867-4,/min,1772352000,70\n")[0].start_ms == at(TIME)
 
