@@ -129,7 +129,7 @@ def assign(stream: StreamMinute, stays: Sequence[Stay]) -> dict[str | Unfiled, S
 
 
 def whose(stream: StreamMinute, stays: Sequence[Stay]) -> str | None:
-    """Return the FHIR id of the patient to whom all of a stream's minute belongs, or None if there is no such one."""
+    """Return the FHIR id of the patient to whom all of a stream's minute belongs, or None if there is none."""
     owner, *others = assign(stream, stays)
     return owner if isinstance(owner, str) and not others else None
 
