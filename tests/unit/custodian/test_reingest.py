@@ -469,7 +469,7 @@ async def test_of_two_who_take_in_a_new_version_at_once_one_is_told(house: House
     (second,) = batches(await house.take(weight("71 kg")))
     kept = house.vault.sealed_manifest(second)
     house.vault.store.delete(second)  # as the other command saw it
-    with pytest.RaisesGroup(pytest.RaisesExc(Unavailable, match="run this one again"), flatten_subgroups=True):
+    with pytest.RaisesGroup(pytest.RaisesExc(Unavailable, match="run this command again"), flatten_subgroups=True):
         await house.take(weight("72 kg"))
     house.vault.store.put(second, kept)
     (third,) = batches(await house.take_again(house.folder / "3.json"))
