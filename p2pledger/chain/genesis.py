@@ -43,13 +43,23 @@ class Parameters(Record, frozen=True):
     """The chain parameters, on which all nodes must agree. Local settings cannot change them. Times are in ms."""
 
     window: Annotated[int, Meta(ge=1, le=limits.WINDOW_MAX)] = limits.WINDOW_DEFAULT
+    """The number of heights above the last committed block on which validators may vote at the same time."""
     timeout_ms: Annotated[int, Meta(ge=50, le=60_000)] = limits.TIMEOUT_MS_DEFAULT
+    """The time that a validator waits for progress, while work is pending, before it starts a view change. It grows
+    after failed views.
+    """
     timeout_cap_ms: Annotated[int, Meta(ge=50, le=600_000)] = limits.TIMEOUT_MS_CAP
+    """The limit to which the view change timeout can grow. It must be at least `timeout_ms`."""
     drift_ms: Annotated[int, Meta(ge=100, le=600_000)] = limits.DRIFT_MS_DEFAULT
+    """The largest difference between a proposed block's time and its own clock that a validator accepts."""
     heartbeat_ms: Annotated[int, Meta(ge=0, le=86_400_000)] = limits.HEARTBEAT_MS_DEFAULT
     """An idle chain produces one empty block in this interval. 0 turns heartbeats off."""
     term_heights: Annotated[int, Meta(ge=1, le=2**40)] = limits.TERM_HEIGHTS_DEFAULT
+    """The number of blocks after which a primary steps down, so that the role passes to the next validator."""
     checkpoint_interval: Annotated[int, Meta(ge=1, le=100_000)] = limits.CHECKPOINT_INTERVAL
+    """The largest number of blocks between two checkpoints, at which the state gets a Merkle root and is written to
+    disk.
+    """
     default_policy: Literal["deny", "basic-normal", "all-normal", "break-glass-only"] = "deny"
     """The policy for a patient with no applicable consent: one of the four in IHE Privacy Consent on FHIR (PCF)."""
     break_glass_review_ms: Annotated[int, Meta(ge=60_000, le=limits.SPAN_MS_MAX)] = limits.BREAK_GLASS_REVIEW_MS_DEFAULT
@@ -57,12 +67,17 @@ class Parameters(Record, frozen=True):
     break_glass_window_ms: Annotated[int, Meta(ge=60_000, le=limits.SPAN_MS_MAX)] = limits.BREAK_GLASS_WINDOW_MS_DEFAULT
     """The period over which emergency accesses are counted. At most one alarm is raised per period."""
     break_glass_alarm_uses: Annotated[int, Meta(ge=1, le=2**40)] = limits.BREAK_GLASS_ALARM_USES_DEFAULT
-    """The minimum number of emergency accesses in a period that raises an alarm."""
+    """The minimum number of emergency accesses within `break_glass_window_ms` that raises an alarm."""
     break_glass_alarm_permille: Annotated[int, Meta(ge=0, le=1000)] = limits.BREAK_GLASS_ALARM_PERMILLE_DEFAULT
-    """The minimum share of an organisation's allowed accesses that must be emergencies to raise an alarm."""
+    """The minimum share of an organisation's allowed accesses, in thousandths, that must be emergencies to raise an
+    alarm.
+    """
     refusals_window_ms: Annotated[int, Meta(ge=1_000, le=limits.SPAN_MS_MAX)] = limits.REFUSALS_WINDOW_MS_DEFAULT
+    """The period over which the denied accesses and failed transactions of one person's key are counted."""
     refusals_max: Annotated[int, Meta(ge=1, le=2**40)] = limits.REFUSALS_MAX_DEFAULT
-    """The denied accesses and failed transactions that one person's key may have per window before it is rejected."""
+    """The number of denied accesses and failed transactions that one person's key may have within `refusals_window_ms`
+    before its transactions are rejected.
+    """
     erase_decision_ms: Annotated[int, Meta(ge=60_000, le=limits.SPAN_MS_MAX)] = limits.ERASE_DECISION_MS_DEFAULT
     """The time within which a custodian must decide an erasure request."""
     recovery_delay_min_ms: Annotated[int, Meta(ge=1_000, le=limits.SPAN_MS_MAX)] = limits.RECOVERY_DELAY_MIN_MS_DEFAULT
