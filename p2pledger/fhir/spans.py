@@ -67,6 +67,8 @@ class LeftOut:
 
     place: str
     reason: str
+    outcome: Resource | None = field(default=None, repr=False, compare=False)
+    """The item's content, if it is an OperationOutcome."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,7 +182,7 @@ def _extracted(place: str, value: Any, exact: str, full_url: str | None = None) 
     if not isinstance(value.get("id", ""), str):
         _refuse(place, f"the id of its resource is {_shown(value['id'])}, not a string")
     if kind == "OperationOutcome":
-        return LeftOut(place, REMARK)
+        return LeftOut(place, REMARK, value)
     data = exact.encode()
     if len(data) > limits.FHIR_RESOURCE_BYTES_MAX:
         _refuse(place, f"resource of {len(data)} bytes, the limit is {limits.FHIR_RESOURCE_BYTES_MAX}")

@@ -1,10 +1,11 @@
-"""The FHIR server behind: what it answers, as exact bytes, and whose records they are.
+"""Query the upstream FHIR server: return its records as exact bytes, and work out which patient each is about.
 
-Its content is trusted and its addressing is not: a record that is about somebody else than was asked for ends the
-request. The caller's token is never sent there.
+The gateway trusts the content of the server's records, but not that a search returns only the patient it asked for.
+The caller's token is never sent upstream. The server's error texts may mention hidden records, so they are never passed
+on; only the meaning of its status is.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 from urllib.parse import quote, urlencode, urljoin, urlsplit
@@ -12,25 +13,74 @@ from urllib.parse import quote, urlencode, urljoin, urlsplit
 import httpx2
 import trio
 
-from p2pledger.fhir.spans import End, Extracted, read
-from p2pledger.fhir.subjects import subjects_inside, subjects_of
-from p2pledger.gateway.http.client import get
-from p2pledger.gateway.http.errors import FHIR_JSON, NO_UPSTREAM, NOT_FOUND, TOO_MANY, Ended
+from p2pledger.fhir.code_tables import codings
+from p2pledger.fhir.spans import End, Extracted, LeftOut, read
+from p2pledger.fhir.subjects import UNKNOWN, subjects_inside, subjects_of
+from p2pledger.gateway.http.client import get_with_headers
+from p2pledger.gateway.http.errors import FHIR_JSON, NO_UPSTREAM, NOT_FOUND, TOO_MANY, Ended, Fault
+from p2pledger.gateway.search.definitions import patient_filter, values_at
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.text import text_of
 
+SEARCH_REFUSED = Fault(
+    400,
+    "invalid",
+    "The upstream server refuses this search. Check the parameters and their values; some servers also require a "
+    "category or a code.",
+)
+FORBIDDEN_UPSTREAM = Fault(403, "forbidden", "The upstream server does not allow the gateway to read this type.")
+_THROTTLED = Fault(429, "throttled", "The upstream server is receiving too many requests. Try again later.", retry_s=10)
+_UNAVAILABLE = Fault(503, "transient", "The upstream server is temporarily unavailable.", retry_s=10)
+_FAULTS = {
+    400: SEARCH_REFUSED,
+    403: FORBIDDEN_UPSTREAM,
+    404: NOT_FOUND,
+    410: NOT_FOUND,
+    422: SEARCH_REFUSED,
+    429: _THROTTLED,
+    503: _UNAVAILABLE,
+}
 _PAGE = 500
 _SEARCHES_AT_ONCE = 4
 _BYTES_MAX = 256 * 1024 * 1024
 _SHORT = 256 * 1024
-"""An answer that is read in milliseconds."""
-_GONE = (404, 410)
+"""A response of this size is parsed in milliseconds, so it needs no thread."""
+_REDIRECTS = (301, 302, 303, 307, 308)
+_REDIRECTS_MAX = 3
 _STATED_S, _SILENT_S = 600.0, 10.0
+_INCOMPLETE = frozenset(
+    {"incomplete", "suppressed", "forbidden", "too-costly", "timeout", "transient", "throttled", "exception"}
+    | {"not-supported"}
+)
+"""Issue types which say that a result is partial.
+
+Other warnings are not passed on. Some servers warn when a search finds nothing, and the absence of that warning would
+reveal a hidden record.
+"""
+_EPIC_INCOMPLETE = frozenset({"4119", "59204"})
+"""The detail codes with which Epic reports that it has withheld data."""
+
+
+@dataclass(frozen=True, slots=True)
+class UpstreamResult:
+    """The records that a search found."""
+
+    items: list[Extracted]
+    warnings: tuple[str, ...] = ()
+    """Why records may be missing, in the gateway's own words."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Page:
+    items: list[Extracted]
+    end: End | None
+    """None if the response is not a Bundle."""
+    is_incomplete: bool
 
 
 @dataclass(slots=True)
 class _Stated:
-    """What a server says that it can do, asked anew now and then."""
+    """The server's cached CapabilityStatement."""
 
     lock: trio.Lock = field(default_factory=trio.Lock)
     known: Mapping[str, Any] = field(default_factory=dict)
@@ -39,17 +89,17 @@ class _Stated:
 
 @dataclass(frozen=True, slots=True)
 class Upstream:
-    """One server."""
+    """A client for one upstream FHIR server. All requests raise Ended if they fail."""
 
     http: httpx2.AsyncClient
     base: str
-    """Without a slash at its end."""
+    """The base URL, without a trailing slash."""
     authorization: str | None
     records_max: int
     _stated: _Stated = field(default_factory=_Stated)
 
     async def stated(self) -> Mapping[str, Any]:
-        """Its CapabilityStatement, or the last one while it does not answer. Raises NO_UPSTREAM before the first."""
+        """Return the CapabilityStatement, from the cache while the server is down. Raises NO_UPSTREAM without one."""
         stated = self._stated
         async with stated.lock:
             if trio.current_time() >= stated.until_s:
@@ -63,44 +113,79 @@ class Upstream:
         return stated.known
 
     async def read(self, *path: str) -> Extracted:
-        """A resource, or a version of it; raises NOT_FOUND, NO_UPSTREAM."""
-        found, _ = await _parsed(await self._get(self._address(path)))
-        if len(found) != 1:
+        """Return a resource, or one version of it. Raises NOT_FOUND if it does not exist or was deleted."""
+        page = await _parsed(await self._get(self._address(path)))
+        if len(page.items) != 1:
             raise Ended(NO_UPSTREAM)
-        return found[0]
+        return page.items[0]
 
     async def search(self, path: Sequence[str], parameters: Sequence[tuple[str, str]] = ()) -> list[Extracted]:
-        """Everything that it finds, through all of its pages. Raises TOO_MANY, NO_UPSTREAM, NOT_FOUND."""
-        found, seen, size = list[Extracted](), set[str](), 0
+        """Return all results of a search that a decision depends on. Raises NO_UPSTREAM if they are incomplete."""
+        found = await self.find(path, parameters)
+        if found.warnings:
+            raise Ended(NO_UPSTREAM)
+        return found.items
+
+    async def find(self, path: Sequence[str], parameters: Sequence[tuple[str, str]] = ()) -> UpstreamResult:
+        """Return the results on all pages of a search, with a warning if the server says that they are incomplete.
+
+        Raises NOT_FOUND only for the first page, where it means that the server does not have this type.
+        """
+        found, seen, size, is_incomplete = dict[object, Extracted](), set[str](), 0, False
         url: str | None = f"{self._address(path)}?{urlencode([*parameters, ('_count', str(_PAGE))])}"
         while url is not None:
-            if url in seen or not self._is_ours(url):
+            if url in seen:
                 raise Ended(NO_UPSTREAM)
+            data = await (self._get_later_page(url) if seen else self._get(url))
             seen.add(url)
-            data = await self._get(url)
             size += len(data)
-            records, following = await _parsed(data)
-            found += records
+            page = await _parsed(data)
+            if page.end is None:
+                raise Ended(NO_UPSTREAM)
+            for item in page.items:  # A server that pages by offset repeats a record when another one is added.
+                found[len(found) if path[-1] == "_history" else (item.resource_type, item.resource.get("id"))] = item
+            is_incomplete |= page.is_incomplete
             if len(found) > self.records_max or size > _BYTES_MAX:
                 raise Ended(TOO_MANY)
-            url = None if following is None else urljoin(url, following)
-        return found
+            url = self._next_page(url, page.end)
+        warning = f"The upstream server reports that its {path[0]} results may be incomplete."
+        return UpstreamResult([*found.values()], (warning,) if is_incomplete else ())
+
+    async def records_of(
+        self, resource_types: Sequence[str], patient: str, parameters: Sequence[tuple[str, str]] = ()
+    ) -> UpstreamResult:
+        """Return a patient's records for a reader, in the order of their types.
+
+        In a search of several types, a type that the server refuses to search yields a warning instead of an error.
+        """
+        if len(resource_types) == 1:
+            return await self.find(resource_types, [patient_filter(resource_types[0], patient), *parameters])
+        return await self._each_type(resource_types, patient, parameters, (SEARCH_REFUSED, FORBIDDEN_UPSTREAM))
 
     async def chart(
         self, resource_types: Sequence[str], patient: str, parameters: Sequence[tuple[str, str]] = ()
     ) -> list[Extracted]:
-        """A patient's records of some types, in their order. Raises what `search` does."""
-        found, failures = dict[str, list[Extracted]](), list[Ended]()
+        """Return a patient's records in the order of their types. Raises Ended if the server refuses any type."""
+        return (await self._each_type(resource_types, patient, parameters, ())).items
+
+    async def _each_type(
+        self,
+        resource_types: Sequence[str],
+        patient: str,
+        parameters: Sequence[tuple[str, str]],
+        tolerated: Sequence[Fault],
+    ) -> UpstreamResult:
+        found, failures = dict[str, UpstreamResult](), list[Ended]()
         limit = trio.Semaphore(_SEARCHES_AT_ONCE)
 
         async def of_type(name: str) -> None:
-            whose = ("_id" if name == "Patient" else "patient", patient)
             async with limit:
                 try:
-                    found[name] = await self.search((name,), [whose, *parameters])
+                    found[name] = await self.find((name,), [patient_filter(name, patient), *parameters])
                 except Ended as ended:
-                    found[name] = []
-                    if ended.fault is not NOT_FOUND:  # the server behind may have no such type
+                    if ended.fault in tolerated:
+                        found[name] = UpstreamResult([], (f"The upstream server refuses to list {name} records.",))
+                    elif ended.fault is not NOT_FOUND:  # The server does not have this type.
                         failures.append(ended)
                         nursery.cancel_scope.cancel()
 
@@ -109,49 +194,100 @@ class Upstream:
                 nursery.start_soon(of_type, name)
         if failures:
             raise failures[0]
-        return [item for name in resource_types for item in found[name]]
+        results = [found[name] for name in resource_types if name in found]
+        items = [item for one in results for item in one.items]
+        return UpstreamResult(items, tuple(warning for one in results for warning in one.warnings))
 
     def owners(self, item: Extracted) -> frozenset[str]:
-        """The ids of the patients whom a record, or anything inside it, is about; other names as they stand."""
+        """Return the ids of the patients that a record, or anything contained in it, is about.
+
+        A patient who is not named by an id of this server keeps the name that the record uses. A contained resource
+        whose subject has only a display text counts as being about the record's own patient.
+        """
         address = f"{self.base}/{item.resource_type}/{item.resource.get('id')}"
-        about = (subjects_of(item.resource, address), *subjects_inside(item.resource, address))
-        return frozenset(self._person(name) for subjects in about for name in subjects.names)
+        inside = {name for subjects in subjects_inside(item.resource, address) for name in subjects.names} - {UNKNOWN}
+        return frozenset(map(self._person, subjects_of(item.resource, address).names | inside))
 
     def _person(self, names: str) -> str:
-        """The id by which this server knows somebody of whom a record has several names."""
+        """Return this server's id for a patient for whom a record has several names."""
         first = names.split("\n", 1)[0]
         return first.removeprefix(f"{self.base}/Patient/")
 
     def _address(self, path: Sequence[str]) -> str:
         return "/".join((self.base, *(quote(part, safe="$") for part in path)))
 
-    def _is_ours(self, url: str) -> bool:
-        """A page that lies elsewhere is not fetched, whoever names it."""
-        ours, there = urlsplit(self.base), urlsplit(url)
-        return (there.scheme, there.netloc) == (ours.scheme, ours.netloc)
+    def _next_page(self, url: str, end: End) -> str | None:
+        """Return the URL of the next page, always at the configured host.
+
+        A server behind a proxy often writes links with another host name. Credentials must not follow such a link.
+        """
+        following = end.link("next")
+        if following is None:
+            return None
+        try:
+            ours, there = urlsplit(self.base), urlsplit(urljoin(url, following))
+        except (ValueError, TypeError) as error:
+            raise Ended(NO_UPSTREAM) from error
+        return there._replace(scheme=ours.scheme, netloc=ours.netloc).geturl()
+
+    async def _get_later_page(self, url: str) -> bytes:
+        """Fetch a page after the first. If the server has forgotten the search, that is neither "none" nor "wrong"."""
+        try:
+            return await self._get(url)
+        except Ended as ended:
+            if ended.fault in (NOT_FOUND, SEARCH_REFUSED, FORBIDDEN_UPSTREAM):
+                raise Ended(NO_UPSTREAM) from ended
+            raise
 
     async def _get(self, url: str) -> bytes:
-        headers = {"Accept": FHIR_JSON} | ({"Authorization": self.authorization} if self.authorization else {})
-        status, body = await get(self.http, url, headers, NO_UPSTREAM)
-        if status in _GONE:
-            raise Ended(NOT_FOUND)
-        if status != 200:
-            raise Ended(NO_UPSTREAM)
-        return body
+        """Return the body of a successful response. Redirects are followed only below the server's base URL."""
+        for _ in range(_REDIRECTS_MAX + 1):
+            status, headers, body = await self._request(url)
+            if status == 200:
+                return body
+            if status not in _REDIRECTS:
+                raise Ended(upstream_fault(status, headers))
+            url = urljoin(url, headers.get("location", ""))
+            if not url.startswith((f"{self.base}/", f"{self.base}?")):
+                break
+        raise Ended(NO_UPSTREAM)
+
+    async def _request(self, url: str) -> tuple[int, Mapping[str, str], bytes]:
+        # Ask the server to refuse parameters that it would otherwise ignore, and not to reuse an earlier result.
+        headers = {"Accept": FHIR_JSON, "Prefer": "handling=strict", "Cache-Control": "no-cache"}
+        headers |= {"Authorization": self.authorization} if self.authorization else {}
+        return await get_with_headers(self.http, url, headers, NO_UPSTREAM)
 
 
-async def _parsed(data: bytes) -> tuple[list[Extracted], str | None]:
-    """The resources in an answer, and where its next page is. Others go on while a long one is read."""
+def upstream_fault(status: int, headers: Mapping[str, str]) -> Fault:
+    """Return the gateway's answer to an error status of the upstream server, keeping its `Retry-After` seconds."""
+    fault, wait = _FAULTS.get(status, NO_UPSTREAM), headers.get("retry-after", "")
+    if fault.retry_s is not None and fault is not NO_UPSTREAM and wait.isascii() and wait.isdigit() and len(wait) < 7:
+        return replace(fault, retry_s=int(wait))
+    return fault
+
+
+async def _parsed(data: bytes) -> _Page:
+    """Parse a response; a long one in a thread, so that other requests can go on."""
     return _read(data) if len(data) < _SHORT else await trio.to_thread.run_sync(_read, data)
 
 
-def _read(data: bytes) -> tuple[list[Extracted], str | None]:
+def _read(data: bytes) -> _Page:
     try:
         seen = list(read([text_of(data, "answer", _BYTES_MAX)]))
     except InvalidInput as error:
         raise Ended(NO_UPSTREAM) from error
     end = next((one for one in seen if isinstance(one, End)), None)
-    found = [one for one in seen if isinstance(one, Extracted)]
-    if end is None:
-        return found, None
-    return [replace(one, around=end.head) for one in found], end.link("next")
+    found = [one if end is None else replace(one, around=end.head) for one in seen if isinstance(one, Extracted)]
+    issues = (issue for one in seen if isinstance(one, LeftOut) for issue in _issues(one))
+    return _Page(found, end, any(map(_means_incomplete, issues)))
+
+
+def _issues(entry: LeftOut) -> Iterator[Mapping[str, Any]]:
+    return (issue for issue in values_at(entry.outcome, ["issue"]) if isinstance(issue, dict))
+
+
+def _means_incomplete(issue: Mapping[str, Any]) -> bool:
+    if issue.get("severity") in ("error", "fatal") or str(issue.get("code")) in _INCOMPLETE:
+        return True
+    return any(code in _EPIC_INCOMPLETE for _, code in codings(issue.get("details")))

@@ -23,7 +23,7 @@ from p2pledger.gateway.access.visible import PatientChart
 from p2pledger.gateway.http.errors import NOT_FOUND, STRANGERS, Ended
 from p2pledger.gateway.r4 import OVERLAY, finds
 from p2pledger.gateway.requests import NOBODY
-from p2pledger.gateway.upstream import Upstream
+from p2pledger.gateway.upstream import FORBIDDEN_UPSTREAM, Upstream
 
 _ACCESS_MS = 60_000
 """An access lasts no longer than its answer needs."""
@@ -48,7 +48,7 @@ class OverlayReading:
         try:
             item = await self.upstream.read(*path)
         except Ended as ended:
-            if ended.fault is NOT_FOUND and not is_shared:
+            if ended.fault in (NOT_FOUND, FORBIDDEN_UPSTREAM) and not is_shared:
                 await self._chart_of(member, None, resource_type)
             raise
         if item.resource_type != resource_type:

@@ -1,6 +1,7 @@
 """Asking others over HTTP: bounded answers, bounded times, no redirects, no proxies that the environment names."""
 
 import ssl
+from collections.abc import Mapping
 from functools import cache
 
 import httpx2
@@ -24,6 +25,14 @@ def client(timeout_s: float) -> httpx2.AsyncClient:
 
 async def get(http: httpx2.AsyncClient, url: str, headers: dict[str, str], failure: Fault) -> tuple[int, bytes]:
     """Status and body; raises `failure` where nobody answers in time, or with too much, and what `hold` raises."""
+    status, _, body = await _asked(http, "GET", url, headers, failure)
+    return status, body
+
+
+async def get_with_headers(
+    http: httpx2.AsyncClient, url: str, headers: dict[str, str], failure: Fault
+) -> tuple[int, Mapping[str, str], bytes]:
+    """Send a request as `get` does, and return the response's status, headers and body."""
     return await _asked(http, "GET", url, headers, failure)
 
 
@@ -31,12 +40,13 @@ async def post(
     http: httpx2.AsyncClient, url: str, headers: dict[str, str], content: bytes, failure: Fault
 ) -> tuple[int, bytes]:
     """As `get`, with something to say."""
-    return await _asked(http, "POST", url, headers, failure, content)
+    status, _, body = await _asked(http, "POST", url, headers, failure, content)
+    return status, body
 
 
 async def _asked(
     http: httpx2.AsyncClient, method: str, url: str, headers: dict[str, str], failure: Fault, content: bytes = b""
-) -> tuple[int, bytes]:
+) -> tuple[int, Mapping[str, str], bytes]:
     body = bytearray()
     try:
         async with http.stream(method, url, headers=headers, content=content or None) as response:
@@ -45,6 +55,6 @@ async def _asked(
                 body += chunk
                 if len(body) > ANSWER_BYTES_MAX:
                     raise Ended(failure)
-            return int(response.status_code), bytes(body)
+            return int(response.status_code), response.headers, bytes(body)
     except (httpx2.HTTPError, httpx2.InvalidURL, OSError) as error:
         raise Ended(failure) from error

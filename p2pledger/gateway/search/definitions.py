@@ -1,0 +1,79 @@
+"""The search parameters and top-level elements that FHIR R4 defines for the types that the gateway serves.
+
+The two tables beside this module are generated from HL7's definitions (4.0.1, CC0-1.0) by `tests.search_definitions`.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from importlib.resources import files
+from typing import Any
+
+_PATIENT_PARAMETERS = {
+    "Patient": "_id",
+    "AdverseEvent": "subject",
+    "Group": "member",
+    "Schedule": "actor",
+    "SupplyRequest": "subject",
+}
+"""The types for which R4 defines no `patient` parameter, with the parameter that does the same job."""
+
+
+@dataclass(frozen=True, slots=True)
+class SearchParameter:
+    """One search parameter of one resource type."""
+
+    kind: str
+    """Its FHIR type, such as `token` or `date`."""
+    paths: tuple[str, ...]
+    """The JSON elements that it looks at. Empty if its definition needs more of FHIRPath than navigation."""
+    target: str | None
+    """The only type of resource that counts, if the parameter covers just some of an element's references."""
+
+    def values(self, resource: Mapping[str, Any]) -> list[Any]:
+        """Return every value that the resource has in this parameter's elements."""
+        return [value for path in self.paths for value in values_at(resource, path.split("."))]
+
+
+@dataclass(frozen=True, slots=True)
+class TypeElements:
+    """The top-level elements of one resource type, without the `[x]` of choice elements."""
+
+    summary: frozenset[str]
+    mandatory: frozenset[str]
+    choices: frozenset[str]
+
+
+def values_at(value: Any, path: Sequence[str]) -> Iterator[Any]:
+    """Yield every value at a path, descending into lists."""
+    for item in value if isinstance(value, list) else [value]:
+        if not path and item is not None:
+            yield item
+        elif isinstance(item, Mapping):
+            yield from values_at(item.get(path[0]), path[1:])
+
+
+def patient_filter(resource_type: str, patient: str) -> tuple[str, str]:
+    """Return the search parameter and value that select one patient's records of this type."""
+    name = _PATIENT_PARAMETERS.get(resource_type, "patient")
+    return name, patient if name in ("_id", "patient") else f"Patient/{patient}"
+
+
+def _rows(name: str) -> list[list[str]]:
+    lines = (files("p2pledger.gateway.search") / name).read_text("utf-8").splitlines()[1:]
+    return [["" if cell == "-" else cell for cell in line.split("\t")] for line in lines]
+
+
+def _parameters() -> dict[str, dict[str, SearchParameter]]:
+    found: dict[str, dict[str, SearchParameter]] = {}
+    for resource_type, name, kind, paths, target in _rows("parameters.tsv"):
+        found.setdefault(resource_type, {})[name] = SearchParameter(kind, tuple(paths.split()), target or None)
+    common = found.pop("Resource")
+    return {resource_type: common | own for resource_type, own in found.items()}
+
+
+PARAMETERS: Mapping[str, Mapping[str, SearchParameter]] = _parameters()
+"""By resource type and parameter name."""
+ELEMENTS: Mapping[str, TypeElements] = {
+    resource_type: TypeElements(*(frozenset(cell.split()) for cell in cells))
+    for resource_type, *cells in _rows("elements.tsv")
+}

@@ -1,0 +1,95 @@
+"""The upstream server's statuses, warnings, links and redirects keep their meaning."""
+
+from collections.abc import Callable
+from typing import Any
+
+import httpx2
+import pytest
+
+from p2pledger.gateway.http.errors import Ended
+from p2pledger.gateway.upstream import Upstream
+
+BASE = "http://fhir.internal/r4"
+
+
+def upstream(answer: Callable[[httpx2.Request], httpx2.Response]) -> Upstream:
+    return Upstream(httpx2.AsyncClient(transport=httpx2.MockTransport(answer)), BASE, None, 100)
+
+
+def page(*resources: dict[str, Any], following: str | None = None) -> httpx2.Response:
+    links = [{"relation": "next", "url": following}] if following else []
+    entries = [{"resource": one} for one in resources]
+    return httpx2.Response(200, json={"resourceType": "Bundle", "type": "searchset", "link": links, "entry": entries})
+
+
+def flag(name: str) -> dict[str, Any]:
+    return {"resourceType": "Flag", "id": name}
+
+
+@pytest.mark.parametrize(
+    ("status", "expected"),
+    [(400, (400, None)), (403, (403, None)), (429, (429, 55)), (503, (503, 55)), (500, (502, 10))],
+)
+async def test_a_status_keeps_its_meaning_but_not_its_text(status: int, expected: tuple[int, int | None]) -> None:
+    server = upstream(lambda _: httpx2.Response(status, text="Ann has HIV", headers={"Retry-After": "55"}))
+    with pytest.raises(Ended) as caught:
+        await server.records_of(["Flag"], "ann")
+    assert (caught.value.fault.status, caught.value.fault.retry_s) == expected
+    assert b"HIV" not in caught.value.fault.body
+
+
+@pytest.mark.parametrize("status", [400, 403, 404, 410])
+async def test_a_lost_second_page_is_an_error_and_not_an_empty_result(status: int) -> None:
+    first = page(flag("a"), following=f"{BASE}?page=2")
+    server = upstream(lambda request: httpx2.Response(status) if "page" in request.url.params else first)
+    with pytest.raises(Ended, match="502"):
+        await server.records_of(["Flag", "Task"], "ann")
+
+
+async def test_links_with_another_host_name_are_fetched_from_the_configured_host() -> None:
+    """A record that the server repeats on its next page is returned once."""
+    hosts = []
+
+    def answer(request: httpx2.Request) -> httpx2.Response:
+        hosts.append(request.url.host)
+        if "page" in request.url.params:
+            return page(flag("a"), flag("b"))
+        return page(flag("a"), following="https://public.example/r4?page=2")
+
+    assert [one.resource["id"] for one in await upstream(answer).search(["Flag"])] == ["a", "b"]
+    assert hosts == ["fhir.internal"] * 2
+
+
+async def test_redirects_are_followed_only_within_the_server() -> None:
+    def answer(request: httpx2.Request) -> httpx2.Response:
+        moved = {"old": f"{BASE}/Flag/new", "away": "http://other.example/r4/Flag/new", "loop": "loop"}
+        name = request.url.path.rpartition("/")[2]
+        assert request.url.host == "fhir.internal"
+        if name in moved:
+            return httpx2.Response(301, headers={"Location": moved[name]})
+        return httpx2.Response(200, json=flag(name))
+
+    assert (await upstream(answer).read("Flag", "old")).resource["id"] == "new"
+    for name in ("away", "loop"):
+        with pytest.raises(Ended, match="502"):
+            await upstream(answer).read("Flag", name)
+
+
+@pytest.mark.parametrize(
+    ("issue", "is_incomplete"),
+    [
+        ({"severity": "warning", "code": "incomplete"}, True),
+        ({"severity": "warning", "code": "processing", "details": {"coding": [{"code": "4119"}]}}, True),
+        ({"severity": "warning", "code": "processing", "details": {"text": "No results."}}, False),
+    ],
+)
+async def test_only_warnings_about_missing_records_are_passed_on(issue: dict[str, Any], is_incomplete: bool) -> None:
+    """A warning that nothing was found would reveal hidden records by its absence."""
+    server = upstream(lambda _: page({"resourceType": "OperationOutcome", "issue": [issue]}))
+    assert bool((await server.records_of(["Flag"], "ann")).warnings) is is_incomplete
+
+
+async def test_a_forbidden_type_does_not_cost_the_others() -> None:
+    server = upstream(lambda request: httpx2.Response(403) if "Claim" in request.url.path else page(flag("a")))
+    found = await server.records_of(["Claim", "Flag"], "ann")
+    assert (len(found.items), found.warnings) == (1, ("The upstream server refuses to list Claim records.",))
