@@ -44,6 +44,10 @@ class TokensSection(_Section, frozen=True):
     """The signature algorithms that are accepted for tokens."""
     patient_claim: str = "patient"
     """The claim that limits a token to one patient's chart."""
+    subject_claim: str = "sub"
+    """The claim that names a person as the staff list does, such as `oid` for Entra ID or `upn` for AD FS. Choose one
+    that users cannot edit. Changing it gives all staff new identities on the ledger.
+    """
 
 
 class OverlaySection(_Section, frozen=True):

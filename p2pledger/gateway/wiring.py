@@ -180,10 +180,11 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
         if config.subscriptions:
             interface = interface.with_subscriptions()
             beside.append(SubscriptionDesk(teller, writer))
+        servers = [base, upstream.base] if config.mode == "overlay" and upstream is not None else [base]
         fhir = Fhir(
             base=base,
             interface=interface,
-            provider=Provider(config.tokens, partial(_fetched, http), house.now_s, config.services),
+            provider=Provider(config.tokens, partial(_fetched, http), house.now_s, config.services, servers),
             desk=desk,
             records=records,
             changes=changes,
@@ -217,7 +218,7 @@ async def _fetched(http: httpx2.AsyncClient, url: str) -> bytes:
     """What the identity provider has there. Raises NO_PROVIDER."""
     status, body = await get(http, url, {"Accept": "application/json"}, NO_PROVIDER)
     if status != 200:
-        raise Ended(NO_PROVIDER)
+        raise Ended(NO_PROVIDER, f"the provider answered {url} with status {status}")
     return body
 
 

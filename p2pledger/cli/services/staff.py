@@ -41,6 +41,13 @@ def staff() -> None:
     "--client-secret", "secret_file", type=FILE, help="A private file with the client secret, if there is one."
 )
 @click.option(
+    "--subject-claim",
+    default="sub",
+    show_default=True,
+    metavar="CLAIM",
+    help="The token claim that names people as the staff list does. Use the same as the gateway.",
+)
+@click.option(
     "--operator",
     "operators",
     multiple=True,
@@ -77,6 +84,7 @@ def serve(
     issuer: str,
     client_id: str,
     secret_file: Path | None,
+    subject_claim: str,
     operators: tuple[str, ...],
     vaults: tuple[str, ...],
     people: str,
@@ -106,7 +114,7 @@ def serve(
     from p2pledger.portal.staff.sign_in import CodeFlow, RelyingParty
 
     secret = "" if secret_file is None else _read(secret_file, _SECRET_BYTES_MAX, is_private=True).decode().strip()
-    party = RelyingParty((base or f"http://{listen}").rstrip("/"), issuer, client_id, secret)
+    party = RelyingParty((base or f"http://{listen}").rstrip("/"), issuer, client_id, secret, subject_claim)
     names = [name for file in files for name in read_names(_read(file, FILE_BYTES_MAX, is_private=False))]
     home, nodes, custodians = connection.home(), connection.nodes(), _vaults(connection, vaults)
     node = OwnNode(home, partial(own_node, home), connection.organisation().account)

@@ -18,9 +18,11 @@ Asker: TypeAlias = Literal["patient", "user", "system"]
 Deed: TypeAlias = Literal["c", "r", "u", "d", "s"]
 """Create; read one by its id; update; delete; search."""
 _SCOPE = re.compile(
-    r"(?P<who>patient|user|system)/(?P<type>\*|[A-Z][A-Za-z]+)\.(?P<deeds>read|write|\*|c?r?u?d?s?)(?:\?(?P<filter>.+))?"
+    r"(?P<who>patient|user|system)(?:[/.-]|%2[fF])(?P<type>\*|all|[A-Z][A-Za-z]+)"
+    r"\.(?P<deeds>read|write|\*|all|c?r?u?d?s?)(?:\?(?P<filter>.+))?"
 )
-_VERSION_1 = {"read": "rs", "write": "cud", "*": "cruds"}
+"""Entra ID allows no slash in a scope, so it is written as `%2f`, `.` or `-` there, and `*` as `all`."""
+_VERSION_1 = {"read": "rs", "write": "cud", "*": "cruds", "all": "cruds"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +89,8 @@ def _scopes(texts: Iterable[str]) -> Iterable[SmartScope]:
         match = _SCOPE.fullmatch(text)
         if match is not None:
             deeds = _VERSION_1.get(match["deeds"], match["deeds"])
-            yield SmartScope(match["who"], match["type"], deeds, tuple(parse_qsl(match["filter"] or "")))
+            conditions = tuple(parse_qsl(match["filter"] or "", keep_blank_values=True))
+            yield SmartScope(match["who"], "*" if match["type"] == "all" else match["type"], deeds, conditions)
 
 
 def _holds(name: str, value: str, resource: Mapping[str, Any]) -> bool:

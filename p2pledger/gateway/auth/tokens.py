@@ -1,176 +1,190 @@
-"""Who asks: tokens of the house's identity provider (OpenID Connect).
+"""Identify callers by the access tokens of the organisation's identity provider (OpenID Connect).
 
-Signature, issuer, audience, end and algorithm are checked. The provider's keys are fetched when a token names one that
-is not known, and not more often than every ten seconds: tokens with invented keys cost the provider nothing.
+`provider_keys.py` verifies the signature. This module checks the issuer, audience and lifetime, and reads the claims in
+the forms that Entra ID, AD FS, Okta, PingFederate and Keycloak use. Every refusal carries a reason for the log, which
+never names a person.
 """
 
-import json
-from collections.abc import Awaitable, Callable, Collection, Mapping
+import re
+from collections.abc import Callable, Collection, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Any, Protocol, TypeAlias
-from urllib.parse import urlsplit
+from datetime import datetime
+from typing import Any, Protocol
 
-import trio
-from joserfc import jws, jwt
-from joserfc.errors import JoseError
-from joserfc.jwk import KeySet
+from joserfc import jwt
+from joserfc.errors import ClaimError, MissingClaimError
 
+from p2pledger.gateway.auth.provider_keys import Fetch, ProviderKeys
 from p2pledger.gateway.auth.role_limits import Remit
 from p2pledger.gateway.auth.scopes import Asker, Scopes
 from p2pledger.gateway.config import TokensSection
-from p2pledger.gateway.http.errors import BAD_TOKEN, NO_PROVIDER, NO_TOKEN, Ended
+from p2pledger.gateway.http.errors import BAD_TOKEN, NO_TOKEN, Ended
 
-TOKEN_CHARACTERS_MAX = 16 * 1024
-_AGAIN_S = 10.0
-_FRESH_S = 3600.0
 _LEEWAY_S = 30
-_DISCOVERY = "/.well-known/openid-configuration"
-_SECOND_FACTORS = ("mfa", "otp", "hwk", "swk")
-Fetch: TypeAlias = Callable[[str], Awaitable[bytes]]
-"""The body at an address of the provider; raises Ended."""
+_SECOND_FACTORS = ("mfa", "otp", "hwk", "swk", "http://schemas.microsoft.com/claims/multipleauthn")
+"""Values of `amr`: those of RFC 8176, and the one that AD FS uses."""
+_CLIENT_CLAIMS = ("client_id", "appid", "azp", "cid")
+"""The claims in which providers name the application."""
+_PATIENT = re.compile(r"(?:(?P<server>.*)/)?Patient/(?P<id>[^/?#]+)(?:/_history/[^/]+)?")
 
 
 @dataclass(frozen=True, slots=True, repr=False)
 class Bearer:
-    """Somebody with a good token."""
+    """A caller with a valid token."""
 
     issuer: str
     subject: str
     scopes: Scopes
     patient: str | None
-    """The id of the one patient whom the token is for."""
+    """The id of the only patient whose chart the token can open."""
     is_patient: bool
-    """Whether the caller is that patient, and no member of staff."""
+    """Whether the caller is that patient, rather than a member of staff."""
     purpose: str | None
     ends_s: float
     is_service: bool = False
     """Whether the caller is a program that signed in by itself."""
     second_factor_s: float | None = None
-    """When the person signed in with one, where the token says that."""
+    """When the person signed in with a second factor, if the token says so."""
 
     def within(self, remit: Remit) -> "Bearer":
-        """Who may ask for no more than this."""
+        """Return this caller, restricted to the limits of a role or program."""
         return replace(self, scopes=self.scopes.within(remit))
 
 
 class TokenCheck(Protocol):
-    """Who says whose a token is: the house's provider, or a wallet for its owner's own programs."""
+    """Checks tokens: those of the organisation's provider, or the token of a patient's personal gateway."""
 
     async def caller(self, authorization: str | None) -> Bearer:
-        """Who brings this header Authorization. Raises Ended."""
+        """Return the caller who sent this Authorization header. Raise Ended."""
 
     async def described(self) -> Mapping[str, Any]:
-        """How to get a token, as OpenID Connect's discovery says it. Raises Ended."""
+        """Return the OpenID Connect discovery document, which says how to get a token. Raise Ended."""
 
 
 class Provider:
-    """The house's identity provider, as it describes itself."""
+    """The organisation's identity provider."""
 
     def __init__(
-        self, config: TokensSection, fetch: Fetch, now_s: Callable[[], float], services: Collection[str] = ()
+        self,
+        config: TokensSection,
+        fetch: Fetch,
+        now_s: Callable[[], float],
+        services: Collection[str] = (),
+        servers: Collection[str] = (),
     ) -> None:
-        """`services`: what the provider calls the programs that sign in by themselves."""
-        self._config, self._fetch, self._now_s, self._services = config, fetch, now_s, services
-        self._keys = KeySet([])
-        self._asked_s = float("-inf")
-        self._lock = trio.Lock()
-        self._description: Mapping[str, Any] = {}
-
-    async def caller(self, authorization: str | None) -> Bearer:
-        """Who brings this header Authorization. Raises NO_TOKEN, BAD_TOKEN and NO_PROVIDER."""
-        scheme, _, token = (authorization or "").partition(" ")
-        if scheme.lower() != "bearer" or not token:
-            raise Ended(NO_TOKEN)
-        if len(token) > TOKEN_CHARACTERS_MAX:
-            raise Ended(BAD_TOKEN)
-        return self._caller(await self._claims(token.strip()))
-
-    async def _claims(self, token: str) -> Mapping[str, Any]:
-        try:
-            header = jws.extract_compact(token.encode()).headers()
-            await self._refresh(header.get("kid"))
-            decoded = jwt.decode(token, self._keys, algorithms=list(self._config.algorithms))
-            rules = jwt.JWTClaimsRegistry(
-                now=lambda: int(self._now_s()),
-                leeway=_LEEWAY_S,
-                iss={"essential": True, "value": self._config.issuer},
-                aud={"essential": True, "value": self._config.audience},
-                exp={"essential": True},
-                sub={"essential": True},
-            )
-            rules.validate(decoded.claims)
-        except (JoseError, ValueError, TypeError, RecursionError) as error:
-            raise Ended(BAD_TOKEN) from error
-        return decoded.claims
-
-    async def _refresh(self, name: object) -> None:
-        """Learn a key that is not known, and once an hour which ones the provider has taken back."""
-        is_known = any(name is None or key.kid == name for key in self._keys.keys)
-        if is_known and self._now_s() - self._asked_s < _FRESH_S:
-            return
-        try:
-            await self.learn()
-        except Ended:
-            if not is_known:
-                raise
+        """`services` names the programs that sign in by themselves. `servers` are the base URLs of our own patients."""
+        self._config, self._now_s, self._services = config, now_s, services
+        self._servers = {url.rstrip("/") for url in servers}
+        self._keys = ProviderKeys(config, fetch, now_s)
 
     async def described(self) -> Mapping[str, Any]:
-        """Its discovery document. Raises NO_PROVIDER."""
-        if not self._description:
-            await self.learn()
-        return self._description
+        """Return the provider's discovery document. Raise NO_PROVIDER."""
+        return await self._keys.described()
 
-    async def learn(self) -> None:
-        """Fetch the provider's keys, unless that was just done. Raises NO_PROVIDER."""
-        async with self._lock:
-            if self._now_s() - self._asked_s < _AGAIN_S:
-                if not self._keys.keys:
-                    raise Ended(NO_PROVIDER)
-                return
-            self._asked_s = self._now_s()
-            try:
-                found = json.loads(await self._fetch(self._config.issuer.rstrip("/") + _DISCOVERY))
-                address = str(found["jwks_uri"])
-                if found["issuer"] != self._config.issuer or not _is_as_safe(address, self._config.issuer):
-                    raise Ended(NO_PROVIDER)
-                keys = KeySet.import_key_set(json.loads(await self._fetch(address)))
-            except (JoseError, ValueError, KeyError, TypeError, RecursionError) as error:
-                raise Ended(NO_PROVIDER) from error
-            self._description, self._keys = found, keys
+    async def caller(self, authorization: str | None) -> Bearer:
+        """Return the caller who sent this Authorization header. Raise NO_TOKEN, BAD_TOKEN or NO_PROVIDER."""
+        scheme, _, token = (authorization or "").partition(" ")
+        if scheme.lower() != "bearer" or not token:
+            raise Ended(NO_TOKEN, "the request has no Authorization header with a bearer token")
+        return self.caller_of(await self.claims(token.strip()))
 
-    def _caller(self, claims: Mapping[str, Any]) -> Bearer:
-        subject, scope = claims["sub"], claims.get("scope", claims.get("scp", ""))
-        scope = " ".join(map(str, scope)) if isinstance(scope, list) else scope
-        patient, purpose = claims.get(self._config.patient_claim), claims.get("purpose_of_use")
-        if not isinstance(subject, str) or not subject or not isinstance(scope, str):
-            raise Ended(BAD_TOKEN)
-        own = str(claims.get("fhirUser", "")).rpartition("Patient/")
-        if own[1]:
-            patient = own[2]
-        if not isinstance(patient, str | None):  # taken for nobody, it would open every chart
-            raise Ended(BAD_TOKEN)
-        is_service = subject in self._services and not own[1]
+    async def claims(self, token: str) -> Mapping[str, Any]:
+        """Return the claims of a token that is valid here and now. Raise BAD_TOKEN or NO_PROVIDER."""
+        claims = await self._keys.verified_claims(token)
+        # AD FS signs access tokens under a second issuer name, which its discovery document announces.
+        second = (await self.described()).get("access_token_issuer")
+        rules = jwt.JWTClaimsRegistry(
+            now=int(self._now_s()),
+            leeway=_LEEWAY_S,
+            iss={"essential": True, "values": [self._config.issuer, *([second] if isinstance(second, str) else [])]},
+            aud={"essential": True, "value": self._config.audience},
+            exp={"essential": True},
+        )
+        try:
+            rules.validate(claims)
+        except ClaimError as error:
+            raise Ended(BAD_TOKEN, _explain(error, claims)) from error
+        except (ValueError, TypeError) as error:
+            raise Ended(BAD_TOKEN, "the token's claims are malformed") from error
+        return claims
+
+    def caller_of(self, claims: Mapping[str, Any]) -> Bearer:
+        """Return the caller whom validated claims describe. Raise BAD_TOKEN."""
+        subject, own = self._subject(claims), self._own_patient(claims.get("fhirUser"))
+        patient, purpose = own or claims.get(self._config.patient_claim), claims.get("purpose_of_use")
+        if not isinstance(patient, str | None):  # Ignoring it would open every chart.
+            raise Ended(BAD_TOKEN, f"the token's claim {self._config.patient_claim!r} is not a string")
+        is_service = subject in self._services and own is None
+        scopes = _words(claims, "scope" if "scope" in claims else "scp")
+        if is_service and not scopes:  # Entra ID gives programs app roles instead of scopes.
+            scopes = _words(claims, "roles")
         askers: tuple[Asker, ...] = ("system",) if is_service else ("user",) if patient is None else ("user", "patient")
         return Bearer(
             issuer=self._config.issuer,
             subject=subject,
-            scopes=Scopes.parse(scope).of(askers),
+            scopes=Scopes.parse(scopes).of(askers),
             patient=patient,
-            is_patient=bool(own[1]),
+            is_patient=own is not None,
             purpose=purpose if isinstance(purpose, str) else None,
             ends_s=float(claims["exp"]),
             is_service=is_service,
             second_factor_s=_second_factor(claims.get("amr"), claims.get("auth_time")),
         )
 
+    def _subject(self, claims: Mapping[str, Any]) -> str:
+        """Return the caller's name. In a program's token, AD FS and PingFederate name only the application."""
+        name = self._config.subject_claim
+        clients = (claims.get(claim) for claim in _CLIENT_CLAIMS)
+        program = next((one for one in clients if isinstance(one, str) and one in self._services), None)
+        subject = claims.get(name, None if "fhirUser" in claims else program)
+        if not isinstance(subject, str) or not subject:
+            raise Ended(BAD_TOKEN, f"the token has no text in the claim {name!r}; check tokens.subject_claim")
+        return subject
 
-def _second_factor(methods: object, signed_in_s: object) -> float | None:
-    """By the methods of RFC 8176."""
-    is_shown = isinstance(methods, list) and any(one in _SECOND_FACTORS for one in methods)
-    return float(signed_in_s) if is_shown and isinstance(signed_in_s, int | float) else None
+    def _own_patient(self, user: object) -> str | None:
+        """Return the patient id in a `fhirUser` claim, or None if the user is not a patient."""
+        if user is None or (isinstance(user, str) and "Patient/" not in user):
+            return None
+        found = _PATIENT.fullmatch(user) if isinstance(user, str) else None
+        if found is None:
+            raise Ended(BAD_TOKEN, "the token's claim 'fhirUser' is not a reference such as Patient/ID")
+        if found["server"] and found["server"] not in self._servers:  # The same id is somebody else there.
+            raise Ended(BAD_TOKEN, "the token's claim 'fhirUser' names a patient of another FHIR server")
+        return found["id"]
 
 
-def _is_as_safe(address: str, issuer: str) -> bool:
-    """Whether keys come over HTTPS, or from the very place that the settings name."""
-    there, named = urlsplit(address), urlsplit(issuer)
-    return there.scheme == "https" or (there.scheme, there.netloc) == (named.scheme, named.netloc)
+def _explain(error: ClaimError, claims: Mapping[str, Any]) -> str:
+    """Say why a claim was refused. The issuer and audience can be quoted: the provider signed them."""
+    name = error.claim
+    if isinstance(error, MissingClaimError):
+        return f"the token lacks the claim {name!r}"
+    if name in ("iss", "aud"):
+        setting = "issuer" if name == "iss" else "audience"
+        return f"the token's {setting} is {claims[name]!r:.200}, which does not match tokens.{setting}"
+    if name == "exp":
+        return "the token has expired"
+    if name in ("nbf", "iat"):
+        return "the token is not valid yet; compare the clocks of the gateway and the provider"
+    return f"the token's claim {name!r} is malformed"
+
+
+def _words(claims: Mapping[str, Any], name: str) -> str:
+    """Return a claim that is a space-separated string or a list, as a string. Raise BAD_TOKEN."""
+    value = claims.get(name, "")
+    if isinstance(value, list):
+        return " ".join(map(str, value))
+    if not isinstance(value, str):
+        raise Ended(BAD_TOKEN, f"the token's claim {name!r} is neither a string nor a list")
+    return value
+
+
+def _second_factor(methods: object, signed_in: object) -> float | None:
+    """Return the time of a sign-in that used a second factor, or None. AD FS writes the time in ISO 8601."""
+    if not any(one in _SECOND_FACTORS for one in (methods if isinstance(methods, list) else [methods])):
+        return None
+    if isinstance(signed_in, str):
+        with suppress(ValueError):
+            moment = datetime.fromisoformat(signed_in)
+            return moment.timestamp() if moment.tzinfo else None
+    return float(signed_in) if isinstance(signed_in, int | float) else None

@@ -59,11 +59,11 @@ class Fault:
 
 
 class Ended(Exception):
-    """Ends a request with this answer."""
+    """Ends a request with this answer. `reason` is for the operator's log and is never sent to the caller."""
 
-    def __init__(self, fault: Fault) -> None:
+    def __init__(self, fault: Fault, reason: str = "") -> None:
         super().__init__(f"{fault.status} {fault.issue}")
-        self.fault = fault
+        self.fault, self.reason = fault, reason
 
 
 NOT_FOUND = Fault(404, "not-found", "There is no such resource, or you may not see it.")

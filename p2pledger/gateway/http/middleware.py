@@ -98,10 +98,13 @@ class Gate:
     def _told(error: Exception) -> Fault:
         """The answer to an error; what the caller is not told stands in the log."""
         fault = fault_of(error)
+        said = {"reason": error.reason} if isinstance(error, Ended) and error.reason else {}
         if fault is OURS:
             _log.error("request_failed", exc_info=error)
         elif fault.status >= 500:
-            _log.warning("request_not_served", issue=fault.issue, exc_info=error.__cause__ or error)
+            _log.warning("request_not_served", issue=fault.issue, **said, exc_info=error.__cause__ or error)
+        elif fault.status == 401:
+            _log.info("token_refused", reason=said.get("reason", fault.text))
         return fault
 
 

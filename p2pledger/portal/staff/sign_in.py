@@ -15,7 +15,6 @@ from hashlib import sha256
 from urllib.parse import quote_plus, urlencode, urlsplit
 
 import httpx2
-from joserfc import jws
 
 from p2pledger.gateway.access.break_glass import FRESH_S
 from p2pledger.gateway.auth.staff_keys import GATEWAY
@@ -41,6 +40,8 @@ class RelyingParty:
     client_id: str
     client_secret: str = field(default="", repr=False)
     """Empty: a public client."""
+    subject_claim: str = "sub"
+    """The claim that names a person as the staff list does."""
 
     def __post_init__(self) -> None:
         """Raises ConfigError."""
@@ -71,7 +72,8 @@ class CodeFlow:
 
     def __init__(self, party: RelyingParty, client: httpx2.AsyncClient) -> None:
         self.party, self._client = party, client
-        self._provider = Provider(TokensSection(issuer=party.issuer, audience=party.client_id), self._fetch, time.time)
+        tokens = TokensSection(issuer=party.issuer, audience=party.client_id, subject_claim=party.subject_claim)
+        self._provider = Provider(tokens, self._fetch, time.time)
         self._key = secrets.token_bytes(32)
 
     async def address(self, cookie: str, hint: str = "", *, again: bool = False) -> str:
@@ -96,9 +98,8 @@ class CodeFlow:
         """Who has come back with this code."""
         if not (cookie and code and hmac.compare_digest(state.encode(), self._derived("state", cookie).encode())):
             raise Ended(BAD_TOKEN)
-        token = await self._id_token(cookie, code)
-        caller = await self._provider.caller(f"Bearer {token}")
-        claims = json.loads(jws.extract_compact(token.strip().encode()).payload)
+        claims = await self._provider.claims((await self._id_token(cookie, code)).strip())
+        caller = self._provider.caller_of(claims)
         is_ours = claims.get("azp", self.party.client_id) == self.party.client_id
         is_staff = not caller.is_patient and caller.subject != GATEWAY
         if not (is_ours and is_staff and claims.get("nonce") == self._derived("nonce", cookie)):
@@ -115,7 +116,7 @@ class CodeFlow:
         form = {
             "grant_type": "authorization_code",
             "code": code,
-            "client_id": party.client_id,
+            **({} if party.client_secret else {"client_id": party.client_id}),  # Okta refuses it beside a Basic header.
             "redirect_uri": party.base + RETURN_PATH,
             "code_verifier": self._derived("verifier", cookie),
         }
