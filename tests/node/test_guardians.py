@@ -134,9 +134,9 @@ async def test_old_records_open_with_the_recovered_wallet(family: Family) -> Non
         await family.wallets("patient", "new", *PEOPLE)
         pid = await family.registers(folder / "patient", first)
         bundle = next(path for path in (SAMPLES / "bundles").iterdir() if path.name.startswith("Fidel_Bins"))
-        (batch,) = await family.types("record", "ingest", bundle, "--patient", pid, *home)
         await sharing_comes(cluster, cluster.names)
         await active_key(cluster, cluster.wallet(first))
+        (batch,) = await family.types("record", "ingest", bundle, "--patient", pid, *home)
         await family.agree("2s")
 
         request = folder / "request"
