@@ -1,6 +1,6 @@
-"""The library that other programs import. It talks to nodes and believes only what they prove.
+"""The client library: submit transactions to a chain, query it, and verify the nodes' proofs.
 
-This prints who asked for a patient's records, every request since the first:
+This example prints every request that was ever made for a patient's records:
 
     import sys
     from pathlib import Path
@@ -17,12 +17,12 @@ This prints who asked for a patient's records, every request since the first:
 
     trio.run(main, *sys.argv[1:])
 
-`await ledger.submit(operation)` writes (`submission.py`); the operations are in `p2pledger.health`.
-`wallet/` has people's keys, `records/` what a house keeps of them sealed, `audit/` the log as tables and papers.
-With `epochs=Epochs(founding, file)`, `open_ledger` remembers which members may sign, and learns it once.
+`await ledger.submit(operation)` submits a transaction; the operations are in `p2pledger.health`.
+`p2pledger.wallet` manages keys, `p2pledger.records` reads encrypted records, and `p2pledger.audit` builds reports.
+Pass `epochs=Epochs(founding, file)` to `open_ledger` to cache the chain's validator sets between runs.
 """
 
-TYPE_CHECKING = False  # that of `typing` costs as much as starting Python
+TYPE_CHECKING = False  # importing `typing` for this would take as long as starting Python
 if TYPE_CHECKING:
     from p2pledger.chain.genesis import Founding, parse_genesis
     from p2pledger.client.epochs import Epochs
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from p2pledger.primitives.errors import Rejected, Unavailable
     from p2pledger.wallet.keyring import OrganisationWallet, Wallet
 
-_HOMES = {
+_MODULES = {
     "Epochs": "client.epochs",
     "Founding": "chain.genesis",
     "LedgerClient": "client.ledger",
@@ -43,7 +43,7 @@ _HOMES = {
     "open_ledger": "client.ledger",
     "parse_genesis": "chain.genesis",
 }
-"""They are imported when they are asked for: a command that needs one of them does not wait for all."""
+"""The module of each exported name. Names are imported on first use, so that commands start quickly."""
 
 __all__ = [
     "Epochs",
@@ -60,8 +60,8 @@ __all__ = [
 
 
 def __getattr__(name: str) -> object:
-    if name not in _HOMES:
+    if name not in _MODULES:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     import importlib
 
-    return getattr(importlib.import_module(f"p2pledger.{_HOMES[name]}"), name)
+    return getattr(importlib.import_module(f"p2pledger.{_MODULES[name]}"), name)

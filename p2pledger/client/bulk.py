@@ -1,9 +1,9 @@
-"""Many signed transactions at once: one request for hundreds of them, and what the node that was asked says of each.
+"""Submit many signed transactions in one request, and collect the node's result for each.
 
-What it says is durable there, and proven by nobody: a node that lies can say what it likes until somebody asks for a
-proof. A node that is busy gets the rest again after a while; one that breaks off, stays silent or answers nonsense is
-passed over, and the identical bytes go through the next one. So do those that it refuses, until enough others refuse
-them, too (`Objections`). The nonce makes sure that they execute once.
+The results are durable on that node but come without proofs, so a faulty node could report anything until a proof is
+requested. If the node is busy, the remaining transactions are sent again after a delay. If it disconnects, times out or
+sends an invalid reply, the same bytes go to the next node. Rejected transactions also go to the next node, until enough
+nodes have rejected them (see `Objections`). The nonce ensures that each executes at most once.
 """
 
 from collections import defaultdict
@@ -25,12 +25,12 @@ from p2pledger.primitives.errors import Code, PeerFault, ProofError, Rejected, U
 
 REQUEST_BYTES_MAX = limits.CLIENT_FRAME_BYTES_MAX - 1024
 _HEAD_BYTES = 5
-"""Before each transaction, at most."""
+"""The maximum encoding overhead per transaction."""
 
 
 @dataclass(frozen=True, slots=True)
 class Told:
-    """What became of a transaction as one node says: durable there, and not proven."""
+    """A transaction's result as reported by one node. It is durable on that node, but not proven."""
 
     executed: Executed
     node: Node
@@ -41,12 +41,14 @@ class Told:
 
 
 Word: TypeAlias = Told | Rejected | Unavailable
-"""Executed, whatever its code; not taken in; or not decided in time, and it may still execute until it expires."""
+"""A transaction's unproven outcome: executed (with any code), rejected, or timed out. After a timeout it may still
+execute until it expires.
+"""
 Settle = Callable[[int, Word], None]
 
 
 def requests(transactions: Sequence[Transaction]) -> Iterator[dict[int, Transaction]]:
-    """All of them by their places, in order, as many together as one request may carry."""
+    """Split the transactions, in order, into groups that each fit in one request. Each group is keyed by index."""
     group: dict[int, Transaction] = {}
     size = 0
     for place, transaction in enumerate(transactions):
@@ -60,7 +62,7 @@ def requests(transactions: Sequence[Transaction]) -> Iterator[dict[int, Transact
 
 
 class Sending:
-    """One request's worth of transactions on their way; `settle` is called once for each of their places."""
+    """The submission of one group of transactions. `settle` is called exactly once for each index."""
 
     def __init__(
         self,
@@ -70,33 +72,35 @@ class Sending:
         settle: Settle,
         faulty_max: int = 0,
     ) -> None:
-        """`faulty_max`: of all nodes; so many may refuse what others take in."""
+        """`faulty_max` is f: up to that many nodes may reject a transaction that the others accept."""
         self._links = links
         self._patience = patience
         self._open = open_places
         self._settle = settle
         nodes = list(links.in_order())
         self._objections = defaultdict[int, Objections](lambda: Objections(nodes, faulty_max))
-        """To each place that a node has refused."""
+        """The errors so far, for each transaction that some node has rejected."""
 
     async def run(self) -> None:
-        """Return when every place has its word. Raises nothing but what stops the program."""
+        """Try the nodes in turn until every transaction has an outcome. Failures are reported as outcomes,
+        not raised.
+        """
         failures: list[str] = []
         with trio.move_on_after(self._patience.total_s):
             for node in cycle(self._links.in_order()):
                 if not self._open:
                     break
                 try:
-                    await self._through(node)
+                    await self._submit_through(node)
                 except FAULTS as error:
                     failures.append(reason(node, error))
                     self._links.pass_over(node)
                     for place in list(self._objections):
-                        self._object(place, node, error)
+                        self._record_error(place, node, error)
                     await trio.sleep(self._patience.busy_first_s)
-        said = "; ".join(dict.fromkeys(failures)) or "all were busy"
+        said = "; ".join(dict.fromkeys(failures)) or "all nodes were busy"
         for place, transaction in list(self._open.items()):
-            self._tell(
+            self._finish(
                 place,
                 Unavailable(
                     f"no node has decided transaction {transaction.id.hex()} within {self._patience.total_s:g} s; "
@@ -104,10 +108,10 @@ class Sending:
                 ),
             )
 
-    async def _through(self, node: Node) -> None:
-        """Ask one node again and again while it is busy, for as long as it gets on with it. Raises what is wrong.
+    async def _submit_through(self, node: Node) -> None:
+        """Submit through one node, retrying while it is busy, for as long as it makes progress.
 
-        What it has refused is left for others.
+        Transactions that it rejects are left for other nodes. Raises one of `FAULTS` if the node fails.
         """
         wait_s = self._patience.busy_first_s
         with trio.fail_after(self._patience.silence_s) as scope:
@@ -121,7 +125,7 @@ class Sending:
                     await trio.sleep(wait_s)
 
     def _left_for(self, node: Node) -> list[int]:
-        """The places that this node may still decide."""
+        """Return the indices of the pending transactions that this node has not rejected."""
         if not self._objections:
             return list(self._open)
         refused = {place for place, objections in self._objections.items() if objections.is_refused_by(node)}
@@ -144,7 +148,7 @@ class Sending:
                     if unanswered:
                         raise PeerFault(node.key, f"left out {len(unanswered)} of {len(places)} transactions")
                     return
-        raise Unavailable(f"{node} broke off with {len(unanswered)} of {len(places)} transactions undecided")
+        raise Unavailable(f"{node} disconnected with {len(unanswered)} of {len(places)} transactions undecided")
 
     def _take(self, node: Node, places: list[int], unanswered: set[int], outcomes: Outcomes) -> None:
         for number, executed in outcomes.receipts:
@@ -154,19 +158,19 @@ class Sending:
                     f"{node} answered transaction {self._open[place].id.hex()} with the receipt of "
                     f"{executed.receipt.transaction.hex()}"
                 )
-            self._tell(place, Told(executed, node))
+            self._finish(place, Told(executed, node))
         for refusal in outcomes.refusals:
             place = _place(node, refusal.place, places, unanswered)
             if refusal.code != Code.E_BUSY:
-                self._object(place, node, Rejected(_code(refusal.code), refusal.detail))
+                self._record_error(place, node, Rejected(_code(refusal.code), refusal.detail))
 
-    def _object(self, place: int, node: Node, error: Exception) -> None:
+    def _record_error(self, place: int, node: Node, error: Exception) -> None:
         objections = self._objections[place]
         objections.add(node, error)
         if objections.refusal is not None:
-            self._tell(place, objections.refusal)
+            self._finish(place, objections.refusal)
 
-    def _tell(self, place: int, word: Word) -> None:
+    def _finish(self, place: int, word: Word) -> None:
         del self._open[place]
         objections = self._objections.pop(place, None)
         if objections is not None and isinstance(word, Told) and objections.is_refused_by(self._links.preferred):
@@ -175,7 +179,7 @@ class Sending:
 
 
 def _expected(node: Node, reply: Reply) -> Outcomes | None:
-    """None: the node is busy. Raises Rejected for another Failure, and PeerFault."""
+    """Return the outcomes in a reply, or None if the node is busy. Raises Rejected or PeerFault for other replies."""
     match reply:
         case Outcomes():
             return reply
@@ -189,7 +193,7 @@ def _expected(node: Node, reply: Reply) -> Outcomes | None:
 
 def _place(node: Node, number: int, places: list[int], unanswered: set[int]) -> int:
     if number not in unanswered:
-        raise PeerFault(node.key, f"answered place {number} of {len(places)}, which waits for no answer")
+        raise PeerFault(node.key, f"sent an unexpected result for index {number} of {len(places)}")
     unanswered.remove(number)
     return places[number]
 

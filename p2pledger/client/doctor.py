@@ -1,8 +1,8 @@
-"""Why a chain does not move, or what will stop it soon, as its members tell it together: `p2pledger doctor`.
+"""Explain why a chain has stalled or is about to, from the reports of all its nodes (`p2pledger doctor`).
 
-Every node judges its own part (`engine/diagnosis.py`). Here their words are put side by side: each trouble once, in the
-words of whom it concerns where that one answers, and beside them what only somebody sees who asks several. Nodes of
-0.1.0 do not tell their condition; what they say of their links and heights has to do.
+Each node diagnoses itself (see `engine/diagnosis.py`). This module merges those reports so that each problem appears
+once, preferably as described by the affected node, and adds the problems that only show when nodes are compared. Nodes
+of release 0.1.0 send no diagnosis, so theirs is inferred from their connections and heights.
 """
 
 from collections import Counter
@@ -17,12 +17,12 @@ from p2pledger.network.status_api import ConditionReply, MachineFacts, StatusRep
 from p2pledger.primitives.ids import NodeId
 
 LAG_HEIGHTS = 64
-"""A node of 0.1.0 that is further behind has not just missed the last blocks."""
+"""A 0.1.0 node that is more than this many blocks behind is reported as lagging."""
 CAUGHT_HEIGHTS = 10_000
-"""For so long a contradiction on the chain is news."""
-_ALIKE = "nothing if that is meant; else correct its config.toml and run 'p2pledger node reload' there"
+"""Equivocation is reported for this many blocks after the chain has recorded it."""
+_SETTINGS_REMEDY = "if this is not intended, correct that node's config.toml and run 'p2pledger node reload' there"
 _COMMON = frozenset({ProblemKind.QUORUM_MISSING, ProblemKind.CHAIN_STANDS, ProblemKind.CHAIN_TIME_AHEAD})
-"""These concern everybody, as long as nobody says that the chain moves."""
+"""Problems that are attributed to the whole consortium, unless some node reports that the chain is making progress."""
 _ABOUT: Mapping[str, str] = {
     ProblemKind.CLOCK_OFF: "clock",
     ProblemKind.CLOCK_SET: "clock",
@@ -34,38 +34,38 @@ _ABOUT: Mapping[str, str] = {
     ProblemKind.MEMBER_SILENT: "part",
     ProblemKind.MEMBER_AWAY: "part",
 }
-"""What a node says of itself and the others of it is one trouble."""
+"""Groups of problem kinds. A node's own report and other nodes' reports about it are merged within a group."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ailment:
-    """One thing that is wrong."""
+    """One finding of `doctor`: a problem, and what to do about it."""
 
     member: str | None
-    """Whom it concerns; None: all."""
+    """The affected member, or None if the whole consortium is affected."""
     reason: str
     remedy: str
     told_by: tuple[str, ...] = ()
-    """The members whose nodes say so; nobody: it shows by itself."""
+    """The members whose nodes reported the problem. Empty if the client observed it directly."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Word:
-    """What one node says about one trouble."""
+class _Report:
+    """One node's report of one problem."""
 
     member: str | None
     about: str
-    teller: str
+    reporter: str
     problem: Problem
 
     @property
     def is_own(self) -> bool:
-        return self.member == self.teller
+        return self.member == self.reporter
 
     @property
     def reason(self) -> str:
-        """What a node says of itself, as somebody else says it."""
-        machine, node = ("its", "its node") if self.is_own else (f"{self.teller}'s", f"the node of {self.teller}")
+        """The node's description of the problem, reworded from "this node" into the third person."""
+        machine, node = ("its", "its node") if self.is_own else (f"{self.reporter}'s", f"{self.reporter}'s node")
         words = self.problem.reason.replace("this machine's", machine).replace("this node's", machine)
         return words.replace("this node", node).replace(f"{self.member} cannot", "its node cannot")
 
@@ -74,7 +74,7 @@ _NOBODY: Mapping[NodeId, str] = {}
 
 
 class Diagnosis:
-    """What all visits come to."""
+    """The combined diagnosis of all surveyed nodes."""
 
     def __init__(self, visits: Sequence[Visit], founders: Mapping[NodeId, str] = _NOBODY) -> None:
         self.visits = visits
@@ -82,12 +82,12 @@ class Diagnosis:
 
     @cached_property
     def answers(self) -> list[tuple[str, StatusReply, ConditionReply | None]]:
-        """Who has told something, and what."""
+        """The member name, status and self-diagnosis of every node that replied."""
         return [(self.name(one.node), one.status, one.condition) for one in self.visits if one.status is not None]
 
     @cached_property
     def names(self) -> dict[bytes, str]:
-        """All validators that anybody speaks of, by their nodes."""
+        """The member name of every validator that any reply mentions, by node key."""
         names: dict[bytes, str] = {}
         for one in self.visits:
             names |= {peer.node: peer.organisation for peer in (() if one.status is None else one.status.peers)}
@@ -97,17 +97,19 @@ class Diagnosis:
         return names or {bytes(node): name for node, name in self._founders.items()}
 
     def name(self, node: Node) -> str:
-        """Whose node it is."""
+        """Return the name of the node's member, or its address if the name is unknown."""
         return self.names.get(node.key) or node.name or str(node)
 
     def seen(self, name: str) -> Seen | None:
-        """A member as the first node sees it that tells."""
+        """Return the first report about a member's validator, or None if no node reports on it."""
         told = [one for _, _, condition in self.answers if condition is not None for one in condition.validators]
         return next((one for one in told if one.organisation == name), None)
 
     @cached_property
     def moves(self) -> bool:
-        """Whether blocks come, or could: one node that finds nothing in their way is enough, others may be cut off."""
+        """Whether the chain can commit blocks. One node that sees no obstacle is enough, because others may
+        be cut off.
+        """
         return any(self._finds_it_moving(status, condition) for _, status, condition in self.answers)
 
     def _finds_it_moving(self, status: StatusReply, condition: ConditionReply | None) -> bool:
@@ -120,16 +122,16 @@ class Diagnosis:
 
     @property
     def sees_members(self) -> bool:
-        """Whether anybody answers that is linked with those who vote; an observer is not."""
+        """Whether any node that replied reports on the validators. An observer does not."""
         return any(condition is None or condition.validators for _, _, condition in self.answers)
 
     @cached_property
     def spare(self) -> int:
-        """How many more members may stop before the chain does, by the best view of it."""
+        """How many more validators can fail before the chain stalls, according to the best-connected node."""
         return max([0, *(len(self._taking_part(status, told)) - status.q for _, status, told in self.answers)])
 
     def _taking_part(self, status: StatusReply, condition: ConditionReply | None) -> set[str]:
-        """The validators that do, as far as one node can tell; itself among them."""
+        """Return the members whose validators are voting according to one node, including that node itself."""
         if condition is None:
             linked = {peer.organisation for peer in status.peers if peer.is_connected}
             return {self.names.get(status.node, ""), *linked} - self.still
@@ -137,19 +139,21 @@ class Diagnosis:
 
     @cached_property
     def still(self) -> frozenset[str]:
-        """Whose nodes have links and do nothing; the others notice that only when the links end."""
+        """The members whose nodes hang: connected, but unresponsive. Peers notice only when the connections
+        time out.
+        """
         return frozenset(self.name(one.node) for one in self.visits if one.is_still)
 
     @cached_property
     def findings(self) -> list[Ailment]:
-        """All troubles, those of everybody first."""
-        found = [*self._told(), *self._silent(), *self._versions(), *self._caught()]
+        """All problems, starting with those that affect the whole consortium."""
+        found = [*self._reported(), *self._silent(), *self._versions(), *self._equivocations()]
         if self.sees_members and not self.moves and all(one.member is not None for one in found):
             found.append(self._too_few())
         return sorted(found, key=lambda one: one.member is not None)
 
     def is_heard(self, node: Node) -> bool:
-        """Whether another node that answers hears of this one."""
+        """Return whether any other node that replied is receiving messages from this one."""
         return any(
             any(seen.node == node.key and seen.is_heard for seen in condition.validators)
             if condition is not None
@@ -159,67 +163,72 @@ class Diagnosis:
         )
 
     def _too_few(self) -> Ailment:
-        """Where nobody has noticed yet."""
+        """Report a missing quorum that no node has noticed yet."""
         _, status, condition = max(self.answers, key=lambda one: len(self._taking_part(*one[1:])))
         there = self._taking_part(status, condition)
         missing = ", ".join(sorted(set(self.names.values()) - there))
         return Ailment(
-            None, f"{len(there)} of {status.n} nodes take part, {status.q} are needed; missing: {missing}", MISSING
+            None,
+            f"only {len(there)} of {status.n} validators are voting and the quorum is {status.q}; missing: {missing}",
+            MISSING,
         )
 
-    # What nodes tell
+    # Problems that nodes report
 
-    def _told(self) -> Iterator[Ailment]:
-        """Each trouble once, in the best words for it."""
-        words: dict[tuple[str | None, str], list[_Word]] = {}
-        for word in self._words():
+    def _reported(self) -> Iterator[Ailment]:
+        """Yield each reported problem once, preferring the affected node's own description."""
+        words: dict[tuple[str | None, str], list[_Report]] = {}
+        for word in self._reports():
             words.setdefault((word.member, word.about), []).append(word)
         silent = {self.name(one.node) for one in self.visits if one.status is None}
         answering = {name for name, _, _ in self.answers}
         for (member, about), said in words.items():
             if member in silent and about == "part":
-                continue  # why it does not answer says more
+                continue  # the finding about why it does not answer is more useful
             best = next((word for word in said if word.is_own), said[0])
-            tellers = tuple(dict.fromkeys(word.teller for word in said))
+            reporters = tuple(dict.fromkeys(word.reporter for word in said))
             if member in answering and best.problem.kind == ProblemKind.MEMBER_AWAY:
                 yield Ailment(
                     member,
-                    f"its node answers here, but {', '.join(tellers)} cannot reach it",
-                    "open its port for other nodes, and compare its address with what they have in 'p2p.peers'",
-                    tellers,
+                    f"its node answers this client, but {', '.join(reporters)} cannot reach it",
+                    "open its peer-to-peer port, and check its address in the other nodes' 'p2p.peers' setting",
+                    reporters,
                 )
             else:
-                yield Ailment(member, best.reason, best.problem.remedy, tellers)
+                yield Ailment(member, best.reason, best.problem.remedy, reporters)
 
-    def _words(self) -> Iterator[_Word]:
-        for teller, status, condition in self.answers:
-            problems = self._guessed(status) if condition is None else condition.troubles
+    def _reports(self) -> Iterator[_Report]:
+        for reporter, status, condition in self.answers:
+            problems = self._inferred(status) if condition is None else condition.troubles
             for problem in problems:
                 is_common = problem.kind in _COMMON and not (self.moves and problem.breaks is not None)
-                member = None if is_common else problem.member or teller
+                member = None if is_common else problem.member or reporter
                 about = _ABOUT.get(problem.kind, problem.kind)
-                yield _Word(member, about, teller, problem)
+                yield _Report(member, about, reporter, problem)
 
-    def _guessed(self, status: StatusReply) -> Iterator[Problem]:
-        """What a node of 0.1.0 would say, from what it does tell."""
+    def _inferred(self, status: StatusReply) -> Iterator[Problem]:
+        """Infer the problems of a 0.1.0 node from its status."""
         away = [peer.organisation for peer in status.peers if not peer.is_connected]
         for name in away:
             yield Problem(ProblemKind.MEMBER_AWAY, f"{name} cannot be reached", AWAY, member=name)
         has_quorum = status.n - len(away) >= status.q
         if not has_quorum:
-            reached = f"{status.n - len(away)} of {status.n} validators can be reached, {status.q} are needed"
+            reached = f"only {status.n - len(away)} of {status.n} validators are reachable and the quorum is {status.q}"
             missing = f"{reached}; missing: {', '.join(away)}"
             yield Problem(ProblemKind.QUORUM_MISSING, missing, MISSING, Check.QUORUM_LINKED)
         newest = max(other.height for _, other, _ in self.answers)
         if newest - status.height > LAG_HEIGHTS:
             behind = f"this node is at height {status.height}, others are at {newest}"
             yield Problem(
-                ProblemKind.BEHIND, behind, "wait; if the height does not rise, read its log", Check.CAUGHT_UP
+                ProblemKind.BEHIND,
+                behind,
+                "wait for it to catch up; if its height does not rise, check its log",
+                Check.CAUGHT_UP,
             )
         elif has_quorum and not status.is_ready:
-            yield Problem(ProblemKind.VOTES_MISSING, "this node is not ready", "read the end of its log", Check.VOTING)
+            yield Problem(ProblemKind.VOTES_MISSING, "this node is not ready", "check the end of its log", Check.VOTING)
 
-    # What shows by itself
+    # Problems that the client observes
 
     def _silent(self) -> Iterator[Ailment]:
         for one in self.visits:
@@ -229,17 +238,19 @@ class Diagnosis:
             if one.remedy and one.status is None:
                 yield Ailment(name, one.failure, one.remedy)
             elif not one.is_named:
-                remedy = "look at its process and its machine; start the node again if it hangs"
-                yield Ailment(name, f"its node does not say how it is: {one.failure}", remedy)
+                remedy = "check its process and its machine, and restart the node if it hangs"
+                yield Ailment(name, f"its node does not report its status: {one.failure}", remedy)
             elif one.status is not None or self.is_heard(one.node):
-                remedy = "correct its address in --node, open its port for clients, or start it again if it hangs"
-                yield Ailment(name, f"its node takes part, but does not answer here: {one.failure}", remedy)
+                remedy = "check the address given with --node, open its client port, or restart the node if it hangs"
+                yield Ailment(
+                    name, f"its node reaches its peers, but does not answer this client: {one.failure}", remedy
+                )
             else:
-                remedy = "run 'p2pledger start' there; 'p2pledger doctor' at its home says what keeps it from running"
+                remedy = "run 'p2pledger start' on its machine; if that fails, 'p2pledger doctor' there shows why"
                 yield Ailment(name, f"its node does not answer: {one.failure}", remedy)
 
     def _versions(self) -> Iterator[Ailment]:
-        """Who would be left behind by rules that only newer nodes know."""
+        """Report the nodes that would stop if the chain adopted a protocol version that only newer nodes support."""
         of = {name: (_numbers(status.version), condition is not None) for name, status, condition in self.answers}
         newest = max(of.values(), default=None)
         rules = {name: machine.rules for name, machine in self._machines.items()}
@@ -247,32 +258,32 @@ class Diagnosis:
             if of[name] == newest and rules.get(name, 0) < max(rules.values(), default=0):
                 yield Ailment(
                     name,
-                    f"its node knows rules up to {rules.get(name)}, others up to {max(rules.values())}; it stops when "
-                    "the members adopt them",
-                    "install there what the others run, and start the node again",
+                    f"its node supports protocol versions up to {rules.get(name)}, but others support "
+                    f"{max(rules.values())}; it will stop if the members adopt a newer version",
+                    "install the release that the other members run, and restart the node",
                 )
             elif of[name] != newest:
                 yield Ailment(
                     name,
-                    f"its node runs an older program ({status.version}) than others; it stops when the members adopt "
-                    "rules that it does not know",
-                    "install there what the others run, and start the node again",
+                    f"its node runs an older release ({status.version}) than others; it will stop if the members "
+                    "adopt a protocol version that it does not support",
+                    "install the release that the other members run, and restart the node",
                 )
 
-    def _caught(self) -> Iterator[Ailment]:
-        """Whose key has signed what contradicts itself, lately or unknown to the chain: `audit validators` has all."""
+    def _equivocations(self) -> Iterator[Ailment]:
+        """Report equivocation that is recent or not yet recorded on the chain. `audit validators` lists all of it."""
         newest = max((status.height for _, status, _ in self.answers), default=0)
-        tellers: dict[str, list[str]] = {}
-        for teller, status, _ in self.answers:
+        reporters: dict[str, list[str]] = {}
+        for reporter, status, _ in self.answers:
             for one in status.equivocations:
                 if one.recorded is None or newest - one.recorded < CAUGHT_HEIGHTS:
-                    tellers.setdefault(one.organisation, []).append(teller)
-        for member, said in tellers.items():
-            reason = "its consensus key has signed statements that contradict each other: it runs twice, or is stolen"
-            remedy = "call its operator; stop the second machine, or replace the machine with new keys"
+                    reporters.setdefault(one.organisation, []).append(reporter)
+        for member, said in reporters.items():
+            reason = "its consensus key has signed conflicting messages: two nodes use the key, or it was stolen"
+            remedy = "contact its operator: stop the second node, or replace the keys with 'p2pledger member replace'"
             yield Ailment(member, reason, remedy, tuple(dict.fromkeys(said)))
 
-    # What is nobody's trouble
+    # Notes that are not failures
 
     @property
     def _machines(self) -> dict[str, MachineFacts]:
@@ -281,31 +292,33 @@ class Diagnosis:
 
     @cached_property
     def remarks(self) -> list[Ailment]:
-        """What members may want to change although nothing fails by it."""
-        return [*self._missing_links(), *self._unlike()]
+        """Notes about things that members may want to change, although they cause no failure."""
+        return [*self._missing_links(), *self._differing_settings()]
 
     def _missing_links(self) -> Iterator[Ailment]:
-        """Pairs that hear each other only through others."""
+        """Report the pairs of nodes whose messages only reach each other through other nodes."""
         told: dict[frozenset[str], tuple[str, str, str]] = {}
-        for teller, _, condition in self.answers:
+        for reporter, _, condition in self.answers:
             for one in condition.validators if condition is not None else ():
-                pair = frozenset({teller, one.organisation})
+                pair = frozenset({reporter, one.organisation})
                 if one.is_heard and not one.is_linked and not told.get(pair, ("", "", ""))[2]:
-                    told[pair] = (one.organisation, teller, one.failure)
-        for member, teller, failure in told.values():
-            words = f"its node and that of {teller} hear each other only through others"
-            remedy = "open the ports for other nodes between the two, and compare their addresses in 'p2p.peers'"
+                    told[pair] = (one.organisation, reporter, one.failure)
+        for member, reporter, failure in told.values():
+            words = f"its node has no direct connection to {reporter}'s, so other nodes relay their messages"
+            remedy = "open the peer-to-peer ports between the two, and check their addresses in 'p2p.peers'"
             yield Ailment(member, f"{words}: {failure}" if failure else words, remedy)
 
-    def _unlike(self) -> list[Ailment]:
-        """Whose settings differ from those of most, and which."""
+    def _differing_settings(self) -> list[Ailment]:
+        """Report the settings in which a member differs from the majority."""
         settings = {name: dict(machine.settings) for name, machine in self._machines.items()}
         usual = {
             key: Counter(own[key] for own in settings.values() if key in own).most_common(1)[0][0]
             for key in {key for own in settings.values() for key in own}
         }
         return [
-            Ailment(name, f"its settings differ from those of most: {', '.join(unlike)}", _ALIKE)
+            Ailment(
+                name, f"its settings differ from the majority's (in brackets): {', '.join(unlike)}", _SETTINGS_REMEDY
+            )
             for name, own in settings.items()
             if (unlike := [f"{key} = {own[key]} ({usual[key]})" for key in own if own[key] != usual[key]])
         ]

@@ -1,7 +1,7 @@
-"""Transactions that several people sign, each at home: a draft goes round, signatures come together (F-20).
+"""Draft transactions, which are passed around as files to collect several signatures.
 
-A draft is text without secrets: JSON with the exact body and operations and the signatures so far. Whoever gets one
-reads the operations from it, signs the body, and passes it on.
+A draft is JSON with the exact body, the operations and the signatures collected so far. It contains no secrets. Each
+signer reviews the operations, signs the body and passes the draft on.
 """
 
 import json
@@ -25,7 +25,7 @@ _TEXT_BYTES_MAX = 4 * limits.TRANSACTION_BYTES_MAX
 
 @dataclass(frozen=True, slots=True)
 class Draft:
-    """A transaction on its way round: what is signed, and by whom already."""
+    """A transaction with the signatures collected so far."""
 
     body_bytes: bytes
     operations_bytes: bytes
@@ -40,7 +40,7 @@ class Draft:
         operations: Sequence[Record],
         cosigners: Sequence[AccountKey] = (),
     ) -> "Draft":
-        """An unsigned transaction; the sender and all cosigners are named from the start."""
+        """Create an unsigned draft. The sender and all cosigners must be named now."""
         body, operations_bytes = build_body(chain, sender, nonce, expires_ms, operations, cosigners)
         return Draft(body, operations_bytes, {})
 
@@ -50,7 +50,7 @@ class Draft:
 
     @property
     def operations(self) -> tuple[AnyOperation, ...]:
-        """What a signer agrees to."""
+        """The operations that a signer agrees to."""
         return decode_operations(self.operations_bytes)
 
     @property
@@ -61,22 +61,22 @@ class Draft:
 
     @property
     def missing(self) -> tuple[AccountKey, ...]:
-        """Who has not signed yet."""
+        """The signers who have not signed yet."""
         return tuple(signer for signer in self.signers if signer not in self.signatures)
 
     def signed(self, key: SigningKey) -> "Draft":
-        """The draft with one more signature; raises InvalidInput where this key has no part in it."""
+        """Return a copy with this key's signature added. Raises InvalidInput if the key is not one of the signers."""
         account = AccountKey(key.public)
         if account not in self.signers:
             raise InvalidInput(f"key {account.hex()} is neither the sender nor a cosigner of this transaction")
         return self.joined({account: key.sign(self.body_bytes)})
 
     def joined(self, signatures: Mapping[AccountKey, Signature]) -> "Draft":
-        """The draft with signatures that others made of the same body."""
+        """Return a copy with other signers' signatures of the same body added."""
         return Draft(self.body_bytes, self.operations_bytes, {**self.signatures, **signatures})
 
     def transaction(self) -> Transaction:
-        """The finished transaction, its signatures verified; raises Rejected(E_COSIGNERS) naming who is missing."""
+        """Assemble the transaction and verify its signatures. Raises Rejected(E_COSIGNERS) if any are missing."""
         if self.missing:
             names = ", ".join(key.hex() for key in self.missing)
             raise Rejected(Code.E_COSIGNERS, f"the transaction lacks the signature of {names}")
@@ -86,7 +86,7 @@ class Draft:
         return transaction
 
     def dump(self) -> str:
-        """The draft as text; what can be read in it besides the bytes is for people and is not read back."""
+        """Serialise the draft as JSON. Its `reads` field is for people, and `load` ignores it."""
         return json.dumps(
             {
                 "format": _FORMAT,
@@ -100,7 +100,7 @@ class Draft:
 
     @staticmethod
     def load(text: str) -> "Draft":
-        """A draft from its text, structure and signatures checked; raises InvalidInput or Rejected."""
+        """Parse a draft and check its structure and signatures. Raises InvalidInput or Rejected."""
         if len(text) > _TEXT_BYTES_MAX:
             raise InvalidInput(f"draft of {len(text)} characters, the limit is {_TEXT_BYTES_MAX}")
         try:
@@ -121,7 +121,7 @@ class Draft:
         body = self.body
         decode_operations(self.operations_bytes)
         if sha256(self.operations_bytes) != body.operations_hash:
-            raise InvalidInput("the draft's operations are not those that its body names")
+            raise InvalidInput("the draft's operations do not match the hash in its body; ask for a new draft")
         for account, signature in self.signatures.items():
             if account not in self.signers:
                 raise InvalidInput(f"key {account.hex()} is neither the sender nor a cosigner of this transaction")

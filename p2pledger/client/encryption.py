@@ -1,7 +1,7 @@
-"""Encryption for one reader: X25519 sealed boxes around keys, and one of two ciphers around content.
+"""Encrypt data for one reader: X25519 sealed boxes for keys, and an authenticated cipher for content.
 
-XChaCha20-Poly1305 unless a custodian must use approved algorithms: then AES-256-GCM, whose nonces are short. Under one
-key only a few things may be sealed with it, and each record has a key of its own.
+The cipher is XChaCha20-Poly1305, or AES-256-GCM for custodians that must use approved algorithms. AES-GCM's random
+nonces are short, so one key may only encrypt a few messages. Each record therefore has its own key.
 """
 
 import secrets
@@ -23,7 +23,7 @@ KEY_BYTES = 32
 
 
 class Algorithm(IntEnum):
-    """What content is encrypted with; the number stands before the ciphertext."""
+    """A content cipher. Its number is stored before the ciphertext."""
 
     XCHACHA20_POLY1305 = 1
     AES_256_GCM = 2
@@ -33,23 +33,26 @@ _NONCE_BYTES = {Algorithm.XCHACHA20_POLY1305: 24, Algorithm.AES_256_GCM: 12}
 
 
 def seal_to(public: bytes, data: bytes) -> bytes:
-    """`data` for the owner of an X25519 key alone; raises InvalidInput for bytes that cannot be a key."""
+    """Encrypt `data` to an X25519 public key. Raises InvalidInput if the key is invalid."""
     try:
         sealed: bytes = crypto_box_seal(data, public)
     except (CryptoError, ValueError, TypeError) as error:
-        raise InvalidInput(f"{public.hex()} is not an X25519 key to seal to") from error
+        raise InvalidInput(f"{public.hex()} is not a valid X25519 public key") from error
     return sealed
 
 
 def new_key() -> bytes:
-    """A random content key."""
+    """Generate a random content key."""
     return secrets.token_bytes(KEY_BYTES)
 
 
 def encrypt(
     key: bytes, data: bytes, context: bytes, algorithm: Algorithm = Algorithm.XCHACHA20_POLY1305
 ) -> tuple[bytes, bytes]:
-    """(nonce, ciphertext) of `data`, bound to `context`. A key for AES-256-GCM seals few things."""
+    """Encrypt `data`, authenticating `context` too, and return (nonce, ciphertext).
+
+    With AES-256-GCM, use each key for only a few messages.
+    """
     nonce = secrets.token_bytes(_NONCE_BYTES[algorithm])
     match algorithm:
         case Algorithm.XCHACHA20_POLY1305:
@@ -66,7 +69,7 @@ def decrypt(
     context: bytes,
     algorithm: Algorithm = Algorithm.XCHACHA20_POLY1305,
 ) -> bytes:
-    """The data; raises InvalidInput where key, nonce, context, algorithm or a byte is another."""
+    """Decrypt and authenticate. Raises InvalidInput if the key, nonce, context, algorithm or ciphertext is wrong."""
     if len(nonce) != _NONCE_BYTES[algorithm]:
         raise InvalidInput(f"a nonce of {len(nonce)} bytes; {algorithm.name} has {_NONCE_BYTES[algorithm]}")
     try:
@@ -77,5 +80,5 @@ def decrypt(
             case Algorithm.AES_256_GCM:
                 return AESGCM(key).decrypt(nonce, ciphertext, context)
     except (CryptoError, InvalidTag, ValueError, TypeError) as error:
-        raise InvalidInput(f"{len(ciphertext)} encrypted bytes do not open with this key and context") from error
+        raise InvalidInput(f"{len(ciphertext)} encrypted bytes cannot be decrypted with this key") from error
     assert_never(algorithm)

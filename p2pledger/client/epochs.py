@@ -1,7 +1,7 @@
-"""Who may sign for a chain, as far as its clients have learnt it: passage by passage from the genesis (P18).
+"""Track a chain's validator sets by following epoch change proofs from the genesis (protocol.md, P18).
 
-Nobody asks before a proof needs it, so a chain whose members never change costs nothing. What was learnt is kept in a
-small file, and nobody is led back behind it.
+The proofs are fetched only when another proof needs them, so a chain whose validators never change costs nothing. They
+can be cached in a small file, which also prevents a node from rolling the client back to an older epoch.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
@@ -33,27 +33,27 @@ from p2pledger.storage.files import put_private, read_private
 
 A = TypeVar("A")
 Ask = Callable[[GetPassages], Awaitable[PassagesReply]]
-"""Puts the question to one node."""
+"""A function that requests epoch change proofs from one node."""
 
 _FAULTS = (Unavailable, PeerFault, ProofError, InvalidInput, trio.TooSlowError)
 _MARK = b"p2pledger/passages/1\n"
 _FILE_BYTES_MAX = 64 * 1024 * 1024
-"""Over nine thousand changes among fifty members."""
+"""Enough for over 9,000 epoch changes with 50 members."""
 
 
 class Forked(P2PLedgerError):
-    """The chain has two histories. No other node's answer mends that, so it is none of the faults of a node."""
+    """The chain has two conflicting histories. Asking another node cannot fix this, so the client does not retry."""
 
 
 class Epochs:
-    """The charters of one chain with what proves them. Clients may share one."""
+    """The known epoch configurations of one chain, with their proofs. Several clients can share one instance."""
 
     def __init__(self, founding: Founding, file: Path | None = None) -> None:
-        """`file`: where it is kept. One that is lost or damaged is learnt again."""
+        """`file` is an optional cache. If it is missing or damaged, the proofs are fetched again."""
         self.charters = Charters(founding)
-        """They grow while one uses them."""
+        """The verified epoch configurations. New ones are added in place."""
         self.later_names: dict[bytes, str] = {}
-        """Of organisations that no genesis names, as nodes have said (`LedgerClient.know_names`)."""
+        """The names of organisations that joined after the genesis (see `LedgerClient.load_member_names`)."""
         self._passages: list[Passage] = []
         self._file = file
         self._learning = trio.Lock()
@@ -63,31 +63,31 @@ class Epochs:
 
     @property
     def faulty_max(self) -> int:
-        """How many of the newest members may lie."""
+        """The number of validators that may be faulty (f) in the newest known epoch."""
         return self.charters.newest.validators.f
 
     @property
     def names(self) -> dict[bytes, str]:
-        """Members by the keys of their validators and nodes, those that they had and those that they have."""
+        """Member names by validator key and by node key, for both past and present keys."""
         known = self.later_names | {card.organisation: card.name for card in self.charters.founding.genesis.cards}
         named = [(seat, known[seat.organisation]) for seat in self.charters.seats if seat.organisation in known]
         return {key: name for seat, name in named for key in (seat.id, seat.node)}
 
     def can(self, operation: type[Record]) -> bool:
-        """Whether the chain's newest rules have this operation; without it the chain refuses what is built on it."""
+        """Return whether the newest known protocol version supports this operation."""
         return rules.have(self.charters.newest.rules, operation)
 
     def passages_to(self, anchor: Anchor) -> tuple[Passage, ...]:
-        """What somebody who holds nothing but the genesis needs to believe a proof that we believe."""
+        """Return the epoch change proofs needed to verify `anchor` from the genesis alone."""
         last = anchor.headers[-1]
         if last.validators_hash == self.charters.founding.validators.hash:
             return ()
         return tuple(self._passages[: last.epoch])
 
     async def believed(self, check: Callable[[], A], ask: Ask) -> A:
-        """What the check returns. If it meets validators that are not known, the node is asked who they are first.
+        """Run `check` and return its result. If it meets an unknown validator set, fetch newer epochs and retry.
 
-        Raises what the check does, and Forked.
+        Raises whatever `check` raises, or Forked.
         """
         while True:
             known = self.charters.newest
@@ -98,23 +98,28 @@ class Epochs:
                     raise
 
     async def update(self, ask: Ask) -> None:
-        """Learn what a node knows beyond: no proof needs it where only the rules have changed. Raises Forked."""
+        """Fetch any newer epochs from a node. Raises Forked.
+
+        This is needed to notice a protocol upgrade: if the validators stay the same, no proof triggers a fetch.
+        """
         await self._has_learnt(self.charters.newest, ask)
 
     async def _has_learnt(self, known: Charter, ask: Ask) -> bool:
-        """Whether there is a newer charter now, from this node or from others who were asked meanwhile."""
+        """Fetch newer epochs unless a concurrent call already has, and return whether one after `known` is
+        now known.
+        """
         async with self._learning:
             if self.charters.newest is known:
                 await self._follow(known.epoch, ask)
                 if self.charters.newest is not known:
                     await self._keep()
-                elif known.epoch:  # its history may have left ours long ago
+                elif known.epoch:  # check from the start, in case the node's history forked earlier
                     await self._follow(Epoch(0), ask)
         return self.charters.newest is not known
 
     async def _follow(self, first: Epoch, ask: Ask) -> None:
-        """What the node says from an epoch on, as far as it follows from what is known; raises Forked."""
-        with suppress(*_FAULTS):  # a node of 0.1.0 does not know the question
+        """Fetch and verify a node's epoch change proofs from epoch `first` on. Ignores node faults; raises Forked."""
+        with suppress(*_FAULTS):  # 0.1.0 nodes do not support this request
             while passages := (await ask(GetPassages(0, first))).passages:
                 self.learn(passages)
                 if passages[-1].charter.epoch <= first:
@@ -123,11 +128,11 @@ class Epochs:
 
     async def _keep(self) -> None:
         if self._file is not None:
-            with suppress(StoreError):  # then it is learnt again next time
+            with suppress(StoreError):  # without the cache, the proofs are fetched again next time
                 await trio.to_thread.run_sync(put_private, self._file, _MARK + encode(tuple(self._passages)))
 
     def learn(self, passages: Sequence[Passage]) -> None:
-        """Follow them from any epoch that is known; raises ProofError, Forked."""
+        """Verify and add epoch change proofs, which may start at any known epoch. Raises ProofError or Forked."""
         for passage in passages:
             try:
                 follow([passage], self.charters)
@@ -140,20 +145,20 @@ class Epochs:
 
 
 def asked_over(connection: ClientConnection) -> Ask:
-    """The question by itself, for whoever has one connection and no `Asker`."""
+    """Return a function that requests epoch change proofs over one connection, for callers without an `Asker`."""
 
     async def ask(question: GetPassages) -> PassagesReply:
         reply = await connection.call(question)
         if not isinstance(reply, PassagesReply):
-            raise PeerFault(connection.server, f"answered a question for passages with {type(reply).__name__}")
+            raise PeerFault(connection.server, f"answered a request for epoch changes with {type(reply).__name__}")
         return reply
 
     return ask
 
 
 def _read(file: Path) -> tuple[Passage, ...]:
-    """Raises FileNotFoundError, ConfigError, InvalidInput."""
+    """Read the cache file. Raises FileNotFoundError, ConfigError or InvalidInput."""
     data = read_private(file, _FILE_BYTES_MAX)
     if not data.startswith(_MARK):
-        raise InvalidInput(f"{file} has no passages in the form that this program reads")
+        raise InvalidInput(f"{file} is not an epoch cache in a format that this version reads")
     return decode(tuple[Passage, ...], data.removeprefix(_MARK), _FILE_BYTES_MAX)

@@ -1,4 +1,4 @@
-"""When the certificates of a member's web servers end. Those of nodes and vaults are pinned by key, and never do."""
+"""Check when the TLS certificates of a member's web servers expire. Nodes and vaults use pinned keys, which do not."""
 
 import socket
 import ssl
@@ -13,29 +13,29 @@ from p2pledger.client.doctor import Ailment
 from p2pledger.client.times import day
 
 WRONG_DAYS, NOTE_DAYS = 7, 21
-"""Tools that renew do so a month before the end."""
+"""Expiry within these many days is a fault or a note. Automatic renewal normally happens 30 days before."""
 _DAY_MS = 86_400_000
 _CONNECT_S = 3.0
 _FILE_BYTES_MAX = 1024 * 1024
-_RENEW = "renew it, for example with 'certbot renew', and start its server again"
+_RENEW = "renew it, for example with 'certbot renew', and restart the server"
 
 
 @dataclass(frozen=True, slots=True)
 class Expiry:
-    """Of one PEM file, or one server."""
+    """The expiry of the certificates in one PEM file, or of one server's certificate."""
 
     place: str
     until_ms: int | None = None
-    """The first end in its chain; None with a `failure`."""
+    """The earliest expiry in the certificate chain. None if `failure` is set."""
     failure: str = ""
 
     def days_left(self, now_ms: int) -> int | None:
-        """Whole ones; negative once it has ended."""
+        """Return the number of whole days until expiry (negative once expired), or None if it is unknown."""
         return None if self.until_ms is None else (self.until_ms - now_ms) // _DAY_MS
 
 
 def expiry_of(place: str) -> Expiry:
-    """Of a PEM file, or of `https://HOST[:PORT]` as this machine trusts it. It blocks."""
+    """Read the expiry from a PEM file, or from `https://HOST[:PORT]` using this machine's trust store. Blocks."""
     try:
         chain = [_served(place)] if place.startswith("https://") else _in_file(Path(place))
     except ssl.SSLCertVerificationError as error:
@@ -48,13 +48,13 @@ def expiry_of(place: str) -> Expiry:
 
 
 def troubles_of(found: Sequence[Expiry], member: str | None, now_ms: int) -> Iterator[tuple[bool, Ailment]]:
-    """Each with whether it is a fault, or only a note."""
+    """Yield a finding for each certificate that needs attention, with True for a fault or False for a note."""
     for one in found:
         days, about = one.days_left(now_ms), f"the certificate of {one.place}"
         if one.until_ms is None or days is None:
             yield True, Ailment(member, f"{about} {one.failure}", f"correct --certificate, or {_RENEW}")
         elif days < NOTE_DAYS:
-            reason = f"{about} {'has ended' if days < 0 else 'ends'} on {day(one.until_ms)}"
+            reason = f"{about} {'expired' if days < 0 else 'expires'} on {day(one.until_ms)}"
             yield days < WRONG_DAYS, Ailment(member, reason, _RENEW)
 
 

@@ -1,7 +1,7 @@
-"""The access log as a file: people read the lines, anybody verifies them with nothing but the chain id (F-08).
+"""Export a patient's access log as a file that people can read and anybody can verify with only the chain id.
 
-JSON in one spelling. What people read is written from the exact bytes beside it, and verifying writes it again: so a
-changed byte anywhere, in the readable part too, is a file that does not verify.
+The file is canonical JSON. Its readable part is generated from the exact bytes stored beside it, and verification
+generates it again. Changing any byte, even in the readable part, therefore makes verification fail.
 """
 
 import json
@@ -29,14 +29,16 @@ FORMAT = "p2pledger/access-log/1"
 LINE_FORMAT = "p2pledger/access-log-line/1"
 LATER_FORMAT = "p2pledger/access-log/2"
 LATER_LINE_FORMAT = "p2pledger/access-log-line/2"
-"""With passages, where the validators of the proof are not those of the genesis. Release 0.1.0 does not read these."""
+"""Version 2 adds epoch change proofs, for when the validators have changed since the genesis. Release 0.1.0 cannot read
+it.
+"""
 _FILE_BYTES_MAX = 256 * 1024 * 1024
-"""Some 200,000 lines."""
+"""Enough for about 200,000 lines."""
 _PART_BYTES_MAX = 8 * 1024 * 1024
 
 
 class Export(Record, frozen=True):
-    """The exact parts of an export, as a node answered them."""
+    """The raw parts of an export, exactly as a node returned them."""
 
     genesis: bytes
     pid: bytes
@@ -47,41 +49,41 @@ class Export(Record, frozen=True):
     anchor: Anchor
     releases: tuple[bytes, ...] = ()
     passages: tuple[Passage, ...] = ()
-    """From the genesis to the epoch of the anchor, where its validators are others."""
+    """The epoch change proofs from the genesis to the anchor's epoch, if the validators have changed."""
 
 
 def of_reply(reply: LogReply, founding: Founding, passages: tuple[Passage, ...] = ()) -> Export:
-    """What a file is made of. Lines after the checkpoint are not proven and stay out."""
+    """Build an export from a node's reply. Lines after the checkpoint are not proven and are left out."""
     genesis, log = encode(founding.signed), (reply.pid, reply.height, reply.lines, reply.head)
     return Export(genesis, *log, reply.proof, reply.anchor, reply.releases, passages)
 
 
 def write_export(export: Export, chain: ChainId) -> bytes:
-    """The file, verified before anybody relies on it; raises ProofError."""
+    """Verify an export and return the contents of its file. Raises ProofError."""
     founding, log = _check(export, chain)
     return _dump(export, founding, log)
 
 
 def verify_export(data: bytes, chain: ChainId, known: Charters | None = None) -> VerifiedLog:
-    """What the file proves about a patient's log on the chain with this id; needs no node.
+    """Verify an exported access log offline against a chain id, and return the log.
 
-    `known`: members of the chain whom the verifier has met already. Whoever stole the keys of earlier ones can make up
-    others after them, and only this shows it.
+    Pass the epochs that you already trust as `known`. This is the only way to detect a history that was forged with the
+    stolen keys of former validators.
 
-    Raises ProofError that begins with the step which fails: text, genesis, passages, anchor, state root, state proof,
-    lines, releases.
+    Raises ProofError, whose message starts with the step that failed: text, genesis, passages (epoch change proofs),
+    anchor, state root, state proof, lines or releases.
     """
     export = read_export(data)
     founding, log = _check(export, chain)
     if _dump(export, founding, log) != data:
-        raise ProofError("text: what the file says for people is not what its bytes say")
+        raise ProofError("text: the readable part of the file does not match the proven data")
     if known is not None:
         check_history(export.passages, known)
     return log
 
 
 def read_export(data: bytes) -> Export:
-    """The parts of a file, nothing about them verified yet; raises ProofError."""
+    """Parse an export file without verifying it. Raises ProofError if it is malformed."""
     if len(data) > _FILE_BYTES_MAX:
         raise ProofError(f"text: file of {len(data)} bytes, the limit is {_FILE_BYTES_MAX}")
     try:
@@ -121,12 +123,12 @@ def _read_passages(parts: Mapping[str, Any]) -> tuple[Passage, ...]:
 
 
 def _dump_passages(passages: tuple[Passage, ...]) -> dict[str, str]:
-    """Nothing where there are none: such a file is as release 0.1.0 writes it."""
+    """Return the `passages` field, or no field if there are none, so that release 0.1.0 can read the file."""
     return {"passages": encode(passages).hex()} if passages else {}
 
 
 class _Line(Record, frozen=True):
-    """The exact parts of the export of a line."""
+    """The raw parts of a single-line export."""
 
     genesis: bytes
     pid: Bytes16
@@ -143,12 +145,12 @@ def write_line(
     evidence: ReceiptEvidence,
     passages: tuple[Passage, ...] = (),
 ) -> bytes:
-    """One line as a file that anybody can verify without the others; verified before; raises ProofError."""
+    """Verify one log line and return it as a file that can be verified on its own. Raises ProofError."""
     return _dump_line(_Line(encode(founding.signed), pid, sequence, line, evidence), founding, passages)[0]
 
 
 def verify_line(data: bytes, chain: ChainId, known: Charters | None = None) -> LogLine:
-    """The line that the file proves to be in a patient's log on this chain; as `verify_export`."""
+    """Verify a single-line export and return the line. The arguments and errors are those of `verify_export`."""
     if len(data) > 2 * _PART_BYTES_MAX:
         raise ProofError(f"text: file of {len(data)} bytes, the limit is {2 * _PART_BYTES_MAX}")
     try:
@@ -161,14 +163,14 @@ def verify_line(data: bytes, chain: ChainId, known: Charters | None = None) -> L
     founding = check_founding(found.genesis, chain)
     written, line = _dump_line(found, founding, passages)
     if written != data:
-        raise ProofError("text: what the file says for people is not what its bytes say")
+        raise ProofError("text: the readable part of the file does not match the proven data")
     if known is not None:
         check_history(passages, known)
     return line
 
 
 def chain_in(data: bytes) -> ChainId:
-    """Of which chain a file says that it is; raises ProofError."""
+    """Return the chain id that an export claims, without verifying it. Raises ProofError if the file is malformed."""
     try:
         line = decode(_Line, bytes.fromhex(_parts_of(data)["proof"]), _PART_BYTES_MAX) if is_line(data) else None
         return parse_genesis(read_export(data).genesis if line is None else line.genesis).genesis.chain
@@ -177,7 +179,7 @@ def chain_in(data: bytes) -> ChainId:
 
 
 def commit_in(data: bytes, chain: ChainId) -> tuple[Certificate, ValidatorSet]:
-    """The commit certificate on which a verified file rests, and who had to sign it: it shows how far the chain went.
+    """Verify an export, and return its commit certificate and validator set, which show how far the chain got.
 
     Raises ProofError as `verify_export` and `verify_line` do.
     """
@@ -195,7 +197,7 @@ def commit_in(data: bytes, chain: ChainId) -> tuple[Certificate, ValidatorSet]:
 
 
 def is_line(data: bytes) -> bool:
-    """Whether a file says that it is the export of a line."""
+    """Return whether a file claims to be a single-line export."""
     try:
         parts = _parts_of(data)
     except (ValueError, InvalidInput):
@@ -277,7 +279,7 @@ def _readable(line: LogLine, names: Mapping[bytes, str]) -> dict[str, object]:
 
 
 def _reported(data: bytes) -> dict[str, object]:
-    """A report, checked already."""
+    """Return the readable form of a key release report that has already been verified."""
     line = release_log.decode_line(data)
     return {
         "number": line.sequence,
@@ -290,7 +292,7 @@ def _reported(data: bytes) -> dict[str, object]:
 
 
 def code_name(number: int) -> str:
-    """The name of a code, or its number where this version does not know it."""
+    """Return the name of a result code, or its number if this version does not know it."""
     return Code(number).name if number in Code.__members__.values() else str(number)
 
 

@@ -1,4 +1,4 @@
-"""How a patient is guarded, as nodes tell it: who must approve, what waits, until when it is frozen."""
+"""A patient's guardian status as nodes report it: required approvals, pending changes and any freeze."""
 
 from dataclasses import dataclass
 
@@ -10,14 +10,14 @@ from p2pledger.primitives.codec import decode
 
 @dataclass(frozen=True, slots=True)
 class Guarding:
-    """Both as they were last written; `Guardianship.at` says what has taken effect since."""
+    """A patient's guardianship and recovery as last stored. `Guardianship.at` applies changes that are due since."""
 
     guardianship: Guardianship
     recovery: PatientRecovery | None
-    """The one that was asked for."""
+    """The recovery that the request asked about, if any."""
 
 
 def read_guarding(reply: GuardiansReply) -> Guarding:
-    """What a reply says; raises InvalidInput."""
+    """Decode a node's reply. Raises InvalidInput."""
     recovery = None if reply.recovery is None else decode_recovery(reply.recovery)
     return Guarding(decode(Guardianship, reply.guardianship, limits.STATE_VALUE_BYTES_MAX), recovery)

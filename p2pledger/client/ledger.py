@@ -1,8 +1,8 @@
-"""A ledger as its clients see it: several nodes, of which some may be silent, slow or lying.
+"""The ledger client: submit transactions and query a chain whose nodes may be down, slow or Byzantine.
 
-Nothing is believed that a quorum has not signed: receipts, logs and state values come with proofs that lead back to
-the genesis. A node that stays silent, breaks off or shows a wrong proof is passed over, and the identical bytes go
-through f + 1 others, at least one of them honest; the nonce makes sure that they execute once.
+Receipts, access logs and state values come with proofs, which the client verifies back to the genesis. Methods that
+return unverified data say so. If a node times out, disconnects or sends an invalid proof, the same transaction is sent
+through f + 1 other nodes, at least one of which is honest. The nonce ensures that it executes at most once.
 """
 
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -75,17 +75,17 @@ from p2pledger.primitives.ids import Bytes16, Height, ValidatorId
 __all__ = ["LedgerClient", "Outcome", "Receipt", "Standing", "Told", "open_ledger"]
 
 _ID = 0
-"""Of a request, until the connection sets it."""
+"""A placeholder request id. The connection assigns the real one."""
 
 
 @dataclass(frozen=True, slots=True)
 class Standing:
-    """Who a key is on the chain now."""
+    """The role and identity that a key currently has on the chain."""
 
     role: str
-    """`organisation`, the kind of the identity, or `stranger`."""
+    """`organisation`, the identity's kind, or `stranger` if the key is not registered."""
     identity: bytes | None
-    """The organisation's id or the identity's did; None for a stranger."""
+    """The organisation's id or the identity's did. None if the key is not registered."""
 
 
 @asynccontextmanager
@@ -98,10 +98,10 @@ async def open_ledger(
     transport: Transport = TLS_OVER_TCP,
     epochs: Epochs | None = None,
 ) -> "AsyncIterator[LedgerClient]":
-    """A client of these nodes in the name of `account`. Connections are made when they are needed.
+    """Open a client that uses these nodes and signs as `account`. Connections are made on demand.
 
-    `epochs`: which members may sign, as far as it is known already; with a file, it stays known. What the body raises
-    comes out as it is. For many accounts at once there is `LedgerClient.as_account`.
+    Pass `epochs` to reuse the validator sets that are already known, or to cache them in a file. To act for many
+    accounts, use `LedgerClient.as_account`. Exceptions from the `async with` body propagate unwrapped.
     """
     failure: Exception | None = None
     async with trio.open_nursery() as nursery:
@@ -116,7 +116,9 @@ async def open_ledger(
 
 
 class LedgerClient(Submitter):
-    """Submits and asks. Made by `open_ledger`; any number of its calls may run at the same time."""
+    """A client that submits transactions and queries the chain. Create it with `open_ledger`. Calls may run
+    concurrently.
+    """
 
     def __init__(
         self,
@@ -133,60 +135,67 @@ class LedgerClient(Submitter):
         self._lane = lane or Lane()
 
     def as_account(self, account: SigningKey) -> "LedgerClient":
-        """A client of another account over the same sessions, as long as those are open; it costs next to nothing.
+        """Return a client for another account that shares this client's connections, and is valid while they are open.
 
-        Keep it while the account is in use: it counts the account's nonces, in a lane of this program's own, so that
-        several programs can have the same keys.
+        This is cheap. Keep the result while the account is in use, because it tracks the account's nonces. It takes
+        them from this process's own `Lane`, so that several processes can share a key.
         """
         links = self._links.as_account(account)
         return LedgerClient(self.founding, links, account, self._patience, self.time.now_s, self.epochs, self._lane)
 
     async def can(self, operation: type[Record]) -> bool:
-        """Whether the chain's rules have this operation, as the headers of its last checkpoint prove; members only."""
+        """Return whether the chain's protocol version, as proven at the last checkpoint, has this operation. Members
+        only.
+        """
         header = (await self.proven(NEWEST_KEY)).anchor.headers[-1]
         if header.version > self.epochs.charters.newest.rules:
-            await self.learn_charters()
+            await self.update_epochs()
         return rules.have(header.version, operation)
 
-    # Asking
+    # Queries
 
-    async def standing(self) -> Standing:
-        """Who this account is, as f + 1 nodes say alike, of which one is honest; all of them where fewer are named.
+    async def whoami(self) -> Standing:
+        """Return this account's current role and identity, as agreed by f + 1 nodes (or all, if there are fewer).
 
-        What a proof says is as old as the last checkpoint; this is of now. Raises Unavailable where they do not agree.
+        Unlike a proof, which is as old as the last checkpoint, the answer is up to date. Raises Unavailable if too few
+        nodes agree.
         """
-        return await self.alike(GetAccount(_ID), AccountReply, lambda reply: Standing(reply.role, reply.identity))
+        return await self.ask_agreed(GetAccount(_ID), AccountReply, lambda reply: Standing(reply.role, reply.identity))
 
-    async def guarding(self, pid: bytes, salt: bytes | None = None, recovery: bytes | None = None) -> Guarding:
-        """Who guards a patient, as f + 1 nodes say; `salt`: of a guardian who asks. Raises Rejected, Unavailable."""
-        return await self.alike(GetGuardians(_ID, pid, salt, recovery), GuardiansReply, read_guarding)
+    async def guardian_status(self, pid: bytes, salt: bytes | None = None, recovery: bytes | None = None) -> Guarding:
+        """Return a patient's guardian status, as agreed by f + 1 nodes.
+
+        A guardian passes the `salt` from their guardian card. Raises Rejected or Unavailable.
+        """
+        return await self.ask_agreed(GetGuardians(_ID, pid, salt, recovery), GuardiansReply, read_guarding)
 
     async def status(self, node: Node | None = None) -> StatusReply:
-        """How a node sees itself and the others; not proven."""
+        """Return the status of `node`, or of the first node that replies. The reply is not verified."""
         if node is not None:
             return await self.ask_one(node, GetStatus(_ID), StatusReply)
-        return await self.told(GetStatus(_ID), StatusReply)
+        return await self.ask_unverified(GetStatus(_ID), StatusReply)
 
     async def condition(self, node: Node) -> ConditionReply | None:
-        """What is wrong as this node sees it; None where it does not tell, as nodes of 0.1.0 do not."""
+        """Return a node's self-diagnosis, or None if the node fails or does not support it (release 0.1.0)."""
         try:
             return await self.ask_one(node, GetCondition(_ID), ConditionReply)
         except (*FAULTS, Rejected):
             return None
 
     async def block(self, height: int = 0) -> BlockReply:
-        """A committed block, 0 for the newest; as the node says."""
-        return await self.told(GetBlock(_ID, Height(height)), BlockReply)
+        """Return the committed block at `height`, or the newest for 0. The reply is not verified."""
+        return await self.ask_unverified(GetBlock(_ID, Height(height)), BlockReply)
 
     async def consents(self, pid: bytes) -> list[Consent]:
-        """A patient's consents, ended ones too; as the node says."""
-        reply = await self.told(GetConsents(_ID, pid), ConsentsReply)
+        """Return a patient's consents, including those that have ended. The reply is not verified."""
+        reply = await self.ask_unverified(GetConsents(_ID, pid), ConsentsReply)
         return [decode_consent(data) for data in reply.consents]
 
     async def organisations(self) -> dict[bytes, tuple[str, str]]:
-        """(public name, kind) of every organisation: the founders' from the genesis, others as f + 1 nodes say.
+        """Return the (public name, kind) of every organisation, by id.
 
-        With fewer nodes to ask, as all of them say. Raises what all have said, where none answers.
+        Founders come from the genesis. Other organisations are included if f + 1 nodes agree on them, or all that reply
+        if there are fewer. If no node replies, raises an error that combines their failures.
         """
         answers: list[set[tuple[bytes, str, str]]] = []
         objections = self.objections()
@@ -204,20 +213,22 @@ class LedgerClient(Submitter):
         self.epochs.later_names.update((identifier, name) for identifier, (name, _) in named.items())
         return {**named, **{card.organisation: (card.name, card.kind) for card in self.founding.genesis.cards}}
 
-    async def know_names(self) -> None:
-        """Have `epochs.names` name those who got their seats later, as far as nodes answer."""
+    async def load_member_names(self) -> None:
+        """Add the names of members that joined after the genesis to `epochs.names`. Node failures are ignored."""
         names = self.epochs.names
         if any(seat.id not in names for seat in self.epochs.charters.seats):
             with suppress(*FAULTS):
                 await self.organisations()
 
     async def reviews(self) -> list[BrokenGlass]:
-        """Emergency accesses without a review, the first due first; as the node says, members only."""
-        reply = await self.told(GetReviews(_ID), ReviewsReply)
+        """Return the unreviewed emergency accesses, earliest deadline first. Members only; the reply is not
+        verified.
+        """
+        reply = await self.ask_unverified(GetReviews(_ID), ReviewsReply)
         return [decode_broken_glass(data) for data in reply.uses]
 
     async def shares(self, request: ShareRequest, enough: int | None = None) -> Heard:
-        """What all nodes say to a reader of an allowed access, at most until `enough` have sent shares."""
+        """Ask all nodes for their key shares for an allowed access, stopping early once `enough` have sent them."""
         question = GetShares(_ID, request)
         return await ask_all(
             list(self.nodes),
@@ -227,45 +238,48 @@ class LedgerClient(Submitter):
             enough,
         )
 
-    async def judge(self, request: ReleaseRequest, node: Node | None = None) -> Code:
-        """What a node would say to `shares` now: of a member organisation to its own node. E_INTERNAL: none we know."""
+    async def check_release(self, request: ReleaseRequest, node: Node | None = None) -> Code:
+        """Return the code with which a node would answer `shares` now, without releasing anything.
+
+        This is meant for a member asking its own node. A code that this version does not know becomes E_INTERNAL.
+        """
         question = Judge(_ID, request)
-        asked = self.told(question, JudgeReply) if node is None else self.ask_one(node, question, JudgeReply)
+        asked = self.ask_unverified(question, JudgeReply) if node is None else self.ask_one(node, question, JudgeReply)
         reply = await asked
         return Code(reply.code) if reply.code in Code.__members__.values() else Code.E_INTERNAL
 
-    async def stands(self, access_id: bytes, node: Node | None = None) -> Code:
-        """Whether one of our accesses would be allowed now as well, as a node says; OK, or the first reason against it.
+    async def recheck_access(self, access_id: bytes, node: Node | None = None) -> Code:
+        """Return OK if one of our earlier accesses would still be allowed now, or else the first reason against it.
 
-        For records that lie elsewhere than in a vault, whose release no validator judges.
+        Use this for records outside a vault, where no validator checks the release. The reply is not verified.
         """
         question = JudgeAccess(_ID, Bytes16(access_id))
-        asked = self.told(question, JudgeReply) if node is None else self.ask_one(node, question, JudgeReply)
+        asked = self.ask_unverified(question, JudgeReply) if node is None else self.ask_one(node, question, JudgeReply)
         reply = await asked
         return Code(reply.code) if reply.code in Code.__members__.values() else Code.E_INTERNAL
 
     async def erasures(self, pid: bytes | None = None) -> list[Erasure]:
-        """Requests for erasure about a patient, or for members all that are not finished; as the node says."""
-        reply = await self.told(GetErasures(_ID, pid), ErasuresReply)
+        """Return a patient's erasure requests or, for members, all unfinished ones. The reply is not verified."""
+        reply = await self.ask_unverified(GetErasures(_ID, pid), ErasuresReply)
         return [decode_erasure(data) for data in reply.erasures]
 
     async def log(self, pid: bytes) -> VerifiedLog:
-        """A patient's access log, verified to be complete up to a checkpoint."""
+        """Return a patient's access log, verified to be complete up to a checkpoint."""
         return check_log_reply(await self._whole_log(pid), self.epochs.charters, pid)
 
     async def export_log(self, pid: bytes) -> bytes:
-        """The access log as a file that verifies without us."""
+        """Return a patient's access log as a file that can be verified offline with `verify_export`."""
         reply = await self._whole_log(pid)
         return write_export(of_reply(reply, self.founding, self.epochs.passages_to(reply.anchor)), self.founding.chain)
 
     async def line(self, pid: bytes, sequence: int) -> LineReply:
-        """One line of a log with the proof of its receipt, verified. Raises Rejected(E_NOT_FOUND), Unavailable."""
+        """Return one verified line of an access log, with its proof. Raises Rejected(E_NOT_FOUND) or Unavailable."""
         return await self.ask(
             GetLine(_ID, pid, sequence), LineReply, partial(proven_line, self.epochs.charters, pid, sequence)
         )
 
     async def _whole_log(self, pid: bytes) -> LogReply:
-        """All pages as one reply, with the proof of the last one; each from the first node whose page verifies."""
+        """Fetch and verify every page of a log, and merge them into one reply with the last page's proof."""
         lines: list[bytes] = []
         releases: list[bytes] = []
         reached = EMPTY
@@ -280,26 +294,26 @@ class LedgerClient(Submitter):
             reached = page.reached
 
     async def state(self, key: bytes) -> tuple[Height, bytes | None]:
-        """(checkpoint, value) of a state key with its proof verified; members only."""
+        """Return (checkpoint height, value) for a state key, after verifying its proof. Members only."""
         found = await self.ask(GetState(_ID, key), StateReply, partial(proven_state, self.epochs.charters, key))
         if key in self._once:
             self._once[key] = found
         return found
 
     async def current(self, key: bytes) -> bytes | None:
-        """A state value as the first node says that it is now: for a house that asks its own node.
+        """Return the latest value of a state key without a proof. This is meant for a member asking its own node.
 
-        Nodes of 0.1.0 tell it as of their last checkpoint, as `state` does.
+        With 0.1.0 nodes, it falls back to `state` and returns the value at the last checkpoint.
         """
         try:
-            return (await self.told(GetCurrent(_ID, key), CurrentReply)).value
+            return (await self.ask_unverified(GetCurrent(_ID, key), CurrentReply)).value
         except Unavailable:
             return (await self.state(key))[1]
 
-    async def once_proven(self, key: bytes) -> tuple[Height, bytes | None]:
-        """As `state`; what it found is remembered until somebody asks `state` again.
+    async def cached_state(self, key: bytes) -> tuple[Height, bytes | None]:
+        """Return the same as `state`, but from a cache. Calling `state` for the key refreshes the cache.
 
-        For values that seldom change, where a change shows by itself.
+        Use this for values that rarely change, when the caller would notice a stale one.
         """
         known = self._once.get(key)
         if known is None:
@@ -309,10 +323,36 @@ class LedgerClient(Submitter):
         return known
 
     async def proven(self, key: bytes) -> StateReply:
-        """As `state`, with the proof, verified: for whoever hands it on."""
+        """Return the verified reply for a state key including its proof, for callers that pass the proof on."""
         return await self.ask(GetState(_ID, key), StateReply, partial(checked_state, self.epochs.charters, key))
 
     async def evidence(self, validator: ValidatorId) -> tuple[Height, Caught | None]:
-        """(checkpoint, what the chain held against a validator there), proven either way; members only."""
+        """Return (checkpoint height, equivocation evidence against a validator or None), verified. Members only."""
         height, value = await self.state(caught(validator))
         return height, None if value is None else decode_caught(value)
+
+    # Released names, kept for existing programs
+
+    async def standing(self) -> Standing:
+        """Call `whoami`. This is its former name."""
+        return await self.whoami()
+
+    async def guarding(self, pid: bytes, salt: bytes | None = None, recovery: bytes | None = None) -> Guarding:
+        """Call `guardian_status`. This is its former name."""
+        return await self.guardian_status(pid, salt, recovery)
+
+    async def know_names(self) -> None:
+        """Call `load_member_names`. This is its former name."""
+        await self.load_member_names()
+
+    async def judge(self, request: ReleaseRequest, node: Node | None = None) -> Code:
+        """Call `check_release`. This is its former name."""
+        return await self.check_release(request, node)
+
+    async def stands(self, access_id: bytes, node: Node | None = None) -> Code:
+        """Call `recheck_access`. This is its former name."""
+        return await self.recheck_access(access_id, node)
+
+    async def once_proven(self, key: bytes) -> tuple[Height, bytes | None]:
+        """Call `cached_state`. This is its former name."""
+        return await self.cached_state(key)

@@ -1,4 +1,4 @@
-"""The nodes of a ledger as one account sees them: which to ask first, and calls to each."""
+"""The list of nodes that a client uses, in order of preference, and calls to them on behalf of one account."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractAsyncContextManager
@@ -18,25 +18,25 @@ from p2pledger.primitives.ids import ChainId, NodeId
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """Where a node's client port is, and the key that must answer there."""
+    """The address of a node's client port, and the node key that is expected there."""
 
     host: str
     port: int
     key: NodeId
     name: str = field(default="", compare=False)
-    """Its member's; `named` knows it."""
+    """The name of the node's member. `named` fills it in."""
 
     def __str__(self) -> str:
         return f"{self.name or f'node {self.key[:4].hex()}'} at {self.host}:{self.port}"
 
 
 def named(nodes: Sequence[Node], founding: Founding) -> list[Node]:
-    """The same nodes with their members' names, as people want to read of them."""
+    """Return the nodes with their members' names filled in, for use in messages."""
     return [replace(node, name=founding.names.get(node.key, node.name)) for node in nodes]
 
 
 class Links:
-    """Sessions with the nodes of one ledger in the name of one account."""
+    """Connections to the nodes of one ledger on behalf of one account."""
 
     def __init__(
         self,
@@ -46,43 +46,46 @@ class Links:
         account: SigningKey,
         transport: Transport = TLS_OVER_TCP,
     ) -> None:
-        """Raises InvalidInput without nodes, or with one twice."""
+        """Raises InvalidInput if `nodes` is empty or lists a node twice."""
         if not nodes or len({node.key for node in nodes}) != len(nodes):
-            raise InvalidInput(f"{len(nodes)} nodes to connect to; at least one, and each once, is needed")
+            raise InvalidInput(f"got {len(nodes)} nodes to connect to; give at least one, and no duplicates")
         self._account = account
         self._sessions = Sessions(nursery, chain, nodes, account, transport)
 
     def as_account(self, account: SigningKey) -> "Links":
-        """The same sessions in the name of another account."""
+        """Return a view of the same connections for another account."""
         other = copy(self)
         other._account = account
         return other
 
     @property
     def preferred(self) -> Node:
-        """Whom to ask first."""
+        """The node to try first."""
         return self._sessions.nodes[self._sessions.first]
 
     def in_order(self) -> Iterator[Node]:
-        """All nodes, the preferred one first."""
+        """Yield all nodes, starting with the preferred one."""
         nodes, first = self._sessions.nodes, self._sessions.first
         for offset in range(len(nodes)):
             yield nodes[(first + offset) % len(nodes)]
 
     def pass_over(self, node: Node | None = None) -> None:
-        """Prefer the next one from now on. With `node` only if that is preferred: many calls may fail at it at once."""
+        """Prefer the next node from now on.
+
+        If `node` is given, do so only if it is still the preferred one, because many calls may fail on it at once.
+        """
         if node in (None, self.preferred):
             self._sessions.first = (self._sessions.first + 1) % len(self._sessions.nodes)
 
     async def call(self, node: Node, request: Question) -> Reply:
-        """The node's reply. Raises Unavailable, PeerFault, Rejected and InvalidInput, as a connection does."""
+        """Send a request to a node and return its reply. Raises Unavailable, PeerFault, Rejected or InvalidInput."""
         return await self._sessions.call(node, request, self._account)
 
     def submit_many(
         self, node: Node, request: SubmitMany
     ) -> AbstractAsyncContextManager[trio.MemoryReceiveChannel[Reply]]:
-        """The node's replies, which are to be taken as they come; they end early where the connection breaks.
+        """Submit transactions and provide a channel of replies, which ends early if the connection breaks.
 
-        Raises what `call` does.
+        Read the replies as they arrive. Raises the same errors as `call`.
         """
         return self._sessions.submit_many(node, request, self._account)

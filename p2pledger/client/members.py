@@ -1,4 +1,4 @@
-"""Who has a seat, and what the members are deciding: each proposal with what it still waits for."""
+"""Query the validator set and the open governance proposals, and work out what each proposal is waiting for."""
 
 from collections.abc import Mapping
 from contextlib import suppress
@@ -20,65 +20,70 @@ from p2pledger.primitives.ids import Bytes16, Height, Millis
 
 @dataclass(frozen=True, slots=True)
 class Membership:
-    """As a checkpoint proves it."""
+    """The validator set and the open proposals, as proven at a checkpoint."""
 
     height: Height
-    """Of the checkpoint."""
+    """The height of the checkpoint."""
     present: NextCharter
     following: NextCharter | None
-    """What is adopted and has not begun."""
+    """The epoch configuration that has been adopted but has not started yet, if any."""
     open: tuple[Proposal, ...]
     names: Mapping[bytes, str]
-    """Of organisations, by id; those that are to join, too."""
+    """Organisation names by id, including those of proposed members."""
     lost: Mapping[int, LostShares] = field(default_factory=dict)
-    """By proposal, what first has to be shared or sealed anew."""
+    """For each proposal, the keys that must first be reshared and the records that must be re-encrypted."""
 
     def name(self, organisation: bytes) -> str:
+        """Return an organisation's name, or its id in hexadecimal if the name is unknown."""
         return self.names.get(organisation, organisation.hex())
 
     def seats_of(self, organisation: bytes) -> tuple[Validator, ...]:
+        """Return an organisation's current validators."""
         return tuple(seat for seat in self.present.validators if seat.organisation == organisation)
 
 
 @dataclass(frozen=True, slots=True)
 class StillMissing:
-    """What an open proposal waits for."""
+    """The conditions that an open proposal has yet to meet."""
 
     votes: int
-    """Of so many further seats."""
+    """How many more validators' votes are needed."""
     undecided: tuple[Bytes16, ...]
-    """Whose vote could still come."""
+    """The organisations that may still vote."""
     due_ms: Millis | None
-    """When the notice ends; None: too few agree."""
+    """When the notice period ends, or None if too few members have agreed."""
     nodes: tuple[Validator, ...]
-    """Seats of the next set whose nodes are not ready; none where another change has made this one impossible."""
+    """The validators of the next set whose nodes are not ready. Empty if another change has invalidated the
+    proposal.
+    """
     nodes_needed: int
-    """So many of them."""
+    """How many of those nodes must become ready."""
     newcomers: tuple[Validator, ...]
-    """Those of them without which it does not come: every new one."""
+    """The new validators among them, all of which must become ready."""
     until_ms: Millis
 
 
 async def membership(ledger: LedgerClient) -> Membership:
-    """Ask as a member. Raises InvalidInput on a chain whose rules know no such decisions."""
+    """Fetch the current membership. Members only. Raises InvalidInput if the chain runs protocol version 1."""
     _, data = await ledger.state(keys.CHARTER)
     if data is None:
         raise InvalidInput(
-            "this chain still has rules 1, which fix its members and parameters: its members must adopt rules 2 first"
+            "this chain runs protocol version 1, which cannot change members or parameters; "
+            "adopt version 2 first (see 'p2pledger chain upgrade status')"
         )
     before, adopted = epoch_configs.decode_charter(data), None
-    height, data = await ledger.state(keys.ADOPTED)  # each answer may be of another checkpoint: this one decides
+    height, data = await ledger.state(keys.ADOPTED)  # replies may be from different checkpoints; use this one
     if data is not None:
         adopted = epoch_configs.decode_charter(data)
     has_begun = adopted is not None and adopted.first <= height + 1
     if adopted is not None and not has_begun and before.epoch + 1 != adopted.epoch:
-        raise Unavailable("the members are changing just now, and not all nodes have heard of it; ask again")
+        raise Unavailable("the validator set is changing and some nodes have not caught up yet; try again")
     present = adopted if adopted is not None and has_begun else before
     _, data = await ledger.state(keys.BOARD)
     found = []
     for number in proposals.decode_board(data).open:
         _, data = await ledger.state(keys.proposal(number))
-        if data is not None:  # else it was decided between the two questions
+        if data is not None:  # otherwise it was decided between the two requests
             found.append(proposals.decode_proposal(data))
     names = {identifier: name for identifier, (name, _) in (await ledger.organisations()).items()}
     for proposal in found:
@@ -89,7 +94,7 @@ async def membership(ledger: LedgerClient) -> Membership:
 
 
 async def _lost_by(ledger: LedgerClient, found: Membership, proposal: Proposal) -> LostShares:
-    """Nothing where the members give it up, or another change has made the proposal impossible."""
+    """Return what a proposal would make undecryptable: nothing if it accepts the loss or is no longer valid."""
     change = proposal.change
     if isinstance(change, SeatsChange) and change.leaving and not change.gives_up_records:
         with suppress(InvalidInput):
@@ -98,7 +103,7 @@ async def _lost_by(ledger: LedgerClient, found: Membership, proposal: Proposal) 
 
 
 async def lost_by(ledger: LedgerClient, found: Membership, change: Change) -> LostShares:
-    """What would lose its last t holders by a change, and so open for nobody."""
+    """Return the keys and records that would have fewer than t share holders after a change, and so be lost."""
     after = following(change, found.present, found.present.first).validators
     _, epoch, _ = await threshold_keys.newest(ledger)
     active = [await threshold_keys.of_epoch(ledger, number) for number in range(1, epoch + 1)]
@@ -117,13 +122,13 @@ async def lost_by(ledger: LedgerClient, found: Membership, change: Change) -> Lo
 
 
 def waiting(proposal: Proposal, present: NextCharter, periods: Periods) -> StillMissing:
-    """What is missing, by the seats of the present charter."""
+    """Return what a proposal is still waiting for, given the current validator set."""
     subjects = proposals.subjects(proposal.change, present)
     voters = {seat.organisation for seat in present.validators} - subjects
     agreeing = proposals.seats_held(voters.intersection(proposal.agree), present)
     due_ms = periods.due_ms(proposal, present)
     seats = _next_set(proposal, present)
-    ready = proposal.ready if proposal.epoch == present.epoch else ()  # each epoch asks the nodes anew
+    ready = proposal.ready if proposal.epoch == present.epoch else ()  # readiness is reset in each epoch
     not_ready = tuple(seat for seat in seats if seat.id not in ready)
     newcomers = tuple(seat for seat in not_ready if seat not in present.validators)
     return StillMissing(

@@ -1,7 +1,7 @@
-"""How all members' nodes are, as far as they can be asked: `p2pledger doctor`, `status --all` and `node top`.
+"""Collect the status of every member's node, for `p2pledger doctor`, `status --all` and `node top`.
 
-The nodes that are named are asked themselves. The first that answers asks the others for us, over its links to them, so
-that one reachable client port is enough. Nobody is waited for longer than `VISIT_S_MAX`.
+Nodes with a known address are asked directly. The first that replies asks the remaining ones over its peer connections,
+so one reachable client port is enough. No node is waited for longer than `VISIT_S_MAX`.
 """
 
 from collections.abc import Sequence
@@ -17,32 +17,34 @@ from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import NodeId
 
 VISIT_S_MAX = 3.0
-"""For one node to say all. A node that is well needs milliseconds; another one asks for it for two seconds."""
+"""The timeout per node. A healthy node needs milliseconds, and a node that relays the request waits two seconds."""
 
 
 @dataclass(frozen=True, slots=True)
 class Visit:
-    """What one node has said."""
+    """The result of querying one node."""
 
     node: Node
     status: StatusReply | None = None
     condition: ConditionReply | None = None
-    """None: it does not tell, as those of 0.1.0."""
+    """The node's self-diagnosis, or None if it sent none. Release 0.1.0 never does."""
     failure: str = ""
-    """Why it says nothing at all; with a status: why it says nothing at its client port."""
+    """Why the node did not reply. If `status` is set, it replied through a peer, and this is why its client port
+    failed.
+    """
     remedy: str = ""
-    """What to do about that, where the node's home is at hand."""
+    """What to do about the failure. Only known if the node's home directory is available."""
     is_still: bool = False
-    """It says nothing to other nodes either, which have a link with it: it stands still."""
+    """Whether the node hangs: its peers are connected to it, but get no reply either."""
 
     @property
     def is_named(self) -> bool:
-        """Whether it was to be asked at an address of its own."""
+        """Whether the client has an address for this node."""
         return self.node.port != 0
 
 
 async def visit_all(ledger: LedgerClient) -> list[Visit]:
-    """All nodes that the ledger's client knows, in its order, and then the other members' by name."""
+    """Query all of the client's nodes, and return their results in order, followed by those of the other members."""
     found: dict[NodeId, Visit] = {}
 
     async def visit(node: Node) -> None:
@@ -69,7 +71,7 @@ async def _visit(ledger: LedgerClient, node: Node) -> Visit:
 
 
 async def _with_others(ledger: LedgerClient, visits: Sequence[Visit]) -> list[Visit]:
-    """Also those who have not answered themselves, if a node that has is linked with them."""
+    """Add the nodes that did not reply directly, by asking through a node that is connected to them."""
     asked = next((one for one in visits if one.condition is not None), None)
     if asked is None or asked.condition is None:
         return list(visits)
@@ -91,7 +93,7 @@ async def _with_others(ledger: LedgerClient, visits: Sequence[Visit]) -> list[Vi
 
 
 async def _ask_about(ledger: LedgerClient, asked: Node, visit: Visit) -> Visit:
-    """What the node that is asked hears from another one."""
+    """Query one node through the node `asked`."""
     try:
         with trio.fail_after(VISIT_S_MAX):
             reply = await ledger.ask_one(asked, GetMember(0, visit.node.key), MemberReply)

@@ -1,7 +1,7 @@
-"""The nonces of an account, as one of perhaps several programs that use its key at the same time.
+"""Allocate an account's nonces, even when several processes use the same key without coordinating.
 
-The chain takes each number once, in any order within a window. So programs that share a key, and nothing else, count
-in steps: each takes the numbers of a lane of its own, chosen at random. Whoever meets another one there takes another.
+The chain accepts each nonce once, in any order within a window. Each process therefore picks a random lane (every
+sixteenth number) and takes its nonces from that lane. After a collision it moves to another lane.
 """
 
 import secrets
@@ -18,31 +18,31 @@ from p2pledger.primitives.errors import Unavailable
 from p2pledger.primitives.ids import Nonce
 
 LANES = 16
-"""So many programs fit beside each other, each with a sixteenth of the window under way."""
+"""How many processes can share a key. Each can have a sixteenth of the nonce window in flight."""
 _ID = 0
-"""Of a request, until the connection sets it."""
+"""A placeholder request id. The connection assigns the real one."""
 
 
 class Lane:
-    """Every sixteenth number; one for all accounts that a program uses."""
+    """Every sixteenth nonce. A process uses one lane for all its accounts."""
 
     width = limits.NONCE_WINDOW // LANES - 1
-    """Transactions of one account that may be under way; beyond it their numbers would leave the window."""
+    """How many transactions of one account may be in flight before their nonces would leave the window."""
 
     def __init__(self) -> None:
         self._place = secrets.randbelow(LANES)
 
     def first_from(self, number: int) -> int:
-        """The lowest number of the lane that is not below this one."""
+        """Return the lowest nonce in this lane that is at least `number`."""
         return number + (self._place - number) % LANES
 
     def leave(self) -> None:
-        """Somebody else is in it: take another one."""
+        """Move to another random lane, because another process is using this one."""
         self._place = (self._place + 1 + secrets.randbelow(LANES - 1)) % LANES
 
 
 class AllNumbers:
-    """For an account that is used here alone, or seldom elsewhere."""
+    """The lane of all nonces, for an account that other processes rarely or never use."""
 
     width = limits.NONCE_WINDOW - 1
 
@@ -50,11 +50,11 @@ class AllNumbers:
         return number
 
     def leave(self) -> None:
-        """There is no other place."""
+        """Do nothing, because there is no other lane."""
 
 
 class Numbers:
-    """Which number a transaction gets, and whether somebody else has taken it for good."""
+    """The nonce allocator of one account."""
 
     def __init__(
         self,
@@ -63,34 +63,34 @@ class Numbers:
         timeout_s: float,
         lane: Lane | AllNumbers,
     ) -> None:
-        """`heard_from` is told of each node that has answered, and may ask it for more."""
+        """`heard_from` is called for each node that replies, and may send it further requests."""
         self._asker = asker
         self._heard_from = heard_from
         self._timeout_s = timeout_s
         self._lane = lane
         self._next: int | None = None
         self._after = 0
-        """The number after the last one that was taken here."""
+        """One more than the last nonce allocated here."""
         self._lock = trio.Lock()
 
     async def take(self) -> Nonce:
-        """A number that was not taken here; the first time, and after a collision, the nodes are asked."""
+        """Allocate a nonce. Queries the nodes on the first call and after a collision."""
         async with self._lock:
             if self._next is None:
-                told = max(1, *await self._told())
-                # Our own are still under way; but who was told too high a number must come down again.
+                told = max(1, *await self._reported())
+                # Skip our own transactions in flight, unless a faulty node once sent us far too high a nonce.
                 self._next = self._after if told <= self._after < told + limits.NONCE_WINDOW // 2 else told
             number = self._lane.first_from(self._next)
             self._next = self._after = number + 1
         return Nonce(number)
 
     def collided(self) -> None:
-        """The account is in use elsewhere: ask anew next time, and keep out of the way."""
+        """Note that another process uses this account: change lanes, and query the nodes before the next nonce."""
         self._next = None
         self._lane.leave()
 
-    async def _told(self) -> list[int]:
-        """The next number as f + 1 nodes say, of which one is honest: too low a one collides, and is taken anew."""
+    async def _reported(self) -> list[int]:
+        """Ask f + 1 nodes, at least one of them honest, for the next nonce. One that is too low only causes a retry."""
         answers: list[int] = []
         objections = self._asker.objections()
         for node in self._asker.nodes:
@@ -102,23 +102,25 @@ class Numbers:
             if len(answers) > self._asker.epochs.faulty_max:
                 break
         if not answers:
-            raise Unavailable(f"no node tells our next nonce: {objections}")
+            raise Unavailable(f"no node reported the account's next nonce: {objections}")
         return answers
 
     async def is_lost(self, transaction: Transaction) -> bool:
-        """Whether the chain can never execute this transaction, because its number is used or forgotten.
+        """Return whether a transaction can never execute, because its nonce was used by another or has left the window.
 
-        As f + 1 nodes say, or all where fewer are named. False also where they do not know in time: then it may still
-        execute.
+        f + 1 nodes (or all, if there are fewer) must agree. If they do not reply in time, the result is False, because
+        the transaction may still execute.
         """
         body = transaction.body
         try:
-            told = await self._told()
+            told = await self._reported()
             is_enough = len(told) >= min(self._asker.epochs.faulty_max + 1, len(self._asker.nodes))
             if is_enough and body.nonce + limits.NONCE_WINDOW < min(told):
                 return True
             question = AwaitReceipt(_ID, body.sender, body.nonce, False, int(self._timeout_s * 1000))
-            used_by = await self._asker.alike(question, ReceiptReply, lambda reply: reply.executed.receipt.transaction)
+            used_by = await self._asker.ask_agreed(
+                question, ReceiptReply, lambda reply: reply.executed.receipt.transaction
+            )
         except FAULTS:
             return False
         return used_by != transaction.id

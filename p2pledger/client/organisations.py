@@ -1,4 +1,4 @@
-"""Organisations by name, whether they founded the chain or joined it later: one lookup for all who need one."""
+"""Look up organisations by name, whether they founded the chain or joined it later."""
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
@@ -15,7 +15,7 @@ from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
 
 
 class KeyedMember(NamedMember, Protocol):
-    """With the keys that its card has, or the directory where there is no card."""
+    """A member with its public keys, from its member card or from the chain's directory."""
 
     @property
     def account(self) -> AccountKey: ...
@@ -26,7 +26,7 @@ class KeyedMember(NamedMember, Protocol):
 
 @dataclass(frozen=True, slots=True)
 class LaterMember:
-    """An organisation that the genesis does not have, as the last checkpoint proves it."""
+    """An organisation that joined after the genesis, as proven at the last checkpoint."""
 
     organisation: Bytes16
     name: str
@@ -35,7 +35,10 @@ class LaterMember:
 
 
 async def later_members(ledger: LedgerClient) -> list[LaterMember]:
-    """No node can give the name of one to another. Raises what `LedgerClient.organisations` and `state` do."""
+    """Fetch the organisations that joined after the genesis. Each is proven, so a node cannot swap their names.
+
+    Raises the errors of `LedgerClient.organisations` and `LedgerClient.state`.
+    """
     founders = {card.organisation for card in ledger.founding.genesis.cards}
     found = []
     for identifier in (await ledger.organisations()).keys() - founders:
@@ -47,7 +50,7 @@ async def later_members(ledger: LedgerClient) -> list[LaterMember]:
 
 
 class Everybody(Sequence[NamedMember]):
-    """The founders, and behind them those who came later: nobody is asked for these before one goes on that far."""
+    """All members, founders first. Later members are fetched only if an iteration gets that far."""
 
     def __init__(self, founders: Sequence[NamedMember], ask: Callable[[], Sequence[LaterMember]]) -> None:
         self._founders = founders
@@ -55,7 +58,7 @@ class Everybody(Sequence[NamedMember]):
 
     @cached_property
     def later(self) -> Sequence[LaterMember]:
-        """Those whom the genesis does not have."""
+        """The members that joined after the genesis."""
         return self._ask()
 
     def __iter__(self) -> Iterator[NamedMember]:

@@ -1,4 +1,4 @@
-"""Numbers with their nouns, as people read them: 1 record, 2 records."""
+"""Format a number with the right form of its noun: 1 record, 2 records."""
 
 import re
 
@@ -17,15 +17,15 @@ _RELEASED = {
     "as all 1 holders certify": "as its holder certifies",
     "of 1 times": "of 1 time",
 }
-"""Phrases of `audit/words.py` that release 0.1.0 gave in JSON, where programs may rely on them."""
+"""Phrases from `audit/words.py` that release 0.1.0 printed in JSON, where they must stay, with their corrections."""
 _PHRASE = re.compile(rf"\b(?:{'|'.join(_RELEASED)})\b")
 
 
 def counted(number: int, one: str, many: str = "") -> str:
-    """`1 record`, `2 records`. Give `many` where an s is not enough, as for `batch` or `record is`."""
+    """Return `1 record` or `2 records`. Pass `many` if the plural is not formed by adding an s."""
     return f"{number} {one if number == 1 else many or one + 's'}"
 
 
 def for_people(text: str) -> str:
-    """A sentence whose JSON must stay as it was released, with singulars where it counts one."""
+    """Correct the plurals ("1 records") in a sentence whose JSON form must stay as it was released."""
     return _PHRASE.sub(lambda found: _RELEASED[found[0]], text)

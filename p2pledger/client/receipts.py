@@ -1,4 +1,4 @@
-"""Receipts of transactions that somebody else submitted, or this program in an earlier life."""
+"""Fetch the receipt of a transaction that was submitted by another program, or by an earlier run of this one."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -17,7 +17,7 @@ from p2pledger.primitives.errors import Code, InvalidInput, PeerFault, ProofErro
 from p2pledger.primitives.ids import AccountKey, Nonce
 
 _ANSWER_S_MAX = 10.0
-"""For a node to answer, beyond the time that it was asked to wait."""
+"""How long a node may take to reply, on top of the time that it was asked to wait."""
 
 
 async def proven_receipt(
@@ -29,11 +29,11 @@ async def proven_receipt(
     timeout_ms: int = 0,
     epochs: Epochs | None = None,
 ) -> Receipt:
-    """The proven receipt of a nonce, from the first node that has it; each waits for it for so long.
+    """Return the proven receipt for an account's nonce from the first node that has it.
 
-    The proof says that the transaction was executed with this outcome; that it is the one of this nonce is what the
-    node says, as a receipt names its transaction only. Raises Unavailable where no node has it yet, or what went
-    wrong at the last one.
+    Each node waits up to `timeout_ms` for the transaction. The proof covers the transaction's id and outcome. It does
+    not cover the nonce, for which the node is trusted. Raises Unavailable if no node has the receipt yet, or else the
+    last node's error.
     """
     epochs = epochs or Epochs(founding)
     failure: Exception = Unavailable("no node to ask")
@@ -51,9 +51,9 @@ async def proven_receipt(
                 case Failure() if reply.code in Code.__members__.values():
                     failure = Rejected(Code(reply.code), reply.detail)
                 case _:
-                    failure = PeerFault(node.key, f"answered a question for a receipt with {type(reply).__name__}")
+                    failure = PeerFault(node.key, f"answered a receipt request with {type(reply).__name__}")
         except trio.TooSlowError:
-            failure = Unavailable(f"{node} stays silent")
+            failure = Unavailable(f"{node} did not answer in time")
         except (Unavailable, PeerFault, ProofError, InvalidInput) as error:
             failure = error
     raise failure

@@ -1,7 +1,8 @@
-"""Was what was permitted also released? What validators have reported about each access of a patient (F-08).
+"""Summarise the validators' key release reports, which show whether an allowed access was actually used.
 
-An access is a permission. Its reader opens a record with the shares of t validators, and each of them reports how many
-records it has released its shares for. Reports come after the release, so a checkpoint may lack the newest.
+An allowed access is only a permission. To decrypt a record, the reader needs key shares from t validators, and each
+validator reports for how many records it released shares. Reports follow the release, so a checkpoint may not include
+the newest ones.
 """
 
 from collections.abc import Mapping, Sequence
@@ -17,21 +18,22 @@ from p2pledger.primitives.errors import Code
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """What is reported of one access."""
+    """The key releases reported for one access."""
 
     records: int
-    """The most that one validator has released its shares for."""
+    """The largest number of records for which any one validator released shares."""
     validators: int
-    """How many validators report any."""
+    """How many validators reported a release."""
     of: int
+    """The total number of validators."""
     enough: int
-    """Shares that it takes to open a record."""
+    """How many shares are needed to decrypt a record."""
     first_ms: int | None
-    """Block time of the first report; the first share left before it. None: nothing is reported."""
+    """The block time of the first report, or None if there is none. The first share was released earlier."""
 
     @property
     def is_open(self) -> bool:
-        """Whether enough validators have released to open records."""
+        """Whether enough validators released shares for the reader to decrypt."""
         return self.validators >= max(self.enough, 1)
 
     @property
@@ -41,7 +43,7 @@ class Release:
 
     @property
     def text(self) -> str:
-        """In words: whether, of how many records, by how many validators, and since when."""
+        """A readable summary: the verdict, the numbers of records and validators, and the time of the first report."""
         if self.first_ms is None:
             return "no"
         told = f"{counted(self.records, 'record')}, {self.validators} of {self.of} validators"
@@ -51,18 +53,18 @@ class Release:
 
 @dataclass(frozen=True, slots=True)
 class Releases:
-    """What is reported of all accesses to a patient's records, and of recoveries of its keys."""
+    """The key releases reported for all of a patient's accesses and key recoveries."""
 
     of: int
-    """Validators."""
+    """The total number of validators."""
     enough: int
     reports: Mapping[bytes, Mapping[bytes, ReleaseLine]] = field(default_factory=dict)
-    """The newest by access and validator."""
+    """The newest report, by access id and validator."""
     first_ms: Mapping[bytes, int] = field(default_factory=dict)
 
     @staticmethod
     def of_lines(lines: Sequence[ReleaseLine], validators: ValidatorSet) -> "Releases":
-        """What these lines, oldest first, come to."""
+        """Summarise release reports, given oldest first."""
         reports: dict[bytes, dict[bytes, ReleaseLine]] = {}
         first: dict[bytes, int] = {}
         for line in lines:
@@ -71,17 +73,17 @@ class Releases:
         return Releases(validators.n, validators.n - validators.f, reports, first)
 
     def about(self, access_id: bytes) -> Release:
-        """What is reported of one access or recovery."""
+        """Return the releases for one access or recovery."""
         told = self.reports.get(access_id, {})
         records = max((line.records for line in told.values()), default=0)
         return Release(records, len(told), self.of, self.enough, self.first_ms.get(access_id))
 
     def of_line(self, line: LogLine) -> Release | None:
-        """The same of a line of the access log; None for a denial, where there was nothing to release."""
+        """Return the releases for a line of the access log, or None if the access was denied."""
         return self.about(line.access_id) if line.decision == Code.OK else None
 
     def told(self, line: LogLine) -> str:
-        """In words, for a line of the access log."""
+        """Describe the releases for a line of the access log in words."""
         found = self.of_line(line)
         if found is None:
             return "-"
@@ -92,12 +94,14 @@ class Releases:
         return found.text
 
     def recoveries(self, lines: Sequence[LogLine]) -> list[tuple[bytes, Release]]:
-        """(id, what is reported) of everything that is no access in these lines: recoveries of old box keys (F-24)."""
+        """Return (id, releases) for the reports that match no access in `lines`: these are recoveries of
+        old box keys.
+        """
         accesses = {line.access_id for line in lines}
         return [(name, self.about(name)) for name in self.reports if name not in accesses]
 
 
 NOT_YET = "not yet proven"
-"""Of a line that no checkpoint has yet."""
+"""Shown for a line that is newer than the last checkpoint."""
 NOTHING_RELEASED = Releases(0, 0)
-"""Of a log that no validator has reported about."""
+"""The releases of a log that has no reports."""

@@ -1,7 +1,7 @@
-"""One question to several nodes, of which some may be silent, slow or lying: the first good answer, or what f + 1 say.
+"""Send a request to nodes that may be down, slow or Byzantine, and pick a reply that can be trusted.
 
-What an answer must stand is the caller's business (`check`); whom to try next, how long to wait, and whose refusal to
-believe, is decided here.
+The result is either the first reply that passes the caller's `check`, or the one on which f + 1 nodes agree. This
+module decides which node to try next, how long to wait, and when to accept a rejection.
 """
 
 from collections import Counter
@@ -25,18 +25,18 @@ R = TypeVar("R")
 A = TypeVar("A")
 
 FAULTS = (Unavailable, PeerFault, ProofError, InvalidInput, trio.TooSlowError)
-"""What one node can do to us; another may do better. A Rejected is an answer, though it is an InvalidInput."""
+"""The errors after which another node is worth trying. They include Rejected, a subclass of InvalidInput."""
 
 
 class Busy(Unavailable):
-    """A node is full or has not got there yet; the same question may be asked again."""
+    """A node is overloaded or still catching up. The same request can be retried."""
 
 
 class Objections:
-    """What nodes have said against one request, the last word of each.
+    """The latest error from each node for one request.
 
-    A node refuses by its own clock and by what it has heard, and it may lie. So a refusal is believed when f + 1 nodes
-    give the same, of which one is honest, or when nobody else can be asked.
+    One node's rejection is not final, because its clock may be wrong, or it may be lagging or Byzantine. A rejection is
+    accepted once f + 1 nodes give the same code, or when no other node is left to ask.
     """
 
     def __init__(self, nodes: Sequence[Node], faulty_max: int) -> None:
@@ -45,11 +45,12 @@ class Objections:
         self._said: dict[Node, Exception] = {}
 
     def add(self, node: Node, error: Exception) -> None:
+        """Record a node's error, replacing its earlier one."""
         self._said[node] = error
 
     @property
     def refusal(self) -> Rejected | None:
-        """The one to believe, if there is one."""
+        """The rejection that can be accepted as final, if there is one."""
         refusals = [error for error in self._said.values() if isinstance(error, Rejected)]
         alike = Counter(error.code for error in refusals)
         for error in refusals:
@@ -65,12 +66,12 @@ class Objections:
 
     @property
     def only_refusals(self) -> bool:
-        """Nobody who has failed otherwise may have taken the request in."""
+        """Whether every error is a rejection. After any other error, the node may have accepted the request."""
         return all(isinstance(error, Rejected) for error in self._said.values())
 
     @property
     def failure(self) -> Exception:
-        """What to raise where no answer was good: all that was said, as the kind of error that leaves most hope."""
+        """The error to raise when no reply was usable. It lists all errors, and is retryable if any of them is."""
         if self.refusal is not None:
             return self.refusal
         errors = list(self._said.values())
@@ -83,11 +84,11 @@ class Objections:
         return errors[-1]
 
     def __str__(self) -> str:
-        return "; ".join(reason(*said) for said in self._said.items()) or "all were busy"
+        return "; ".join(reason(*said) for said in self._said.items()) or "all nodes were busy"
 
 
 class Asker:
-    """In the name of one account; any number of its calls may run at the same time."""
+    """The request logic of `LedgerClient`, for one account. Calls may run concurrently."""
 
     def __init__(
         self, founding: Founding, links: Links, account: SigningKey, patience: Patience, epochs: Epochs | None = None
@@ -100,40 +101,48 @@ class Asker:
 
     @property
     def account(self) -> AccountKey:
+        """The public key of the account that this client acts for."""
         return AccountKey(self._account.public)
 
     @property
     def nodes(self) -> tuple[Node, ...]:
-        """All that it knows, the ones that answer well first."""
+        """All known nodes, starting with the preferred one."""
         return tuple(self._links.in_order())
 
     async def ask_one(self, node: Node, request: Question, kind: type[R]) -> R:
-        """What this node answers, believed or not. Raises what is wrong with it, trio.TooSlowError, Rejected."""
+        """Return one node's reply, of type `kind`, without verifying it. Raises Rejected or another of `FAULTS`."""
         with trio.fail_after(self._patience.silence_s):
-            return await self.patiently(node, request, kind)
+            return await self.ask_with_retry(node, request, kind)
 
     async def checked(self, node: Node, check: Callable[[], A]) -> A:
-        """What the check of this node's answer returns, after the node has said who its validators are if need be."""
+        """Run `check` on a node's reply and return its result, fetching newer epochs from that node if it
+        needs them.
+        """
         return await self.epochs.believed(check, partial(self._passages, node))
 
     async def _passages(self, node: Node, question: GetPassages) -> PassagesReply:
         return await self.ask_one(node, question, PassagesReply)
 
-    async def learn_charters(self) -> None:
-        """Those after the newest that is known, also where only the rules have changed, so that no proof needs them."""
+    async def update_epochs(self) -> None:
+        """Fetch any newer epoch configurations from f + 1 nodes, including those that only change the
+        protocol version.
+        """
         for node in self.nodes[: self.epochs.faulty_max + 1]:
             await self.epochs.update(partial(self._passages, node))
 
-    async def told(self, request: Question, kind: type[R]) -> R:
-        """The first node's answer to any question; as the node says."""
+    async def ask_unverified(self, request: Question, kind: type[R]) -> R:
+        """Send a request and return the first reply, without verifying it."""
         return await self.ask(request, kind, _as_it_is)
 
     def objections(self) -> Objections:
-        """None yet, to a request that may go to all nodes."""
+        """Return an empty `Objections`, to collect the nodes' errors for a new request."""
         return Objections(self.nodes, self.epochs.faulty_max)
 
     async def ask(self, request: Question, kind: type[R], check: Callable[[R], A]) -> A:
-        """The first answer that stands its check. Raises a Rejected to believe, or what all nodes have said."""
+        """Try the nodes in turn, and return the result of `check` for the first reply that passes it.
+
+        Raises Rejected if enough nodes reject the request, or else an error that combines all the failures.
+        """
         objections = self.objections()
         for node in self.nodes:
             try:
@@ -144,8 +153,11 @@ class Asker:
                 raise objections.refusal
         raise objections.failure
 
-    async def alike(self, request: Question, kind: type[R], read: Callable[[R], A]) -> A:
-        """What f + 1 nodes say alike, of which one is honest; all of them where fewer are named."""
+    async def ask_agreed(self, request: Question, kind: type[R], read: Callable[[R], A]) -> A:
+        """Return the value of `read(reply)` on which f + 1 nodes (or all, if there are fewer) agree.
+
+        Raises Unavailable if too few agree, or Rejected if all nodes fail and the first one rejected the request.
+        """
         nodes = list(self._links.in_order())
         needed = min(self.epochs.faulty_max + 1, len(nodes))
         told: Counter[A] = Counter()
@@ -162,10 +174,10 @@ class Asker:
         if len(failures) == len(nodes) and isinstance(failures[0][1], Rejected):
             raise failures[0][1]
         said = "; ".join(reason(*one) for one in failures) or told
-        raise Unavailable(f"no {needed} nodes say alike what {self.account.hex()} asks; {said}")
+        raise Unavailable(f"fewer than {needed} nodes gave the same answer to account {self.account.hex()}; {said}")
 
-    async def patiently(self, node: Node, request: Question, kind: type[R]) -> R:
-        """Ask again while the node is busy, waiting twice as long each time; raises Busy where no time is left."""
+    async def ask_with_retry(self, node: Node, request: Question, kind: type[R]) -> R:
+        """Send a request to one node, with exponential backoff while it is busy. Raises Busy if time runs out."""
         wait_s = self._patience.busy_first_s
         while True:
             try:
@@ -177,7 +189,7 @@ class Asker:
             wait_s = min(2 * wait_s, self._patience.busy_most_s)
 
     async def _answer(self, node: Node, request: Question, kind: type[R]) -> R:
-        """Raises Busy, Rejected for a Failure, Unavailable and PeerFault."""
+        """Send a request once. Raises Busy, Rejected (for any other failure reply), Unavailable or PeerFault."""
         reply: Reply = await self._links.call(node, request)
         if isinstance(reply, Failure):
             code = Code(reply.code) if reply.code in Code.__members__.values() else Code.E_INTERNAL
@@ -188,9 +200,27 @@ class Asker:
             raise PeerFault(node.key, f"answered {type(request).__name__} with {type(reply).__name__}")
         return reply
 
+    # Released names, kept for existing programs
+
+    async def learn_charters(self) -> None:
+        """Call `update_epochs`. This is its former name."""
+        await self.update_epochs()
+
+    async def told(self, request: Question, kind: type[R]) -> R:
+        """Call `ask_unverified`. This is its former name."""
+        return await self.ask_unverified(request, kind)
+
+    async def alike(self, request: Question, kind: type[R], read: Callable[[R], A]) -> A:
+        """Call `ask_agreed`. This is its former name."""
+        return await self.ask_agreed(request, kind, read)
+
+    async def patiently(self, node: Node, request: Question, kind: type[R]) -> R:
+        """Call `ask_with_retry`. This is its former name."""
+        return await self.ask_with_retry(node, request, kind)
+
 
 def reason(node: Node, error: BaseException) -> str:
-    """Who said what, in a few words; many errors name the node as well, which would read twice."""
+    """Format a node's error as `node: reason`, without repeating the node's name if the error already has it."""
     said = "no answer in time" if isinstance(error, trio.TooSlowError) else str(error)
     for known in (f"node at {node.host}:{node.port}: ", f"{node} ", f"peer {node.key[:4].hex()}: "):
         said = said.removeprefix(known)

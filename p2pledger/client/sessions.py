@@ -1,7 +1,7 @@
-"""Sessions with several nodes, made when needed and made again when they broke, for any number of accounts.
+"""A pool of connections to several nodes, opened on demand, reopened when they break, and shared between accounts.
 
-All accounts share the sessions of one, in whose name they are opened. A node of 0.1.0 does not understand that: there
-each account has a session of its own, as then.
+The connections are opened with one account's key and carry the requests of all accounts. Nodes of release 0.1.0 do not
+support that, so with them each account gets its own connection.
 """
 
 from collections.abc import AsyncIterator, Sequence
@@ -22,13 +22,13 @@ if TYPE_CHECKING:
     from p2pledger.client.links import Node
 
 _CALLS_MAX = 192
-"""Open calls on one session before the next one is opened; nodes stop reading at 256."""
+"""Concurrent calls on one connection before another is opened. Nodes stop reading at 256."""
 _SESSIONS_MAX = 6
-"""To one node; it takes 16 of one account."""
+"""Connections per node. A node accepts 16 per account."""
 _OTHERS_MAX = 32
-"""Sessions to one node that only one of the other accounts can use; a node takes 256 in all."""
+"""Unshared connections per node for the other accounts. A node accepts 256 connections in total."""
 _UPGRADE_S = 600.0
-"""After so long a node that did not understand is tried again: it may have been upgraded."""
+"""How long to wait before trying a shared connection again with a node that did not support it."""
 
 
 @dataclass(slots=True, eq=False)
@@ -39,28 +39,28 @@ class _Lane:
 
 
 class Sessions:
-    """Those with the nodes of one ledger, in a nursery."""
+    """The connection pool for one ledger. Each connection runs in the given nursery."""
 
     def __init__(
         self, nursery: trio.Nursery, chain: ChainId, nodes: Sequence["Node"], account: SigningKey, transport: Transport
     ) -> None:
         self.nodes = tuple(nodes)
         self.first = 0
-        """The place of the node that is asked first."""
+        """The index of the preferred node."""
         self._nursery = nursery
         self._chain = chain
         self._account = account
         self._transport = transport
         self._lanes: dict[tuple[NodeId, bytes], list[_Lane]] = {}
-        """By node and account; whoever was used last comes last."""
+        """Connections by node and account, least recently used first."""
         self._opening = {node.key: trio.Lock() for node in nodes}
         self._alone_until: dict[NodeId, float] = {}
-        """Nodes that have not understood a question in another name."""
+        """For each node that does not support shared connections, when to try again."""
         self._understood: set[NodeId] = set()
-        """Nodes that have."""
+        """The nodes that are known to support shared connections."""
 
     async def call(self, node: "Node", request: Question, account: SigningKey) -> Reply:
-        """The node's reply to this account. Raises Unavailable, PeerFault, Rejected, InvalidInput, as a connection."""
+        """Send a request as `account` and return the reply. Raises Unavailable, PeerFault, Rejected or InvalidInput."""
         if self._is_shared(node, account):
             async with self._session(node, self._account) as connection:
                 try:
@@ -79,22 +79,22 @@ class Sessions:
     async def submit_many(
         self, node: "Node", request: SubmitMany, account: SigningKey
     ) -> AsyncIterator[trio.MemoryReceiveChannel[Reply]]:
-        """The node's replies, which are to be taken as they come; they end early where the connection breaks."""
+        """Submit transactions and yield a channel of replies, which ends early if the connection breaks."""
         if self._is_shared(node, account) and node.key not in self._understood:
-            await self.call(node, GetAccount(0), account)  # after this it is known whether the node understands
+            await self.call(node, GetAccount(0), account)  # finds out whether the node supports sharing
         is_shared = self._is_shared(node, account)
         async with self._session(node, self._account if is_shared else account) as connection:
             with connection.subscribe(request, account if is_shared else None) as replies:
                 yield replies
 
     def _is_shared(self, node: "Node", account: SigningKey) -> bool:
-        """Whether this account's questions go over the sessions of another."""
+        """Return whether this account's requests use another account's connections."""
         is_other = account.public != self._account.public
         return is_other and self._alone_until.get(node.key, 0.0) <= trio.current_time()
 
     @asynccontextmanager
     async def _session(self, node: "Node", account: SigningKey) -> AsyncIterator[ClientConnection]:
-        """One in the name of this account with room for a call."""
+        """Yield a connection of this account that has room for another call, opening one if necessary."""
         lane = self._free_lane(node, account)
         if lane is None:
             async with self._opening[node.key]:
@@ -122,7 +122,9 @@ class Sessions:
         return None if least.calls >= _CALLS_MAX and len(lanes) < _SESSIONS_MAX else least
 
     def _make_room(self, node: "Node", account: SigningKey) -> None:
-        """Where there are many, close that of another account which has rested for longest; raises Unavailable."""
+        """At the limit, close the idle connections of the least recently used account. Raises Unavailable if none is
+        idle.
+        """
         own = self._account.public
         others = [place for place in self._lanes if place[0] == node.key and place[1] != own]
         if account.public == own or len(others) < _OTHERS_MAX:

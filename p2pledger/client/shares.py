@@ -1,4 +1,4 @@
-"""Asking all validators at once for their shares of an allowed access: who answered, and who said what instead."""
+"""Ask all validators concurrently for their key shares for an allowed access."""
 
 from collections.abc import Callable, Collection, Coroutine
 from dataclasses import dataclass
@@ -20,18 +20,18 @@ Ask = Callable[[Node], Coroutine[Any, Any, SharesReply]]
 
 @dataclass(frozen=True, slots=True)
 class Heard:
-    """What the validators said."""
+    """The validators' replies to a request for key shares."""
 
     replies: tuple[SharesReply, ...]
-    """In the order in which they came; their shares are not verified yet, `KeyRelease.open` does that."""
+    """The replies in order of arrival. Their shares are not verified yet; `KeyRelease.open` does that."""
     failures: tuple[tuple[Node, Exception], ...]
-    """Who answered something else, or nothing: Rejected has the code of a refusal."""
+    """The nodes that failed, with their errors. A Rejected carries the code of the refusal."""
 
 
 async def ask_all(
     nodes: list[Node], ask: Ask, founding: Trusted, request: ShareRequest, enough: int | None = None
 ) -> Heard:
-    """All at the same time; no later answer is waited for once `enough` of them have come."""
+    """Ask all nodes concurrently, and stop waiting once `enough` have replied."""
     seats = charters_of(founding).seats
     replies: list[SharesReply] = []
     failures: list[tuple[Node, Exception]] = []
@@ -54,7 +54,7 @@ async def ask_all(
 
 
 def _check(node: Node, reply: SharesReply, seats: Collection[Validator], request: ShareRequest) -> None:
-    """A node speaks for its own validator only, and about everything that was asked."""
+    """Check that a node replied for its own validator, with one share for each requested record."""
     if all((seat.node, seat.id) != (node.key, reply.validator) for seat in seats):
         raise PeerFault(node.key, f"answers with shares of validator {reply.validator.hex()}, which is not its own")
     if len(reply.shares) != len(request.openings):

@@ -1,9 +1,9 @@
-"""Transactions of one account on their way: signed with the next nonce, sent, and followed to their receipts.
+"""Sign and submit one account's transactions, and wait for their receipts.
 
-`submit` believes proofs only. A node that stays silent, breaks off or shows a wrong one is passed over, and the
-identical bytes go through f + 1 others, at least one of them honest; the nonce makes sure that they execute once.
-`submit_all` sends hundreds in one request and believes the node that it asks, unless proofs are wanted. Either way one
-node's refusal is not the last word: others are asked (`Objections`).
+`submit` accepts only proven receipts. If a node times out, disconnects or sends an invalid proof, the same bytes are
+sent through f + 1 other nodes, at least one of which is honest. The nonce ensures that they execute at most once.
+`submit_all` sends hundreds of transactions per request, and trusts the node's results unless proofs are requested. In
+both cases, one node's rejection is checked with other nodes (see `Objections`).
 """
 
 from collections import deque
@@ -33,16 +33,16 @@ from p2pledger.primitives.errors import Code, ProofError, Refused, Rejected, Una
 from p2pledger.primitives.ids import Millis, Nonce, TransactionId
 
 _ID = 0
-"""Of a request, until the connection sets it."""
+"""A placeholder request id. The connection assigns the real one."""
 _ANCHORS_MAX = 8
 _PROOFS_AT_ONCE = 64
 _TRIES_MAX = 8
-"""Of a transaction whose number somebody else with the same key was faster to use."""
+"""How many nonces to try when another process with the same key keeps using them first."""
 
 
 @dataclass(frozen=True, slots=True)
 class Receipt:
-    """What became of a transaction, with its proof."""
+    """A transaction's result, with its proof."""
 
     executed: Executed
     evidence: ReceiptEvidence = field(repr=False)
@@ -53,12 +53,12 @@ class Receipt:
 
 
 Outcome: TypeAlias = Receipt | Word
-"""Of a transaction that was sent with others: proven, or told by one node; or why there is neither."""
+"""The outcome of one transaction in a bulk submission: a proven receipt, an unproven result, or an error."""
 Settled = Callable[[int, Outcome], None]
 
 
 class Submitter(Asker):
-    """What `LedgerClient` submits with; any number of its calls may run at the same time."""
+    """The submission logic of `LedgerClient`. Calls may run concurrently."""
 
     def __init__(
         self,
@@ -70,20 +70,22 @@ class Submitter(Asker):
         epochs: Epochs | None = None,
         lane: Lane | None = None,
     ) -> None:
-        """`lane`: of a program that shares its accounts with others."""
+        """Pass `lane` if other processes use the same account."""
         super().__init__(founding, links, account, patience, epochs)
         self.time = ChainTime(self, now_s)
         numbers = lane or AllNumbers()
         self._numbers = Numbers(self, self.time.ask, patience.silence_s, numbers)
         self._anchors: deque[Anchor] = deque(maxlen=_ANCHORS_MAX)
-        """Checked already: the receipts of one block come with one anchor, and signatures are what takes time."""
+        """Recently verified anchors. A block's receipts share one anchor, and checking its signatures is slow."""
         self._in_flight = trio.Semaphore(numbers.width)
 
     async def submit(self, *operations: Record, cosigners: Sequence[SigningKey] = ()) -> Receipt:
-        """Sign, submit and wait for the proven receipt; with another nonce where the key was used elsewhere meanwhile.
+        """Sign and submit a transaction, and return its proven receipt.
 
-        Raises Refused(code) where the chain executed it and said no, Rejected(code) where a node did not take it in,
-        Unavailable where nobody proved a receipt in time: it may still execute until it expires.
+        If another process has used the nonce, the transaction is signed again with a new one.
+
+        Raises Refused(code) if the transaction executed and failed, Rejected(code) if the nodes did not accept it, and
+        Unavailable if no receipt was proven in time. After Unavailable, it may still execute until it expires.
         """
         async with self._in_flight:
             receipt = await self._send_anew(operations, cosigners)
@@ -92,14 +94,14 @@ class Submitter(Asker):
         return receipt
 
     async def sign(self, *operations: Record, cosigners: Sequence[SigningKey] = ()) -> bytes:
-        """A signed transaction with our next nonce."""
+        """Return a transaction signed with the next nonce, without submitting it."""
         return self._signed(await self.next_nonce(), operations, cosigners)
 
     def _signed(self, nonce: Nonce, operations: Sequence[Record], cosigners: Sequence[SigningKey]) -> bytes:
         return sign(self.founding.chain, self._account, nonce, self.expiry(), operations, cosigners)
 
     async def _send_anew(self, operations: Sequence[Record], cosigners: Sequence[SigningKey]) -> Receipt:
-        """With one nonce after the other, as long as each is lost to somebody else for good."""
+        """Submit the operations, retrying with a new nonce whenever another transaction has certainly used ours."""
         tries = _TRIES_MAX
         while True:
             tries -= 1
@@ -109,7 +111,7 @@ class Submitter(Asker):
                 return await self.send(data)
             except Rejected as error:
                 if error.code is Code.E_TX_EXPIRED and await self._is_over(parse(data).body.expires_ms):
-                    # The chain's time has leapt beyond what we dated it by; one nonce executes once.
+                    # The chain's time jumped past our expiry. Signing again is safe: a nonce executes only once.
                     return await self.send(self._signed(nonce, operations, cosigners))
                 if error.code is not Code.E_NONCE:
                     raise
@@ -118,26 +120,28 @@ class Submitter(Asker):
                     raise
 
     async def _is_over(self, expiry: Millis) -> bool:
-        """Whether the chain is beyond what was the future for us."""
+        """Return whether the chain's time has passed `expiry`, after asking the nodes for the time."""
         await self.time.ask_again()
         return self.time.now_ms() > expiry
 
     def expiry(self) -> Millis:
-        """When a transaction that is signed now should expire."""
+        """Return the expiry time for a transaction signed now."""
         return Millis(self.time.now_ms() + int(self._patience.expiry_s * 1000))
 
     async def next_nonce(self) -> Nonce:
-        """A nonce that this client has not used; the first time the nodes are asked."""
+        """Allocate a nonce that this client has not used. The first call queries the nodes."""
         return await self._numbers.take()
 
     def collided(self) -> None:
-        """A nonce of `sign` or `next_nonce` was refused: the nodes are asked before the next one."""
+        """Report that a nonce from `sign` or `next_nonce` was rejected, so that the nodes are queried for
+        the next one.
+        """
         self._numbers.collided()
 
     async def send(self, data: bytes) -> Receipt:
-        """Submit signed bytes and wait for the proven receipt, whatever its code; for those signed elsewhere too.
+        """Submit a signed transaction of any account, and return its proven receipt, even if it failed.
 
-        Raises Rejected(code, detail) and Unavailable, as `submit` does.
+        Raises Rejected(code, detail) or Unavailable, as `submit` does.
         """
         transaction = parse(data)
         objections = self.objections()
@@ -150,7 +154,7 @@ class Submitter(Asker):
                 if not isinstance(error, Rejected):
                     self._links.pass_over(first)
             receipt = await self._decided_somewhere(transaction, objections)
-            self._links.pass_over(first)  # it has refused what others took in
+            self._links.pass_over(first)  # it rejected a transaction that other nodes accepted
             return receipt
         raise self._unproven(transaction, objections)
 
@@ -163,12 +167,14 @@ class Submitter(Asker):
     async def submit_all(
         self, operations: Sequence[Sequence[Record]], *, prove: bool = False, told: Settled | None = None
     ) -> "list[Outcome]":
-        """Sign and submit many transactions, each of some operations, hundreds in one request: their outcomes in order.
+        """Sign and submit one transaction for each list of operations, and return their outcomes in order.
 
-        A `Told` is what the node that was asked says: durable there, and **not proven**. With `prove`, proofs are
-        fetched after it, and a transaction that was executed has a `Receipt`, as from `submit`. Neither is raised:
-        what the chain refused has its code, what was not taken in is a Rejected, what nobody decided in time an
-        Unavailable. `told` is called with each outcome as it becomes known.
+        By default, an executed transaction gives a `Told`: one node's result, durable there but **not proven**. With
+        `prove`, it gives a proven `Receipt`, as from `submit`.
+
+        Failures are returned, not raised. A transaction that executed and failed has its error code, one that was not
+        accepted gives a Rejected, and one that timed out gives an Unavailable. `told` is called with the index and the
+        outcome of each transaction as soon as it is known.
         """
         outcomes: dict[int, Outcome] = {}
 
@@ -197,7 +203,7 @@ class Submitter(Asker):
         return [outcomes[place] for place in range(len(operations))]
 
     async def _room_in_window(self, most: int) -> int:
-        """How many more transactions may be under way, at least one; they are counted from now on."""
+        """Reserve room in the nonce window for 1 to `most` transactions, waiting if necessary. Return how many."""
         await self._in_flight.acquire()
         count = 1
         while count < most and self._in_flight.value:
@@ -208,7 +214,7 @@ class Submitter(Asker):
     async def send_all(
         self, data: Sequence[bytes], *, prove: bool = False, told: Settled | None = None
     ) -> "list[Outcome]":
-        """As `submit_all`, for bytes that are signed already: by others, or in an earlier life."""
+        """Submit transactions that are already signed, by any account. Otherwise the same as `submit_all`."""
         outcomes: dict[int, Outcome] = {}
 
         def settle(place: int, outcome: Outcome) -> None:
@@ -222,7 +228,7 @@ class Submitter(Asker):
     async def _decide_in_time(
         self, operations: Sequence[Sequence[Record]], signed: Sequence[Transaction], prove: bool, settle: Settled
     ) -> None:
-        """As `_send_anew`, for many."""
+        """Submit many transactions, and sign those again whose nonce was taken or whose expiry was set too early."""
         expired: dict[int, Rejected] = {}
         outrun: dict[int, Rejected] = {}
 
@@ -253,7 +259,7 @@ class Submitter(Asker):
         prove: bool,
         settle: Settled,
     ) -> None:
-        """With other nonces, where those are lost to somebody else who uses the key."""
+        """Resubmit with new nonces the transactions whose nonces another process has certainly used."""
         self._numbers.collided()
         lost: list[int] = []
 
@@ -278,7 +284,7 @@ class Submitter(Asker):
             await self._decide_in_time(some, again, prove, lambda at, outcome: settle(lost[at], outcome))
 
     async def _decide(self, transactions: Sequence[Transaction], prove: bool, settle: Settled) -> None:
-        """Call `settle` once for each place."""
+        """Submit the transactions, fetch proofs if requested, and call `settle` once for each index."""
         unproven: list[tuple[int, Told]] = []
 
         def note(place: int, word: Word) -> None:
@@ -301,7 +307,7 @@ class Submitter(Asker):
                 nursery.start_soon(fetch_proofs)
 
     async def _proven(self, node: Node, transaction: Transaction) -> "Receipt | Rejected | Unavailable":
-        """From the node that says it was executed; where it cannot prove that, from others."""
+        """Fetch a receipt's proof from the node that reported the result, or from other nodes if that fails."""
         body, timeout_ms = transaction.body, int(self._patience.silence_s * 1000)
         try:
             question = AwaitReceipt(_ID, body.sender, body.nonce, True, timeout_ms)
@@ -318,7 +324,9 @@ class Submitter(Asker):
         return self._unproven(transaction, objections)
 
     async def _decided_somewhere(self, transaction: Transaction, objections: Objections) -> Receipt:
-        """The first proof, through f + 1 nodes at a time; until cancelled. Raises a Rejected that is to be believed."""
+        """Submit through f + 1 nodes at a time until one proves a receipt. Raises Rejected once a rejection
+        is final.
+        """
         width = self.epochs.faulty_max + 1
         while objections.refusal is None:
             others = [node for node in self.nodes if not objections.is_refused_by(node)]
@@ -334,7 +342,7 @@ class Submitter(Asker):
     async def _first_decided(
         self, nodes: Sequence[Node], transaction: Transaction, objections: Objections
     ) -> Receipt | None:
-        """The identical bytes through several nodes at once; the first proof wins."""
+        """Submit through several nodes concurrently, and return the first proven receipt, or None if all fail."""
         receipts: list[Receipt] = []
         is_repeated = not objections.only_refusals
 
@@ -351,10 +359,12 @@ class Submitter(Asker):
         return receipts[0] if receipts else None
 
     async def _decided_at(self, node: Node, transaction: Transaction, *, is_repeated: bool) -> Receipt:
-        """Through one node. A repeated transaction may be in the chain already: its nonce is then no objection."""
+        """Submit through one node. A resent transaction may already be in the chain, so a used nonce is not
+        an error.
+        """
         with trio.fail_after(self._patience.silence_s):
             try:
-                await self._take_in(node, transaction)
+                await self._submit_to(node, transaction)
             except Rejected as error:
                 if error.code not in (Code.E_NONCE, Code.E_DUP, Code.E_TX_EXPIRED):
                     raise
@@ -364,21 +374,21 @@ class Submitter(Asker):
                     raise
             timeout_ms = int(self._patience.silence_s * 1000)
             question = AwaitReceipt(_ID, transaction.body.sender, transaction.body.nonce, True, timeout_ms)
-            reply = await self.patiently(node, question, ReceiptReply)
+            reply = await self.ask_with_retry(node, question, ReceiptReply)
         return await self.checked(node, partial(self._believed, reply, transaction))
 
     async def _decided_by(self, node: Node, transaction: Transaction) -> TransactionId | None:
-        """Which transaction has used the nonce: this very one, where it is sent again because nobody proved it."""
+        """Return the id of the transaction that used this nonce, if any. After a resend, it may be this very one."""
         body = transaction.body
         reply = await self._links.call(node, AwaitReceipt(_ID, body.sender, body.nonce, False, 0))
         return reply.executed.receipt.transaction if isinstance(reply, ReceiptReply) else None
 
-    async def _take_in(self, node: Node, transaction: Transaction) -> None:
-        reply = await self.patiently(node, Submit(_ID, transaction.data), Accepted)
+    async def _submit_to(self, node: Node, transaction: Transaction) -> None:
+        reply = await self.ask_with_retry(node, Submit(_ID, transaction.data), Accepted)
         if reply.transaction != transaction.id:
             raise ProofError(f"{node} accepted transaction {reply.transaction.hex()}, not {transaction.id.hex()}")
 
-    def _believed(self, reply: ReceiptReply, transaction: Transaction) -> Receipt:
+    def _verified(self, reply: ReceiptReply, transaction: Transaction) -> Receipt:
         if reply.evidence is None:
             raise ProofError(f"receipt of transaction {transaction.id.hex()} without its proof")
         anchor = reply.evidence.anchor

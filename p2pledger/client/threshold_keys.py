@@ -1,4 +1,4 @@
-"""What the chain holds of joint keys and of released shares, each value proven at a checkpoint."""
+"""Query the threshold keys, deposit tables and key release reports on the chain. Every value is proven."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -18,33 +18,36 @@ from p2pledger.threshold.dkg import Ceremony, CeremonyId, Phase
 
 @dataclass(frozen=True, slots=True)
 class KeysStanding:
-    """Where the consortium stands with its keys."""
+    """The state of the consortium's threshold keys."""
 
     height: int
-    """Of the checkpoint."""
+    """The height of the checkpoint."""
     active: ActiveKey | None
-    """The newest key, in its newest sharing."""
+    """The newest threshold key, with its latest shares."""
     ceremony: Ceremony | None
-    """That runs, or that has failed and has no successor: for a new key, or for new shares of the newest one."""
+    """The key generation or resharing that is running, or that failed and has not been retried."""
     table: DepositTable | None
-    """The newest one, for one-time secrets."""
+    """The newest table of deposit keys, used for one-time secrets."""
 
 
 async def newest(ledger: LedgerClient) -> tuple[int, int, ActiveKey | None]:
-    """(checkpoint, key epoch, key) of the newest joint key there, 0 and None for none; for whoever has an identity."""
+    """Return (checkpoint height, key epoch, key) for the newest threshold key. Any registered identity may ask.
+
+    If there is no key yet, the epoch is 0 and the key is None.
+    """
     height, value = await ledger.state(state_keys.NEWEST_KEY)
     epoch = threshold_key_contracts.decode_epoch(value)
     return height, epoch, await of_epoch(ledger, epoch) if epoch else None
 
 
 async def of_epoch(ledger: LedgerClient, key_epoch: int) -> ActiveKey | None:
-    """The joint key of an epoch in its newest sharing; None where none is proven yet."""
+    """Return the threshold key of a key epoch with its latest shares, or None if it is not proven yet."""
     _, data = await ledger.state(state_keys.joint_key(key_epoch))
     return None if data is None else decode_active_key(data)
 
 
 async def standing(ledger: LedgerClient) -> KeysStanding:
-    """Ask as a member; raises what `LedgerClient.state` raises."""
+    """Fetch the state of the threshold keys. Members only. Raises the errors of `LedgerClient.state`."""
     height, epoch, active = await newest(ledger)
     table = await newest_table(ledger)
     candidates = [CeremonyId(epoch + 1, 0, 0)]
@@ -59,14 +62,14 @@ async def standing(ledger: LedgerClient) -> KeysStanding:
 
 @dataclass(frozen=True, slots=True)
 class Audited:
-    """One access of which a validator has written entries."""
+    """One access in a validator's local release log, compared with the chain."""
 
     access_id: bytes
     entries: int
     reported: int
-    """What the chain had from this validator at the checkpoint."""
+    """How many records the validator had reported to the chain by the checkpoint."""
     is_allowed: bool
-    """Whether the chain has the access and has allowed it; or has the recovery, and it is final."""
+    """Whether the chain allowed this access or, for a recovery, finalised it."""
 
     @property
     def verdict(self) -> str:
@@ -78,7 +81,10 @@ class Audited:
 
 
 async def audit_releases(ledger: LedgerClient, entries: Mapping[bytes, int], validator: bytes) -> list[Audited]:
-    """Every access with entries, against what the chain knows (I-1, I-9); raises what `LedgerClient.state` raises."""
+    """Compare a validator's local release counts with the chain's decisions and reports (records.md, I-1 and I-9).
+
+    Raises the errors of `LedgerClient.state`.
+    """
     audited = []
     for access_id, count in sorted(entries.items()):
         _, decided = await ledger.state(state_keys.access(access_id))
@@ -93,7 +99,7 @@ async def audit_releases(ledger: LedgerClient, entries: Mapping[bytes, int], val
 
 
 async def deposit_table(ledger: LedgerClient, number: int) -> DepositTable:
-    """A table of deposit keys that a checkpoint proves. Raises Unavailable where none does."""
+    """Return a proven table of deposit keys. Raises Unavailable if the last checkpoint does not have it."""
     height, data = await ledger.state(state_keys.deposit_table(number))
     if data is None:
         raise Unavailable(f"checkpoint {height} has no deposit table {number} yet; ask again after the next one")
@@ -101,7 +107,7 @@ async def deposit_table(ledger: LedgerClient, number: int) -> DepositTable:
 
 
 async def newest_table(ledger: LedgerClient) -> DepositTable | None:
-    """The newest table of deposit keys at the last checkpoint, or None; for whoever has an identity."""
+    """Return the newest table of deposit keys at the last checkpoint, or None. Any registered identity may ask."""
     _, value = await ledger.state(state_keys.NEWEST_TABLE)
     number = deposits.decode_number(value)
     return await deposit_table(ledger, number) if number else None

@@ -1,10 +1,10 @@
-"""Points in time as people read them."""
+"""Format timestamps for people."""
 
 from datetime import UTC, datetime
 
 
 def moment(milliseconds: int) -> str:
-    """In UTC; `never` for what ends with the calendar, because it has no end."""
+    """Format a timestamp in UTC. A time beyond the year 9999 stands for "no end" and gives `never`."""
     try:
         return datetime.fromtimestamp(milliseconds / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S UTC")
     except (ValueError, OverflowError, OSError):

@@ -1,18 +1,18 @@
-"""How long a client waits for what."""
+"""The client's timeouts and retry delays."""
 
 from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
 class Patience:
-    """How long a client waits, in seconds."""
+    """A client's timeouts and retry delays, in seconds."""
 
     silence_s: float = 10.0
-    """For one node to answer a question or to prove a receipt, before others are asked."""
+    """How long one node may take to reply or to prove a receipt before other nodes are tried."""
     busy_first_s: float = 0.05
-    """Before the first retry at a node that is full; it doubles each time."""
+    """The delay before the first retry at a busy node. It doubles each time, up to `busy_most_s`."""
     busy_most_s: float = 2.0
     total_s: float = 60.0
-    """For a transaction as a whole."""
+    """The overall timeout for a transaction."""
     expiry_s: float = 600.0
-    """The chain will not execute a transaction later than this."""
+    """How long after signing a transaction can still execute."""

@@ -1,4 +1,4 @@
-"""Points in time of the chain, as other systems and people read them; always UTC."""
+"""Format block times for other systems, and do calendar arithmetic on them. All times are UTC."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -6,18 +6,18 @@ from p2pledger.primitives.errors import InvalidInput
 
 
 def instant(milliseconds: int) -> str:
-    """As FHIR and XML write it, `2026-11-21T08:00:00.000Z`; raises InvalidInput beyond the year 9999."""
+    """Format a timestamp as FHIR and XML do: `2026-11-21T08:00:00.000Z`. Raises InvalidInput beyond the year 9999."""
     found = _utc(milliseconds)
     return f"{found:%Y-%m-%dT%H:%M:%S}.{milliseconds % 1000:03d}Z"
 
 
 def day(milliseconds: int) -> str:
-    """`2026-11-21`; raises InvalidInput beyond the year 9999."""
+    """Format a timestamp as a date: `2026-11-21`. Raises InvalidInput beyond the year 9999."""
     return f"{_utc(milliseconds):%Y-%m-%d}"
 
 
 def years_before(milliseconds: int, years: int) -> int:
-    """The same day so many years earlier; 1 March for 29 February."""
+    """Return the same date and time `years` earlier. 29 February becomes 1 March if that year has no leap day."""
     now = _utc(milliseconds)
     try:
         then = now.replace(year=now.year - years)
@@ -30,4 +30,4 @@ def _utc(milliseconds: int) -> datetime:
     try:
         return datetime.fromtimestamp(milliseconds // 1000, UTC)
     except (ValueError, OverflowError, OSError) as error:
-        raise InvalidInput(f"{milliseconds} ms after 1970 is no time that a calendar knows") from error
+        raise InvalidInput(f"{milliseconds} ms after 1970 is outside the supported range of dates") from error

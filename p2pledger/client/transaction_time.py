@@ -1,7 +1,7 @@
-"""What time it is for a transaction: the later one of the client's own clock and the newest proven block.
+"""The time used to set a transaction's expiry: the later of the local clock and the newest proven block time.
 
-After the clocks of all members were ahead, the chain's time is beyond every clock for as long (P3). A transaction that
-goes by a clock alone would have expired before it was sent.
+Block time never goes back (protocol.md, P3). If the members' clocks were once ahead, the chain's time stays ahead until
+real time catches up. A transaction dated by the local clock alone could then expire before it is sent.
 """
 
 from collections.abc import Callable
@@ -20,11 +20,11 @@ from p2pledger.network.status_api import GetStatus, StatusReply
 from p2pledger.primitives.errors import ProofError
 
 _ID = 0
-"""Of a request, until the connection sets it."""
+"""A placeholder request id. The connection assigns the real one."""
 
 
 class ChainTime:
-    """Hears of blocks with every proof that the client gets; else it asks the nodes."""
+    """The client's estimate of the chain's time, updated from receipt proofs or by asking the nodes."""
 
     def __init__(self, asker: Asker, now_s: Callable[[], float]) -> None:
         self._asker = asker
@@ -34,17 +34,17 @@ class ChainTime:
         self._lock = trio.Lock()
 
     def now_ms(self) -> int:
-        """As far as is known."""
+        """Return the later of the local time and the newest proven block time."""
         return max(int(self.now_s() * 1000), self._proven_ms)
 
     def proven(self, header: Header) -> None:
-        """This block is final."""
+        """Record the time of a block that is proven to be final."""
         self._proven_ms = max(self._proven_ms, header.time_ms)
 
     async def ask_again(self) -> None:
-        """A transaction is said to have expired: f + 1 nodes are asked, of which one is honest."""
+        """Ask f + 1 nodes for the chain's time, after a transaction was rejected as expired."""
         self._is_doubted = True
-        async with self._lock:  # others with the same doubt wait for the answer
+        async with self._lock:  # concurrent callers wait for the same answer
             if self._is_doubted:
                 await self._ask_enough()
                 self._is_doubted = False
@@ -59,9 +59,9 @@ class ChainTime:
                 return
 
     async def ask(self, node: Node) -> None:
-        """Believe a node whose last block is later than our clock can be wrong, if it proves that.
+        """Adopt a node's block time if it is ahead of ours by more than the allowed drift and the node proves it.
 
-        Raises what is wrong with it.
+        Raises one of `FAULTS` if the node fails.
         """
         told = await self._asker.ask_one(node, GetStatus(_ID), StatusReply)
         charters = self._asker.epochs.charters

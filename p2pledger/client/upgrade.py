@@ -1,4 +1,6 @@
-"""Whose node is ready for the next rules, as one node sees it, and who has to sign their adoption (A1, A2)."""
+"""Work out which nodes are ready for the next protocol version, and who must sign its adoption
+(protocol.md, A1, A2).
+"""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -12,43 +14,43 @@ from p2pledger.primitives.ids import NodeId
 
 @dataclass(frozen=True, slots=True)
 class Readiness:
-    """How far one member is."""
+    """One member's readiness for a protocol version."""
 
     member: str
     is_ready: bool
     missing: str
-    """What to do there; empty: nothing."""
+    """What that member still has to do. Empty if it is ready."""
 
 
 def readiness(seen: Seen, rules: int, has_begun: bool) -> Readiness:
-    """For these rules, which hold already or do not yet."""
+    """Return a member's readiness for protocol version `rules`. `has_begun` says whether it is already in force."""
     return Readiness(seen.organisation, *_state(seen, rules, has_begun))
 
 
 def _state(seen: Seen, rules: int, has_begun: bool) -> tuple[bool, str]:
     if not seen.is_linked:
-        stays = f"; if it still runs release 0.1.0 it cannot follow rules {rules}" if has_begun else ""
-        return False, f"no link to its node{stays}: start it, with this program"
+        stays = f"; release 0.1.0 cannot follow protocol version {rules}" if has_begun else ""
+        return False, f"its node is not connected{stays}: start it with this release"
     if seen.promised is None:
-        return False, "its node runs release 0.1.0: install this program"
+        return False, "its node runs release 0.1.0: install this release"
     if seen.promised < rules and not has_begun:
-        return False, "stop its node, run 'p2pledger chain upgrade promise', start it"
+        return False, "stop its node, run 'p2pledger chain upgrade promise', and start it again"
     return True, ""
 
 
 @dataclass(frozen=True, slots=True)
 class Signers:
-    """Of one transaction, beside the organisation that drafts it."""
+    """The cosigners of one adoption transaction, besides the organisation that drafts it."""
 
     organisations: tuple[Card, ...]
     nodes: tuple[NodeId, ...]
 
 
 def signers(cards: Sequence[Card], own: Card, ready: Sequence[Card], quorum: int) -> list[Signers]:
-    """A majority of the organisations each time, and ready nodes, until there are enough.
+    """Return the cosigners of each adoption transaction: a majority of the organisations, plus some ready nodes.
 
-    One transaction has room for all up to 13 members. Raises Unavailable where too few are ready, InvalidInput where
-    the majority leaves no room for a node.
+    Together the transactions cover a quorum of nodes. With up to 13 members, one transaction is enough. Raises
+    Unavailable if too few nodes are ready, and InvalidInput if the majority leaves no room for a node's signature.
     """
     if len(ready) < quorum or own not in ready:
         raise Unavailable(
@@ -59,7 +61,7 @@ def signers(cards: Sequence[Card], own: Card, ready: Sequence[Card], quorum: int
     majority = tuple(others[: len(cards) // 2])
     room = limits.COSIGNERS_MAX - len(majority)
     if room < 1:
-        raise InvalidInput(f"{len(cards)} members are too many for rules 1 to adopt others")
+        raise InvalidInput(f"{len(cards)} members are too many to sign an upgrade from protocol version 1")
     nodes = [card.node for card in (own, *others)]
     nodes = nodes[: max(quorum, room)]
     return [Signers(majority, tuple(nodes[at : at + room])) for at in range(0, len(nodes), room)]

@@ -83,4 +83,4 @@ class OwnNode:
     async def tell_members(self) -> None:
         """Have the home learn who has a seat now. Without an answer it knows what it knew."""
         with trio.move_on_after(JUDGE_S_MAX), suppress(P2PLedgerError, PeerFault):
-            await self.ledger.learn_charters()
+            await self.ledger.update_epochs()

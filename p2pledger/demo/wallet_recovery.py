@@ -40,7 +40,7 @@ async def recover(stage: DemoStage, manifest: Manifest) -> None:
         for place in request.places:
             await stage.submit(stage.clients[A], RecoveryFinalize(place.pid, place.recovery))
         before = await client_of(stack, stage, stage.patient[A].signing, A)
-        roles = (await before.standing()).role, (await client.standing()).role
+        roles = (await before.whoami()).role, (await client.whoami()).role
         narrator.check(
             "after the delay the new key is the patient's at both hospitals, and the lost one is nobody's",
             roles == ("stranger", "patient"),
@@ -99,7 +99,7 @@ async def _start(stage: DemoStage, wallet: Wallet, request: RecoveryRequest, app
                 narrator.check(f"one guardian alone is refused: {found.name}", found == Code.E_THRESHOLD)
             await stage.submit(client, guardians.start_recovery(place, request, approvals))
             early = await refusal(stage.clients[A].submit(RecoveryFinalize(place.pid, place.recovery)))
-            recovery = (await client.guarding(place.pid, recovery=place.recovery)).recovery
+            recovery = (await client.guardian_status(place.pid, recovery=place.recovery)).recovery
             due.append(0 if recovery is None else recovery.due_ms)
     narrator.check(
         "two start the recovery; until the delay is over the old key could veto",

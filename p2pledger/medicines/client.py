@@ -207,7 +207,7 @@ async def holders(ledger: LedgerClient, lot: ShortHandle) -> list[LotHolder]:
     found: list[LotHolder] = []
     while True:
         after = found[-1].pack if found else None
-        page = await ledger.alike(GetHolders(_ID, lot, after), HoldersReply, lambda reply: reply.holders)
+        page = await ledger.ask_agreed(GetHolders(_ID, lot, after), HoldersReply, lambda reply: reply.holders)
         found += page
         if len(page) < HOLDERS_MAX:
             return found

@@ -395,7 +395,7 @@ class _Resolver:
             after: bytes | None = b""
             while after is not None:
                 request = GetPackContents(0, tuple(packs[at : at + CONTENTS_PACKS_MAX]), kind, after)
-                page = await self._ledger.told(request, PackContentsReply)
+                page = await self._ledger.ask_unverified(request, PackContentsReply)
                 for handle in page.handles:
                     yield handle
                 after = page.after

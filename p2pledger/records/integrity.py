@@ -13,5 +13,5 @@ def alert(ref: RecordRef, expected: bytes, found: bytes, access_id: bytes | None
 
 async def alerts_about(ledger: LedgerClient, pid: bytes) -> list[Alert]:
     """The alerts about a patient's records; as the node says. The feed tells the same, proven."""
-    reply = await ledger.told(GetAlerts(0, pid), AlertsReply)
+    reply = await ledger.ask_unverified(GetAlerts(0, pid), AlertsReply)
     return [decode_alert(data) for data in reply.alerts]

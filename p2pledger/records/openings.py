@@ -91,7 +91,7 @@ async def holders_of(ledger: LedgerClient, secret: tuple[int, int]) -> Holders:
     Remembered: who holds a newer one says so with its shares, and then one asks `newest_holders_of`. Raises Unavailable
     where no checkpoint proves any yet, and what `LedgerClient.state` raises.
     """
-    return await _holders(ledger, secret, ledger.once_proven)
+    return await _holders(ledger, secret, ledger.cached_state)
 
 
 async def newest_holders_of(ledger: LedgerClient, secret: tuple[int, int]) -> Holders:

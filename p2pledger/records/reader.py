@@ -265,7 +265,7 @@ async def _keys_of(ledger: LedgerClient, job: _Job) -> tuple[list[bytes], list[B
         heard = await ledger.shares(job.request)
         await trio.to_thread.run_sync(opening.add, heard.replies)
     if opening.lacks_shares or opening.has_liars:
-        await ledger.know_names()
+        await ledger.load_member_names()
     blamed = list(opening.blamed(ledger.epochs))
     if opening.lacks_shares:
         raise _too_few(heard, opening, blamed, ledger.epochs)

@@ -40,7 +40,7 @@ async def check_known(ledger: LedgerClient, card: Card) -> None:
 
     Else anybody who has signed could be named, and the word of the owner's own organisation would count for nothing.
     """
-    if (await ledger.standing()).identity is None:
+    if (await ledger.whoami()).identity is None:
         raise InvalidInput(f"{card.name!r} does not know this wallet: say with --at where its owner is registered")
 
 

@@ -115,7 +115,7 @@ async def rotate(open_as: OpenAs, file: WalletFile, organisations: Sequence[byte
 
 async def _standing(open_as: OpenAs, persona: Persona) -> Standing:
     async with open_as(persona.signing) as ledger:
-        standing = await ledger.standing()
+        standing = await ledger.whoami()
     return standing if standing.role != STRANGER else Standing(STRANGER, None)
 
 

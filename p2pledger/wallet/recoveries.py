@@ -57,9 +57,9 @@ async def guardings(
         identifier = guardians.recovery_id(persona.did, persona.account)
         async with open_as(persona.signing) as ledger:
             try:
-                found = await ledger.guarding(persona.did)
+                found = await ledger.guardian_status(persona.did)
                 if found.recovery is None:
-                    found = await ledger.guarding(persona.did, recovery=identifier)
+                    found = await ledger.guardian_status(persona.did, recovery=identifier)
             except Rejected as error:
                 if error.code in (Code.E_NOT_FOUND, Code.E_ROLE):
                     continue

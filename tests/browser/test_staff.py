@@ -50,7 +50,7 @@ def test_the_operator_sees_a_fault_and_its_remedy(world: World, visit: Visit) ->
     operator.page.set_viewport_size({"width": 1200, "height": 800})
     run(cluster.stop, INSURER)
     try:
-        operator.sees("run 'p2pledger start' there")
+        operator.sees("run 'p2pledger start' on its machine")
         operator.can_use("If one more member stops")
     finally:
         run(cluster.start, INSURER)

@@ -73,7 +73,7 @@ async def _disk_renewed(ward: Ward, sick: Machine) -> None:
     [
         (_clock_off, "its clock is 1 h 0 min ahead of that of the other members"),
         (_stopped, "cannot be reached: "),
-        (_frozen, "its node does not say how it is: it is linked, but did not answer within 2 s"),
+        (_frozen, "its node does not report its status: it is linked, but did not answer within 2 s"),
         (_cut_off, "cannot be reached"),
         (_disk_full, "its disk has 9 MiB left"),
         (_disk_renewed, "its key may have signed votes that are missing from its journal"),
@@ -126,7 +126,7 @@ def test_a_closed_client_port_is_told_from_a_node_that_is_away(tmp_path: Path) -
         found = await diagnosis(ward, 1, 0)
         (finding,) = found.findings
         assert (found.moves, found.spare, finding.member) == (True, 1, names(ward)[1])
-        assert "takes part, but does not answer here: no answer in time" in finding.reason
+        assert "reaches its peers, but does not answer this client: no answer in time" in finding.reason
 
     ward.lives(story)
 

@@ -245,7 +245,7 @@ def status(connection: Connection, card: Path | None) -> None:
             rows = []
             for place in own.places:
                 async with open_as(guardians.guardian_key(place, held)) as ledger:
-                    found = await ledger.guarding(place.pid, place.salt)
+                    found = await ledger.guardian_status(place.pid, place.salt)
                 rows.append({**place_row(connection, place.organisation, place.pid), **standing(found, now)})
             return rows
 

@@ -285,7 +285,7 @@ def show(connection: Connection, did_text: str | None) -> None:
     async def work(ledger: "LedgerClient") -> "dict[str, Any]":
         asked = given
         if asked is None:
-            standing = await ledger.standing()
+            standing = await ledger.whoami()
             if standing.identity is None:
                 raise Rejected(
                     Code.E_NOT_FOUND,
@@ -368,7 +368,7 @@ def _signer(connection: Connection, account: "SigningKey") -> "Signer":
     from p2pledger.wallet.did_documents import resolve
 
     async def work(ledger: "LedgerClient") -> "Signer":
-        standing = await ledger.standing()
+        standing = await ledger.whoami()
         if standing.identity is None:
             raise Rejected(Code.E_NOT_FOUND, f"key {account.public.hex()} is not registered on the chain")
         return Signer.of(await resolve(ledger, Did(ledger.founding.chain, Bytes16(standing.identity))), account)

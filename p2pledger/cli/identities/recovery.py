@@ -99,7 +99,7 @@ def start(
             async with open_as(persona.signing) as ledger:
                 if not await _is_pending(ledger, place):  # An interrupted run may already have started it here.
                     await ledger.submit(operation)
-                found = await ledger.guarding(place.pid)
+                found = await ledger.guardian_status(place.pid)
             due = found.recovery.due_ms if found.recovery is not None else 0
             rows.append({**place_row(connection, place.organisation, place.pid), "final from": moment(due)})
         return rows
@@ -224,7 +224,7 @@ def open_(connection: Connection, card: Path) -> None:
 async def _is_pending(ledger: "LedgerClient", place: "RequestedPlace") -> bool:
     """Return whether this recovery has been started at the organisation and is still pending."""
     try:
-        found = await ledger.guarding(place.pid, recovery=place.recovery)
+        found = await ledger.guardian_status(place.pid, recovery=place.recovery)
     except Rejected:  # The key may not even ask, so no recovery has been started for it.
         return False
     return found.recovery is not None and found.recovery.progress == "pending"

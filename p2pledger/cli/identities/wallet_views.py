@@ -249,7 +249,7 @@ def revoke(connection: Connection, number: int, yes: bool, language: str | None)
 
 async def _guarding(ledger: "LedgerClient", one: "Known") -> "Guarding | None":
     try:
-        return await ledger.guarding(one.persona.did)
+        return await ledger.guardian_status(one.persona.did)
     except Rejected:
         return None
 

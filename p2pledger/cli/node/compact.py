@@ -65,7 +65,7 @@ def _compacted_by_node(session: CommandContext, home: "Home", anyway: bool) -> S
     from p2pledger.node.maintenance.compaction import require_room_to_compact
 
     async def work(ledger: "LedgerClient") -> "CompactReply":
-        return await ledger.told(Compact(0, anyway), CompactReply)
+        return await ledger.ask_unverified(Compact(0, anyway), CompactReply)
 
     require_room_to_compact(home)
     files = [store / "data.mdb" for store in (home.ledger, home.state)]

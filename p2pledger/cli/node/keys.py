@@ -127,7 +127,7 @@ def _is_current_account(connection: Connection, card: "Card", account: "SigningK
     say("these words do not belong to the key on the member card; checking on the chain whether their key replaced it")
 
     async def work(ledger: "LedgerClient") -> bool:
-        return (await ledger.standing()).role == "organisation" and await account_of(ledger, card) == account.public
+        return (await ledger.whoami()).role == "organisation" and await account_of(ledger, card) == account.public
 
     return connection.ask(account, work)
 
@@ -202,7 +202,7 @@ def rotate(connection: Connection) -> None:
     operation = OrganisationKeyRotate(AccountKey(coming.public), organisation.custodian.box.public)
 
     async def is_current(ledger: "LedgerClient") -> bool:
-        return (await ledger.standing()).role == "organisation"
+        return (await ledger.whoami()).role == "organisation"
 
     async def work(ledger: "LedgerClient") -> int:
         return (await ledger.submit(operation, cosigners=[coming])).executed.receipt.height

@@ -32,7 +32,7 @@ def reload(connection: Connection, log_level: str | None) -> None:
     from p2pledger.network.settings_api import Reload, ReloadReply
 
     async def work(ledger: "LedgerClient") -> "ReloadReply":
-        return await ledger.told(Reload(0, log_level), ReloadReply)  # type: ignore[arg-type]  # click has checked it
+        return await ledger.ask_unverified(Reload(0, log_level), ReloadReply)  # type: ignore[arg-type]  # click has checked it
 
     done = connection.ask(connection.home().keys.node, work)
     if done.failure:

@@ -272,7 +272,7 @@ def _all_members(connection: Connection) -> "list[KeyedMember]":
     from p2pledger.primitives.crypto import SigningKey
 
     async def ask(ledger: "LedgerClient") -> "list[KeyedMember]":
-        await ledger.learn_charters()
+        await ledger.update_epochs()
         return [*connection.founding().genesis.cards, *await later_members(ledger)]
 
     return connection.ask(SigningKey(secrets.token_bytes(32)), ask)

@@ -156,7 +156,7 @@ async def _wait_for_acknowledgements(
                 waiting.deadline = min(waiting.deadline, trio.current_time() + STRAGGLERS_S)
             await trio.sleep(POLL_S)
             said = await _acknowledged(ledger, table, batch_id)
-    await ledger.know_names()
+    await ledger.load_member_names()
     names = ledger.epochs.names
     custody = tuple(
         Custody(one, names.get(one, one.hex()), len(said[one]), _reason(one, len(indices - said[one]), heard))

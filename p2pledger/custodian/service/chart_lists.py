@@ -73,7 +73,7 @@ class ChartLists:
         ledger = self._ledger()
 
         async def foresee(requests: Sequence[AccessRequest]) -> Sequence[int]:
-            reply = await ledger.told(Foresee(0, reader, tuple(requests)), ForeseeReply)
+            reply = await ledger.ask_unverified(Foresee(0, reader, tuple(requests)), ForeseeReply)
             return [one.code for one in reply.decisions]
 
         asked = Question(ledger.founding.chain, question.organisation, question.purpose, chart)

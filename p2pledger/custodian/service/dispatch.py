@@ -168,7 +168,7 @@ class Desk:
     async def _chart(self, pid: Bytes16) -> ChartReply:
         """Nobody's takes as long."""
         is_ours = await self._is_ours(pid)
-        consents = await self._ledger().told(GetConsents(0, pid), ConsentsReply)
+        consents = await self._ledger().ask_unverified(GetConsents(0, pid), ConsentsReply)
         cards = await self._cards_of(pid)
         return ChartReply(pid, consents.consents, cards) if is_ours else ChartReply(None, (), ())
 
@@ -203,7 +203,7 @@ class Desk:
         asked = _asked_of_node(question)
         if asked.pid is None or not await self._is_ours(asked.pid):
             raise Rejected(Code.E_ROLE, "a house asks about its own patients")
-        return NodeReply(encode(await self._ledger().told(asked, Record)))
+        return NodeReply(encode(await self._ledger().ask_unverified(asked, Record)))
 
     async def _is_ours(self, pid: bytes) -> bool:
         return await self._patient(pid) is not None

@@ -58,7 +58,7 @@ class ReaderDirectory:
         decided = decode_access(data)
         if decided.author != question.reader:
             raise Rejected(Code.E_ROLE, f"access {question.access_id.hex()} is another reader's")
-        return AccessReply(await ledger.stands(question.access_id), decided.request)
+        return AccessReply(await ledger.recheck_access(question.access_id), decided.request)
 
     async def request(self, access_id: bytes) -> AccessRequest:
         """What somebody has asked the chain for. Raises Rejected(E_NOT_FOUND)."""

@@ -177,7 +177,7 @@ def test_who_has_left_can_come_back(governed: Town) -> None:
 def test_a_chain_of_rules_1_needs_rules_2_first(town: Town, words: tuple[str, ...]) -> None:
     """One sentence, whatever was asked."""
     done = run(*words, *town.as_organisation(), expect=2)
-    assert said(done).endswith("its members must adopt rules 2 first")
+    assert said(done).endswith("adopt version 2 first (see 'p2pledger chain upgrade status')")
 
 
 def test_whose_records_a_proposal_waits_for_is_named(governed: Town) -> None:

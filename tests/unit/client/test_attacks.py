@@ -178,10 +178,10 @@ async def test_a_client_believes_receipts_of_its_own_transaction(chain: Chain, w
     reply = ReceiptReply(1, other, chain.evidence(other))
     async with client_of(chain, [HonestNode(chain)], BERG) as client:
         mine = parse(await client.sign(recorded()))
-        with without(LedgerClient._believed, "if executed.receipt.transaction != transaction.id"):
-            assert client._believed(reply, mine).executed == other
+        with without(LedgerClient._verified, "if executed.receipt.transaction != transaction.id"):
+            assert client._verified(reply, mine).executed == other
         with pytest.raises(ProofError, match="was used by transaction"):
-            client._believed(reply, mine)
+            client._verified(reply, mine)
 
 
 @pytest.mark.attack("T38")

@@ -88,9 +88,12 @@ def test_a_chain_without_a_quorum_has_no_member_to_spare() -> None:
 
 def test_which_of_its_ports_is_closed_shows_by_who_reaches_a_member() -> None:
     """Clients or other nodes; who reaches neither takes it to be away."""
-    assert "takes part, but does not answer here" in only([visit("Agency"), silent("City")]).reason
+    assert "reaches its peers, but does not answer this client" in only([visit("Agency"), silent("City")]).reason
     away = Problem(ProblemKind.MEMBER_AWAY, "City cannot be reached", "is its node running?", member="City")
-    assert only([visit("Agency", away), visit("City")]).reason == "its node answers here, but Agency cannot reach it"
+    assert (
+        only([visit("Agency", away), visit("City")]).reason
+        == "its node answers this client, but Agency cannot reach it"
+    )
     agency = visit("Agency", away)
     assert agency.condition is not None
     seen = tuple(replace(one, is_heard=one.organisation != "City") for one in agency.condition.validators)
@@ -120,7 +123,7 @@ def test_whose_settings_differ_is_told_and_no_fault() -> None:
     found = Diagnosis([runs_on("Agency", 1), runs_on("City", 1, mempool__transactions_max=7), runs_on("Mutual", 1)])
     (unlike,) = found.remarks
     assert (found.findings, unlike.member) == ([], "City")
-    assert unlike.reason.endswith("from those of most: mempool.transactions_max = 7 (20000)")
+    assert unlike.reason.endswith("from the majority's (in brackets): mempool.transactions_max = 7 (20000)")
 
 
 def test_nodes_that_stand_still_are_missed_before_their_links_end() -> None:
@@ -130,7 +133,7 @@ def test_nodes_that_stand_still_are_missed_before_their_links_end() -> None:
     assert (found.moves, found.spare, [one.member for one in found.findings]) == (True, 0, ["City"])
     found = Diagnosis([visit("Agency"), *still])
     assert not found.moves and found.findings[0].member is None
-    assert found.findings[0].reason == "2 of 4 nodes take part, 3 are needed; missing: City, Mutual"
+    assert found.findings[0].reason == "only 2 of 4 validators are voting and the quorum is 3; missing: City, Mutual"
 
 
 def test_two_nodes_without_a_direct_link_are_told_once() -> None:
@@ -148,12 +151,14 @@ def test_two_nodes_without_a_direct_link_are_told_once() -> None:
     found = Diagnosis([without_link("City", "Agency", ""), without_link("Agency", "City", "Connection refused")])
     (note,) = found.remarks
     assert (found.findings, note.member) == ([], "City")
-    assert note.reason == "its node and that of Agency hear each other only through others: Connection refused"
+    assert note.reason == (
+        "its node has no direct connection to Agency's, so other nodes relay their messages: Connection refused"
+    )
 
 
 def test_a_program_that_does_not_know_the_newest_rules_is_named() -> None:
     """Of the same version, too: rules that are open are known on trial only."""
-    assert "knows rules up to 1, others up to 2" in only([runs_on("Agency", 2), runs_on("City", 1)]).reason
+    assert "versions up to 1, but others support 2" in only([runs_on("Agency", 2), runs_on("City", 1)]).reason
 
 
 def test_whose_key_contradicts_itself_is_named_for_a_while() -> None:

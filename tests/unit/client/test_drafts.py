@@ -71,8 +71,8 @@ def test_drafts_that_were_tampered_with_are_refused() -> None:
     parts = json.loads(made.dump())
     stranger = SigningKey(bytes(32))
     for changes, words in (
-        ({"operations": other.operations_bytes.hex()}, "not those that its body names"),
-        ({"body": other.body_bytes.hex()}, "not those that its body names"),
+        ({"operations": other.operations_bytes.hex()}, "do not match the hash in its body"),
+        ({"body": other.body_bytes.hex()}, "do not match the hash in its body"),
         ({"signatures": {stranger.public.hex(): "00" * 64}}, "neither the sender nor a cosigner"),
         ({"signatures": {PERSON.account.hex(): "00" * 64}}, "does not verify"),
         ({"format": "p2pledger/draft/9"}, "this version reads"),

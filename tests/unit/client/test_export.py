@@ -112,7 +112,7 @@ def test_what_people_read_is_what_the_bytes_say(chain: Chain, file: bytes) -> No
     """A denial that reads as an allowance: the parts verify, the text does not."""
     lying = file.replace(b"DENIED (E_PURPOSE)", b"ALLOWED")
     assert read_export(lying) == read_export(file)
-    with pytest.raises(ProofError, match=r"^text: what the file says for people"):
+    with pytest.raises(ProofError, match=r"^text: the readable part of the file"):
         verify_export(lying, chain.chain)
 
 
@@ -153,7 +153,7 @@ def test_a_lookalike_chain_with_other_keys_is_another_chain(chain: Chain) -> Non
     export = without_accesses(false, header, votes)
     file = write_export(export, false.chain)
     assert verify_export(file, false.chain).lines == ()  # who takes the chain id from the file is deceived
-    with pytest.raises(ProofError, match=r"^genesis: it founds chain"):
+    with pytest.raises(ProofError, match=r"^genesis: it is for chain"):
         verify_export(file, chain.chain)
 
 
@@ -275,7 +275,7 @@ def test_newer_lines_are_linked_to_the_proven_ones() -> None:
     assert (len(log.lines), len(log.newer)) == (1, 1)
     with pytest.raises(ProofError, match=r"^newer lines: "):
         check_log_reply(replace(proven, newer=proven.lines), chain.founding, PID)
-    with pytest.raises(ProofError, match="asked was"):
+    with pytest.raises(ProofError, match="the answer is about .*, expected"):
         check_log_reply(proven, chain.founding, id16("somebody else"))
 
 

@@ -72,7 +72,7 @@ async def test_nodes_that_contradict_each_other_decide_nothing(chain: Chain) -> 
             await client.standing()
         except Unavailable as error:
             failure = error
-    assert "no 2 nodes say alike" in str(failure)
+    assert "fewer than 2 nodes gave the same answer" in str(failure)
 
 
 async def test_a_wallet_is_known_where_it_was_registered(chain: Chain) -> None:
