@@ -104,7 +104,7 @@ def test_which_of_its_ports_is_closed_shows_by_who_reaches_a_member() -> None:
 def test_an_older_program_is_named() -> None:
     """By its number, or because it does not know a question that others do; where all are old, nobody is."""
     old = Visit(Node("localhost", 1, KEYS["City"]), replace(status("City"), version="0.1.0"))
-    assert "older program (0.1.0)" in only([visit("Agency"), old]).reason
+    assert "older release (0.1.0)" in only([visit("Agency"), old]).reason
     assert Diagnosis([old]).findings == []
 
 

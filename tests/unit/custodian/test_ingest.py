@@ -134,7 +134,7 @@ def test_the_patient_reads_the_same_records_with_its_own_key(prepared: Prepared)
         lambda: open_record(prepared.objects[entry.object], manifest.ref(4), manifest, PATIENT_BOX),
         lambda: open_manifest(prepared.sealed_manifest, bytes(16), PATIENT_BOX),
     ):
-        with pytest.raises(InvalidInput, match=r"not sealed to|do not open"):
+        with pytest.raises(InvalidInput, match=r"not sealed to|cannot be decrypted"):
             attempt()
 
 
