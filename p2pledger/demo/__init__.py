@@ -1,1 +1,1 @@
-"""The narrated demonstration: a real network of processes finalises real health transactions on one machine."""
+"""The narrated demo, which runs health transactions through real node processes on one machine."""

@@ -1,4 +1,4 @@
-"""A consortium of real node processes on this machine, for the demonstration and for tests of processes.
+"""Run a consortium of real node processes on this machine, for the demo and for the process tests.
 
     with Cluster.create(folder, 4) as cluster:
         await cluster.start()
@@ -6,7 +6,7 @@
         cluster.kill("City Hospital")          # as a power cut would
         await cluster.start("City Hospital")
 
-Whatever happens inside the block, no process outlives it.
+Leaving the block kills every node that is still running.
 """
 
 import json
@@ -44,7 +44,7 @@ Links = Iterable[tuple[str, str]]
 
 @dataclass
 class Member:
-    """One member: its home and, while it runs, its process."""
+    """A member of the cluster: its home directory and its node's process."""
 
     name: str
     home: Path
@@ -57,7 +57,7 @@ class Member:
 
     @property
     def log(self) -> Path:
-        """Everything that its processes have said, the first ones first."""
+        """The log file. Each run of the node appends to it."""
         return self.home / "node.log"
 
     @property
@@ -65,7 +65,7 @@ class Member:
         return self.process is not None and self.process.poll() is None
 
     def ports(self) -> Mapping[str, int]:
-        """The ports that the running process has bound; empty while it has not got so far."""
+        """Return the ports that the node has bound, or an empty mapping if it has not bound them yet."""
         try:
             ports: dict[str, int] = json.loads(self.layout.ports.read_text())
         except (FileNotFoundError, ValueError):
@@ -73,18 +73,18 @@ class Member:
         return ports
 
     def last_words(self, lines: int = 15) -> str:
-        """The end of the log."""
+        """Return the last lines of the node's log."""
         if not self.log.exists():
             return "(no log)"
         return "\n".join(self.log.read_text(errors="replace").splitlines()[-lines:])
 
 
 class ProcessFailed(P2PLedgerError):
-    """A node's process ended when it should not have, or with another status than it should have."""
+    """A process exited unexpectedly, or with an unexpected status."""
 
 
 class Cluster:
-    """The members of one consortium, by name. Entered as a context, it kills what is left at the end."""
+    """The members of one consortium, by name. As a context manager, it kills the remaining nodes on exit."""
 
     def __init__(self, members: Sequence[Member], founding: Founding) -> None:
         self.members = {member.name: member for member in members}
@@ -103,11 +103,11 @@ class Cluster:
         has_records: bool = True,
         rules: int = PROTOCOL_VERSION,
     ) -> "Cluster":
-        """Homes of all members (name, kind) in a new folder; `links` None: everybody knows everybody.
+        """Create a home for each member in a new folder. Raises InvalidInput.
 
-        `keys_apart`: no home holds its organisation's keys. `has_records`: the nodes make a joint key.
-
-        Raises InvalidInput.
+        `members` is a count or a list of (name, kind). Without `links`, every node is a peer of every other. With
+        `keys_apart`, the organisations' keys are stored outside the homes. With `has_records`, the validators generate
+        a threshold key.
         """
         named = default_members(members) if isinstance(members, int) else list(members)
         created = create_consortium(
@@ -135,7 +135,7 @@ class Cluster:
     ) -> None:
         self.kill(*self.members)
 
-    # Who and where
+    # Names and addresses
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -151,31 +151,31 @@ class Cluster:
         return tuple(name for name, member in self.members.items() if member.is_running)
 
     def member(self, name: str) -> Member:
-        """Raises InvalidInput for a name that no member has."""
+        """Return the member with this name. Raises InvalidInput if there is none."""
         if name not in self.members:
-            raise InvalidInput(f"no member is called {name!r}; there are {', '.join(self.members)}")
+            raise InvalidInput(f"no member is called {name!r}; the members are {', '.join(self.members)}")
         return self.members[name]
 
     def address(self, name: str) -> NodeAddress:
-        """Where clients reach a member's node; known before it runs."""
+        """Return the client address of a member's node. The node need not be running."""
         client = self.member(name).created.client
         return NodeAddress(client.host, client.port, self._cards[name].node)
 
     def addresses(self, names: Iterable[str] | None = None) -> list[NodeAddress]:
-        """Of these members, or of all founding ones, in order."""
+        """Return the client addresses of these members, or of all founders, in order."""
         founders = (name for name in self.names if name in self._cards)
         return [self.address(name) for name in (founders if names is None else names)]
 
     def wallet(self, name: str) -> OrganisationWallet:
-        """The member's own keys, as the operator of its home has them."""
+        """Load the member's organisation keys."""
         return OrganisationWallet.load(self._cards[name].organisation, self.member(name).layout.office)
 
     def name_of(self, node: bytes) -> str:
-        """The member that runs a node."""
+        """Return the name of the member that runs this node."""
         return next(card.name for card in self.founding.genesis.cards if card.node == node)
 
     def connect(self, links: Links) -> None:
-        """From their next start on, members know only those they are paired with."""
+        """Rewrite each node's settings so that, from its next start, its only peers are those in `links`."""
         peers: dict[str, set[str]] = {name: set() for name in self.names}
         for one, other in links:
             peers[self.member(one).name].add(self.member(other).name)
@@ -186,22 +186,24 @@ class Cluster:
             member.layout.config.write_text(render_config((own.p2p, own.client, own.ops), others))
 
     def line(self) -> list[tuple[str, str]]:
-        """Links of each member with the next one only."""
+        """Return links that connect the members in a line."""
         return list(zip(self.names, self.names[1:], strict=False))
 
     def mesh(self, without: Links = ()) -> list[tuple[str, str]]:
-        """Links of each member with each other, except those in `without`."""
+        """Return links between all pairs of members, except those in `without`."""
         cut = {frozenset(pair) for pair in without}
         return [pair for pair in combinations(self.names, 2) if frozenset(pair) not in cut]
 
-    # Life and death
+    # Starting and stopping
 
     async def start(self, *names: str, environ: Mapping[str, str] | None = None, arguments: Sequence[str] = ()) -> None:
-        """Start these members' nodes, or all that do not run, with more arguments; `wait_ready` waits for them."""
+        """Start these members' nodes, or all stopped ones, with extra `arguments`. Use `wait_ready` to wait
+        for them.
+        """
         for name in names or [name for name in self.names if name not in self.running]:
             member = self.member(name)
             if member.is_running:
-                raise InvalidInput(f"{name!r} runs already")
+                raise InvalidInput(f"{name!r} is already running")
             member.layout.ports.unlink(missing_ok=True)
             member.process = self._spawn(member, environ or {}, arguments)
 
@@ -214,13 +216,13 @@ class Cluster:
                 stdout=log,
                 stderr=log,
                 env={**own, **environ},
-                start_new_session=True,  # Ctrl-C in the terminal is for the one who made us; it stops them in order
+                start_new_session=True,  # keep Ctrl-C away from the nodes; the parent process stops them
             )
 
     async def wait_ready(self, *names: str, timeout_s: float = READY_S_MAX) -> None:
-        """Wait until these members, or all that run, say on the ops port that they are ready.
+        """Wait until these members, or all running ones, report on their ops port that they are ready.
 
-        Raises ProcessFailed with its last words when one ends instead, Unavailable when it takes too long.
+        Raises ProcessFailed with the end of the log if a node exits, and Unavailable on timeout.
         """
         for name in names or self.running:
             member = self.member(name)
@@ -228,7 +230,7 @@ class Cluster:
                 while not await self._is_ready(member):
                     await trio.sleep(POLL_S)
                 continue
-            checks = await self._tell(member, "/readyz?verbose")
+            checks = await self._get(member, "/readyz?verbose")
             raise Unavailable(
                 f"{name!r} is not ready after {timeout_s:g} s:\n{checks or 'no answer'}\n{member.last_words()}"
             )
@@ -237,17 +239,17 @@ class Cluster:
         if not member.is_running:
             status = None if member.process is None else member.process.returncode
             raise ProcessFailed(f"{member.name!r} ended with status {status}:\n{member.last_words()}")
-        return await self._tell(member, "/readyz") == "ok\n"
+        return await self._get(member, "/readyz") == "ok\n"
 
     async def ops(self, name: str, target: str) -> str:
-        """The body that a member's ops port answers to GET `target`; raises Unavailable where nobody listens."""
-        body = await self._tell(self.member(name), target)
+        """Send GET `target` to a member's ops port and return the body. Raises Unavailable if there is no reply."""
+        body = await self._get(self.member(name), target)
         if body is None:
             raise Unavailable(f"the ops port of {name!r} does not answer")
         return body
 
     async def metric(self, name: str, metric: str) -> float:
-        """The sum of a metric over its labels; 0 where it was never counted."""
+        """Return the sum of a metric over all its labels, or 0 if it has no samples."""
         found = 0.0
         for line in (await self.ops(name, "/metrics")).splitlines():
             if line.startswith((f"{metric} ", f"{metric}{{")):
@@ -255,7 +257,7 @@ class Cluster:
         return found
 
     @staticmethod
-    async def _tell(member: Member, target: str) -> str | None:
+    async def _get(member: Member, target: str) -> str | None:
         port = member.ports().get("ops")
         if port is None:
             return None
@@ -272,7 +274,7 @@ class Cluster:
         return None
 
     def kill(self, *names: str) -> None:
-        """SIGKILL, all at once: the processes are gone when this returns, wherever they were."""
+        """Send SIGKILL to these members' nodes at once, and wait until they have exited."""
         running = [member for member in map(self.member, names) if member.is_running]
         for member in running:
             assert member.process is not None
@@ -282,7 +284,9 @@ class Cluster:
             member.process.wait()
 
     async def stop(self, *names: str, timeout_s: float = STOP_S_MAX) -> None:
-        """SIGTERM these members, or all that run, and wait; raises ProcessFailed unless they end with status 0."""
+        """Stop these members, or all running ones, with SIGTERM. Raises ProcessFailed unless they exit with
+        status 0.
+        """
         chosen = [self.member(name) for name in names or self.running]
         for member in chosen:
             if member.process is not None:
@@ -293,20 +297,22 @@ class Cluster:
                 raise ProcessFailed(f"{member.name!r} ended with status {status} on SIGTERM:\n{member.last_words()}")
 
     def pids(self) -> dict[str, int]:
-        """The process ids of those that run, by name."""
+        """Return the process ids of the running nodes, by member name."""
         return {
             name: member.process.pid for name, member in self.members.items() if member.process and member.is_running
         }
 
     def let_go(self) -> list[int]:
-        """The running processes are no longer ours and outlive this object; their process ids."""
+        """Detach the running nodes so that they outlive this object, and return their process ids."""
         pids = [member.process.pid for member in self.members.values() if member.process and member.is_running]
         for member in self.members.values():
             member.process = None
         return pids
 
     async def wait_end(self, name: str, timeout_s: float = STOP_S_MAX) -> int:
-        """The exit status of a member's process (minus the signal that killed it); raises Unavailable if it lives."""
+        """Wait for a node to exit and return its status, which is negative for a signal. Raises Unavailable
+        on timeout.
+        """
         process = self.member(name).process
         if process is None:
             raise InvalidInput(f"{name!r} was never started")
@@ -314,15 +320,15 @@ class Cluster:
             while process.poll() is None:
                 await trio.sleep(POLL_S)
         if process.returncode is None:
-            raise Unavailable(f"{name!r} still runs after {timeout_s:g} s:\n{self.member(name).last_words()}")
+            raise Unavailable(f"{name!r} is still running after {timeout_s:g} s:\n{self.member(name).last_words()}")
         return process.returncode
 
     def last_words(self) -> str:
-        """The end of every member's log, for the one who has to find out what happened."""
+        """Return the end of every member's log, to help diagnose a failure."""
         return "\n\n".join(f"--- {name}\n{member.last_words()}" for name, member in self.members.items())
 
     def events(self, name: str) -> Iterator[Mapping[str, object]]:
-        """The events in a member's log."""
+        """Yield the JSON events in a member's log."""
         log = self.member(name).log
         for line in log.read_text(errors="replace").splitlines() if log.exists() else ():
             try:

@@ -1,4 +1,4 @@
-"""Stories that are told by the commands themselves, as each member types them: whoever watches can type them again."""
+"""Run real `p2pledger` commands for the profile demos, and print each one so that the reader can repeat it."""
 
 import json
 import shlex
@@ -16,39 +16,40 @@ from p2pledger.primitives.errors import Code
 from p2pledger.storage.files import make_private_folder
 
 OK, REFUSED, UNPROVEN = 0, 4, 5
-"""Exit statuses, as docs/running.md lists them."""
+"""Exit statuses of the `p2pledger` command."""
 RULES = {"heartbeat_ms": 1_000, "checkpoint_interval": 2}
 
 
 @dataclass(frozen=True, slots=True)
 class TypedStage:
-    """A running consortium, and a desk for everybody who types."""
+    """A running consortium, with a private folder for each person who runs commands."""
 
     narrator: Narrator
     cluster: Cluster
     folder: Path
 
     async def types(self, who: str, *words: object, fails_with: Code | int | None = None) -> Any:
-        """A command in a member's own home, shown as it was typed; what it answers.
+        """Print a command, run it with a member's home, and return its parsed JSON output.
 
-        `fails_with`: the code or the exit status with which it has to fail. Raises DemoFailed where it ends otherwise.
+        `fails_with` is the code or exit status with which the command must fail. Raises DemoFailed on any other
+        outcome.
         """
         home = self.cluster.member(who).home
         return await self._run(who, [*words], ["--home", str(home)], fails_with)
 
     async def person(self, who: str, at: str, *words: object, fails_with: Code | int | None = None) -> Any:
-        """The same, by the owner of a wallet, who has no member's home."""
+        """Run a command like `types`, but as a person who has only a wallet, registered at the member `at`."""
         return await self._run(who, [*words], self.as_person(who, at), fails_with)
 
     def as_person(self, who: str, at: str) -> list[str]:
-        """Options that the environment of somebody's own machine would have."""
+        """Return the options that would come from the environment on a person's own machine."""
         nodes = [f"{one.host}:{one.port}={one.key.hex()}" for one in self.cluster.addresses()]
         genesis = self.cluster.member(at).layout.genesis
         found = ["--genesis", str(genesis), "--wallet", str(self.desk(who) / "wallet"), "--at", at]
         return [*found, *(word for node in nodes for word in ("--node", node))]
 
     def desk(self, who: str) -> Path:
-        """A folder of one's own."""
+        """Return a person's private folder, creating it if necessary."""
         folder = self.folder / who
         make_private_folder(folder)
         return folder
@@ -61,13 +62,18 @@ class TypedStage:
             command, stdin=b"", capture_stdout=True, capture_stderr=True, check=False, start_new_session=True
         )
         said = done.stderr.decode()
-        is_as_told = fails_with.name in said if isinstance(fails_with, Code) else done.returncode == (fails_with or OK)
-        if not is_as_told:
-            raise DemoFailed(f"{shown} ended with {done.returncode}: {said or done.stdout.decode()}")
+        as_expected = fails_with.name in said if isinstance(fails_with, Code) else done.returncode == (fails_with or OK)
+        if not as_expected:
+            raise DemoFailed(
+                f"`p2pledger {shown}` exited with unexpected status {done.returncode}: {said or done.stdout.decode()}"
+            )
+        if fails_with is not None:
+            reason = fails_with.name if isinstance(fails_with, Code) else f"exit status {fails_with}"
+            self.narrator.say(f"    [dim]fails, as it should ({reason})[/]")
         return json.loads(done.stdout) if done.stdout.startswith((b"{", b"[")) else None
 
     async def enrols(self, who: str, at: str, kind: str = "patient") -> str:
-        """A new wallet, and its owner known at an organisation; the id."""
+        """Create a wallet, register its owner at an organisation, and return the new id."""
         desk = self.desk(who)
         await self._run(who, ["wallet", "init", desk / "wallet", "--no-passphrase"], [], None)
         draft, signed = desk / "draft", desk / "signed"
@@ -78,5 +84,5 @@ class TypedStage:
 
 
 def _short(word: object) -> str:
-    """Files by their names."""
+    """Format an argument for display, shortening a path to its file name."""
     return word.name if isinstance(word, Path) else str(word)

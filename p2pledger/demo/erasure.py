@@ -1,4 +1,4 @@
-"""Step 9: one record is erased at the patient's wish, and what the chain proves of the others stays."""
+"""Demo step 9: erase one record at the patient's request, and check that the other records can still be verified."""
 
 from collections.abc import Iterator
 from contextlib import AsyncExitStack
@@ -20,9 +20,9 @@ from p2pledger.records.manifest import Manifest
 
 
 async def erase(stage: DemoStage, manifest: Manifest) -> RecordRef:
-    """Asked for, decided, carried out, certified; searched for before and after. The record that is gone."""
+    """Request, approve, carry out and certify an erasure, searching the disk before and after. Return the record."""
     narrator, vault, patient = stage.narrator, stage.vault(A), stage.patient[A]
-    narrator.step(9, "The patient has one record erased")
+    narrator.step(9, "The patient has the hospital erase one record")
     ref = next(manifest.ref(one.index) for one in manifest.entries if one.resource_class == "condition")
     home, custodian = stage.cluster.homes[A], stage.organisations[A].custodian
     chain, backups = stage.cluster.founding.chain, Backups(home / "vault-backups")
@@ -31,7 +31,11 @@ async def erase(stage: DemoStage, manifest: Manifest) -> RecordRef:
     needles = _needles(stage, manifest, ref)
     places = [*stage.cluster.homes.values(), stage.folder / "tapes", stage.folder / "wallets"]
     before = files_with(places, needles)
-    narrator.check("the record lies in the vault: sealed object and capsule", len(before) == 2, _names(before))
+    narrator.check(
+        "before the erasure, a search finds the encrypted record and its encrypted key",
+        len(before) == 2,
+        _names(before),
+    )
     letter = EraseLetter.of(patient.did, [ref])
     asked = letter.request("patient")
     hospital = stage.clients[A]
@@ -46,26 +50,28 @@ async def erase(stage: DemoStage, manifest: Manifest) -> RecordRef:
     await certify(hospital, house.papers, asked.erase_id)
     (told,) = [one.status for one in await hospital.erasures(patient.did) if one.request == asked]
     narrator.check(
-        "asked for by the patient, decided and certified by the hospital, each on the chain",
+        "the patient requests, the hospital approves and certifies; the ledger records all three",
         told == "erased",
-        f"{len(steps)} steps; backups with it have lost their key",
+        f"{len(steps)} steps, which also destroy the keys of old backups",
     )
     after = files_with(places, needles)
-    narrator.check("no byte of it is in any home, backup or wallet any more", not after, _names(after))
+    narrator.check(
+        "the same search now finds no trace of it in any node's directory, backup or wallet", not after, _names(after)
+    )
     await _check_the_rest(narrator, stage, manifest, ref)
     return ref
 
 
 def _needles(stage: DemoStage, manifest: Manifest, ref: RecordRef) -> list[bytes]:
-    """Whatever would show the record, or open it: plain, sealed, capsule, salt."""
+    """Return the bytes that would reveal the record: pieces of its plaintext, ciphertext and capsule, and its salt."""
     vault, entry = stage.vault(A), manifest.entry(ref.index)
-    assert entry.capsule is not None, "hospital A seals with capsules"
+    assert entry.capsule is not None, "hospital A encrypts records with capsules"
     kept = [vault.store.get(entry.object), vault.store.get(entry.capsule), vault.open_record(ref)]
     return [entry.salt, entry.commitment, encode(entry), *(piece for data in kept for piece in _pieces(data))]
 
 
 def _pieces(data: bytes) -> Iterator[bytes]:
-    """24 bytes out of each 60: so much of anything that is kept is found."""
+    """Yield 24 bytes out of every 60, so that the search also finds partial copies."""
     yield from (data[start : start + 24] for start in range(0, max(1, len(data) - 24), 60))
 
 
@@ -74,7 +80,7 @@ def _names(paths: set[Path]) -> str:
 
 
 async def _check_the_rest(narrator: Narrator, stage: DemoStage, manifest: Manifest, gone: RecordRef) -> None:
-    """The record is refused by name; every other one of its batch still proves against the chain's root."""
+    """Check that the vault refuses the erased record, and that the rest of its batch still matches the root."""
     vault = stage.vault(A)
     left = vault.manifest(manifest.batch_id)
     code = await refusal(trio.to_thread.run_sync(vault.open_record, gone))
@@ -82,6 +88,6 @@ async def _check_the_rest(narrator: Narrator, stage: DemoStage, manifest: Manife
     prove = left.proofs()
     proven = [check_record(prove(entry.index), root).index for entry in left.entries]
     narrator.check(
-        f"asked for it, the vault says {code.name}; its {len(proven)} siblings still prove against the chain's root",
+        f"the vault refuses the record ({code.name}); the other {len(proven)} still match the hash on the ledger",
         code == Code.E_ERASED and len(proven) == len(manifest.entries) - 1,
     )

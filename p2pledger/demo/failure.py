@@ -1,4 +1,4 @@
-"""Step 10: the primary is killed with hundreds of transactions in flight."""
+"""Demo step 10: kill the primary while hundreds of transactions are in flight."""
 
 from contextlib import AsyncExitStack
 
@@ -17,8 +17,9 @@ KILLS_MAX = 10
 
 
 async def kill_the_primary(stage: DemoStage) -> int:
+    """Kill the primary in the middle of a block, check that nothing is lost, and return the number of view changes."""
     narrator, cluster = stage.narrator, stage.cluster
-    narrator.step(10, "The primary dies under load")
+    narrator.step(10, "The primary, the node that proposes blocks, is killed under load")
     acknowledged: list[Receipt] = []
     for _ in range(KILLS_MAX):
         load = _load(stage)
@@ -43,25 +44,32 @@ async def kill_the_primary(stage: DemoStage) -> int:
         acknowledged += load.receipts
         stage.transactions += len(load.receipts)
     else:
-        raise DemoFailed(f"no kill out of {KILLS_MAX} hit {IN_FLIGHT} in flight and a prepared height")
+        raise DemoFailed(
+            f"could not kill the primary in the middle of a block with {IN_FLIGHT} transactions in flight, in "
+            f"{KILLS_MAX} attempts. This depends on timing, so run the demo again"
+        )
     acknowledged += load.receipts
     stage.transactions += len(load.receipts)
     stage.load_latencies_s += load.latencies_s
     narrator.check(
-        f"{status.primary}, primary of view {status.view}, was killed with SIGKILL",
+        f"{status.primary}, the current primary, was killed with SIGKILL",
         in_flight >= IN_FLIGHT,
-        f"{counted(in_flight, 'undecided transaction')} at {survivor} right after",
+        f"{survivor} still had {counted(in_flight, 'undecided transaction')}",
     )
     narrator.check(
-        "its journal shows a height prepared but not committed", bool(prepared), f"{prepared} above tip {tip}"
+        "it died in the middle of consensus, having voted for blocks that it had not committed",
+        bool(prepared),
+        f"heights {prepared}; last committed: {tip}",
     )
     after = await stage.clients[AGENCY].status()
-    narrator.check("the other three changed view and went on", after.view > status.view, f"view {after.view}")
     narrator.check(
-        "every transaction has a proven receipt; nothing acknowledged is lost",
+        "the other three chose a new primary and carried on", after.view > status.view, f"now in view {after.view}"
+    )
+    narrator.check(
+        "no transaction was lost: each has a verified receipt",
         len(load.receipts) == EACH * len(load.clients),
-        f"{len(load.receipts)} transactions, p50 {quantile_ms(load.latencies_s, 0.5):.0f} ms, "
-        f"p99 {quantile_ms(load.latencies_s, 0.99):.0f} ms through the failure",
+        f"{len(load.receipts)} transactions, latency p50 {quantile_ms(load.latencies_s, 0.5):.0f} ms, p99 "
+        f"{quantile_ms(load.latencies_s, 0.99):.0f} ms including the failure",
     )
     await cluster.start(status.primary)
     await cluster.wait_ready(status.primary)
@@ -74,13 +82,13 @@ async def kill_the_primary(stage: DemoStage) -> int:
         with trio.fail_after(60):
             while (await own.status()).height < height:
                 await trio.sleep(0.05)
-    narrator.check(f"{status.primary} replayed its journal and caught up", True, f"height {height}")
+    narrator.check(f"{status.primary} restarted and caught up with the others", True, f"height {height}")
     stage.receipts = acknowledged
     return int(after.view_changes)
 
 
 async def _pending(stage: DemoStage, name: str) -> int:
-    """How many transactions a node itself holds that are not decided yet; what only we hold does not count."""
+    """Return the number of undecided transactions that a node holds, not counting those still in our clients."""
     return int((await stage.clients[name].status(stage.cluster.address(name))).pending_transactions)
 
 

@@ -1,4 +1,4 @@
-"""Falsified exports, each of which must be refused: what a liar with the file, or with keys of his own, could try."""
+"""Forge an exported access log in several ways, each of which `p2pledger verify` must reject."""
 
 import json
 from collections.abc import Sequence
@@ -16,7 +16,7 @@ from p2pledger.primitives.crypto import SigningKey
 
 
 def forgeries(export: bytes, lookalike: Founding, consensus_keys: Sequence[SigningKey]) -> dict[str, bytes]:
-    """What was falsified → the file. `lookalike` founds another chain, whose validators' keys the liar has."""
+    """Return the forged files by description. `lookalike` is another chain, whose validators' keys the forger has."""
     document = json.loads(export)
     anchor = read_export(export).anchor
     votes = anchor.certificate.votes
@@ -24,16 +24,18 @@ def forgeries(export: bytes, lookalike: Founding, consensus_keys: Sequence[Signi
     middle = len(export) // 2
     return {
         "one byte changed": export[:middle] + bytes([export[middle] ^ 1]) + export[middle + 1 :],
-        "a lookalike chain with other keys": _on_another_chain(document, anchor, lookalike, consensus_keys),
-        "q − 1 signatures": _with_votes(document, anchor, votes[:-1]),
-        "one signer twice": _with_votes(document, anchor, (*votes[:-1], votes[0])),
-        "one line removed": _written(document, lines=lines[:1] + lines[2:]),
-        "two lines in another order": _written(document, lines=[lines[1], lines[0], *lines[2:]]),
+        "the log is signed by a lookalike chain with other keys": _on_another_chain(
+            document, anchor, lookalike, consensus_keys
+        ),
+        "one signature too few for a quorum": _with_votes(document, anchor, votes[:-1]),
+        "the same validator signs twice": _with_votes(document, anchor, (*votes[:-1], votes[0])),
+        "one entry removed": _written(document, lines=lines[:1] + lines[2:]),
+        "two entries swapped": _written(document, lines=[lines[1], lines[0], *lines[2:]]),
     }
 
 
 def _written(document: dict[str, Any], **changed: Any) -> bytes:
-    """The document with changes, written as an honest program writes it."""
+    """Serialise the changed document in the same format as a real export."""
     return json.dumps({**document, **changed}, indent=1, ensure_ascii=False).encode() + b"\n"
 
 
@@ -46,7 +48,7 @@ def _with_votes(document: dict[str, Any], anchor: Anchor, votes: tuple[Vote, ...
 def _on_another_chain(
     document: dict[str, Any], anchor: Anchor, founding: Founding, keys: Sequence[SigningKey]
 ) -> bytes:
-    """The same lines under a genesis and a quorum that look right and have nothing to do with the consortium."""
+    """Sign the same entries under a valid genesis and quorum that have nothing to do with the real consortium."""
     headers: list[Header] = []
     for header in anchor.headers:
         parent = headers[-1].hash if headers else header.parent

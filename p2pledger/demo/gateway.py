@@ -1,7 +1,6 @@
-"""The trial of the gateway: four members, a hospital's FHIR server and identity provider, and the gateway between them.
+"""The gateway demo: four members, a hospital's FHIR server and identity provider, and the gateway.
 
-For demonstrations only: this one machine sees all keys, and the identity provider gives a token to whoever reads its
-folder.
+This is for demonstrations only: one machine holds all keys, and anybody who can read the folder gets the tokens.
 """
 
 import dataclasses
@@ -38,46 +37,48 @@ from p2pledger.wallet.consents import ConsentCard, Scope, grant_consent
 from p2pledger.wallet.keyring import Wallet
 
 OPEN, CLOSED = "Fidel_Bins", "Trenton_Turner"
-"""Two patients: one consents that the hospital's staff treats him with what is not sensitive, the other has not."""
+"""Two sample patients. The first lets the hospital's staff read his non-sensitive records; the second does not."""
 DOCTOR, PATIENT = "dr-weber", "patient"
 RULES = {"heartbeat_ms": 1_000, "checkpoint_interval": 2}
-"""What is proven comes in seconds; the defaults are for a year."""
+"""Genesis parameters that make proofs available within seconds. The defaults suit a long-running chain."""
 _TOKEN_S = 12 * 3600
 Say = Callable[[str], None]
 
 
 @dataclass(frozen=True, slots=True)
 class Example:
-    """A request to try, and what it shows."""
+    """A sample request, and what it demonstrates."""
 
     who: str
-    """Whose token it brings."""
+    """The person whose token is sent."""
     path: str
     status: int
     shows: str
 
 
 async def try_out(say: Say, *, once: bool = False, vault: bool = False) -> None:
-    """Run everything until Ctrl-C; with `once` until the examples have been tried. Raises Unavailable.
+    """Run the demo until Ctrl-C or, with `once`, until the examples have been tried. Raises Unavailable.
 
-    With `vault` there is no FHIR server: the hospital's records are sealed in its vault.
+    With `vault`, the gateway serves records from the hospital's encrypted vault instead of a FHIR server.
     """
     with tempfile.TemporaryDirectory(prefix="p2pledger-gateway-") as name:
         folder = Path(name)
         place = "its vault" if vault else "its FHIR server"
-        say(f"Four members found a consortium on this machine; a hospital puts the gateway in front of {place}…")
+        say(
+            f"Starting a consortium of four members on this machine. One hospital runs the gateway in front of {place}…"
+        )
         with Cluster.create(folder / "consortium", MEMBERS, params=RULES) as cluster:
             await cluster.start()
             await cluster.wait_ready()
             async with hospital(cluster, folder, vault=vault) as (url, examples):
                 await _show(say, folder, url, examples)
                 if not once:
-                    say("\nCtrl-C ends it and removes everything.")
+                    say("\nPress Ctrl-C to stop the demo and remove its files.")
                     await trio.sleep_forever()
 
 
 async def _show(say: Say, folder: Path, url: str, examples: list[Example]) -> None:
-    """Print what to type, after it has worked."""
+    """Send each sample request, check the response, and print the equivalent curl command."""
     async with httpx2.AsyncClient(timeout=60) as http:
         for example in examples:
             name, _, value = (folder / example.who).read_text().strip().partition(": ")
@@ -85,16 +86,19 @@ async def _show(say: Say, folder: Path, url: str, examples: list[Example]) -> No
                 while True:
                     answer = await http.get(f"{url}/{example.path}", headers={name: value})
                     if answer.status_code != example.status:
-                        raise Unavailable(f"{example.path} was answered with {answer.status_code}: {answer.text[:500]}")
+                        raise Unavailable(
+                            f"{example.path} returned status {answer.status_code} instead of {example.status}: "
+                            f"{answer.text[:500]}"
+                        )
                     if answer.json().get("total") != 0:
                         break
-                    await trio.sleep(0.2)  # the log is proven from the next checkpoint on
+                    await trio.sleep(0.2)  # the log can only be proven after the next checkpoint
             say(f"\n# {example.shows}\ncurl -H @{folder / example.who} '{url}/{example.path}'")
 
 
 @asynccontextmanager
 async def hospital(cluster: Cluster, folder: Path, *, vault: bool) -> AsyncIterator[tuple[str, list[Example]]]:
-    """The first member's systems, and what can be asked of them."""
+    """Start the first member's systems, and yield the gateway's URL and the sample requests."""
     behind, wallets = R4Server(), {name: Wallet(secrets.token_bytes(32)) for name in (OPEN, CLOSED)}
     patients = {str(behind.load(sample(name))): wallet for name, wallet in wallets.items()}
     async with trio.open_nursery() as nursery:
@@ -119,7 +123,7 @@ async def hospital(cluster: Cluster, folder: Path, *, vault: bool) -> AsyncItera
 
 
 def _write_tokens(folder: Path, issuer: Issuer, patient: str) -> None:
-    """Each as a header that curl reads from a file."""
+    """Write each token to a file, as a header that curl can read."""
     tokens = {
         DOCTOR: issuer.token(DOCTOR, for_s=_TOKEN_S),
         PATIENT: issuer.token(PATIENT, "patient/*.rs", for_s=_TOKEN_S, fhirUser=f"Patient/{patient}"),
@@ -129,31 +133,31 @@ def _write_tokens(folder: Path, issuer: Issuer, patient: str) -> None:
 
 
 def _examples(consents: str, does_not: str) -> list[Example]:
-    """About the two patients."""
+    """Return the sample requests, given the ids of the patient who consents and the one who does not."""
     return [
         Example(
             DOCTOR,
             f"AllergyIntolerance?patient={consents}",
             200,
-            "The doctor reads a patient's allergies: he has consented, and his log had the access first",
+            "The doctor reads the allergies of a patient who has consented. The access is logged first",
         ),
         Example(
             DOCTOR,
             f"AllergyIntolerance?patient={does_not}",
             403,
-            "Another patient has not consented: the doctor is refused, and the log has that, too",
+            "Another patient has not consented, so the doctor is refused. The refusal is logged too",
         ),
         Example(
             PATIENT,
             f"AuditEvent?patient={consents}",
             200,
-            "The first patient sees who asked for his records, as the ledger proves",
+            "The first patient sees who asked for his records, verified against the ledger",
         ),
     ]
 
 
 def _setup(cluster: Cluster, own: Path, port: int, office: VaultAddress) -> GatewaySetup:
-    """The gateway beside the first member's node."""
+    """Return the setup of a gateway that prefers the first member's node."""
     config = replace(load_config(own), listen=f"127.0.0.1:{port}", ops_listen="127.0.0.1:0")
     card = next(card for card in cluster.founding.genesis.cards if card.name == A)
     nodes = cluster.addresses([A, *(name for name in cluster.names if name != A)])
@@ -161,7 +165,7 @@ def _setup(cluster: Cluster, own: Path, port: int, office: VaultAddress) -> Gate
 
 
 async def _with_records_in_vault(setup: GatewaySetup, system: str, patients: Mapping[str, Wallet]) -> GatewaySetup:
-    """The same house after its office has sealed the sample charts, and its gateway in front of the vault."""
+    """Ingest the sample charts into the hospital's vault, and return a setup that serves them from there."""
     async with office_of(setup) as office:
         for (identifier, wallet), name in zip(patients.items(), (OPEN, CLOSED), strict=True):
             pid = wallet.at(setup.card.organisation).did
@@ -170,13 +174,13 @@ async def _with_records_in_vault(setup: GatewaySetup, system: str, patients: Map
                     try:
                         await office.take_in(sample(name), [(identifier, pid)])
                         break
-                    except (Unavailable, Rejected):  # until the members have their joint key
+                    except (Unavailable, Rejected):  # retry until the validators have generated the threshold key
                         await trio.sleep(0.5)
     return dataclasses.replace(setup, config=replace(setup.config, mode="vault", vault=VaultsSection(people=system)))
 
 
 async def _enter(cluster: Cluster, upstream: str, patients: Mapping[str, Wallet]) -> ConsentCard:
-    """Both patients on the chain and in the hospital's table; the first one consents."""
+    """Register both patients on the chain and in the hospital's identifier table, and grant the first one's consent."""
     hospital, cards = cluster.wallet(A), list[ConsentCard]()
     table = PeopleTable(Tables(cluster.member(A).layout.office_tables, hospital.custodian))
     for identifier, wallet in patients.items():
@@ -195,9 +199,9 @@ async def _enter(cluster: Cluster, upstream: str, patients: Mapping[str, Wallet]
 
 
 async def free_port() -> int:
-    """One that nobody listens at: the gateway's settings have its address before it runs.
+    """Return an unused port, for a server whose address must be known before it starts.
 
-    None of those that systems give to connections, or a program beside us might have it by then.
+    The port lies below the ephemeral range, so that no outgoing connection takes it in the meantime.
     """
     while True:
         port = 20_000 + secrets.randbelow(12_000)
@@ -208,7 +212,7 @@ async def free_port() -> int:
 
 
 async def served(nursery: trio.Nursery, app: Starlette, port: int = 0) -> str:
-    """An application on this machine, at any free port unless one is named; its address."""
+    """Serve an ASGI application on localhost, by default on any free port, and return its URL."""
     config = ServerConfig()
     config.bind, config.accesslog, config.errorlog = [f"127.0.0.1:{port}"], None, None
     (where,) = await nursery.start(serve_at, app, config)

@@ -1,4 +1,4 @@
-"""A small identity provider: what the gateway asks one for, and the tokens that it would give people. Trials only."""
+"""A minimal identity provider for demos and tests: a discovery document, public keys and access tokens."""
 
 import time
 from collections.abc import Callable
@@ -12,36 +12,36 @@ from starlette.routing import Route
 
 
 class Issuer:
-    """Signs whatever it is told to."""
+    """A token issuer that signs whatever it is asked to."""
 
     def __init__(self, audience: str, now_s: Callable[[], float] = time.time) -> None:
         self.url = ""
-        """Where it is served; known once it is."""
+        """The issuer's URL, set once it is being served."""
         self.audience, self._now_s = audience, now_s
         self.described: dict[str, object] = {}
-        """What else its discovery document says."""
+        """Extra entries for the discovery document."""
         self.renew()
 
     def renew(self) -> None:
-        """Sign with another key from now on."""
+        """Switch to a new signing key."""
         self._key = ECKey.generate_key("P-256", {"use": "sig", "alg": "ES256"}, auto_kid=True)
 
     def token(self, subject: str, scope: str = "user/*.rs", *, for_s: int = 3600, **claims: object) -> str:
-        """For somebody, from now on; `claims` go before those that it makes."""
+        """Return a token for `subject` that expires in `for_s` seconds. `claims` override the default claims."""
         said: dict[str, object] = {"iss": self.url, "aud": self.audience, "sub": subject, "scope": scope}
         said |= {"exp": int(self._now_s()) + for_s, **claims}
         return jwt.encode({"alg": "ES256", "kid": self._key.kid}, said, self._key)
 
     def description(self) -> dict[str, object]:
-        """Its discovery document."""
+        """Return the discovery document."""
         return {"issuer": self.url, "jwks_uri": f"{self.url}/keys", **self.described}
 
     def keys(self) -> object:
-        """What its signatures are checked with."""
+        """Return the public keys as a JSON Web Key Set."""
         return KeySet([self._key]).as_dict(private=False)
 
     def app(self) -> Starlette:
-        """Both, as a web application."""
+        """Return a web application that serves the discovery document and the keys."""
 
         async def describe(request: Request) -> Response:
             return JSONResponse(self.description())

@@ -1,4 +1,4 @@
-"""Steps 2 and 12: a key that the validators have together and none of them alone, put to the test with stolen homes."""
+"""Demo steps 2 and 12: generate the validators' threshold key, and attack it with stolen key shares."""
 
 import shutil
 from collections.abc import Sequence
@@ -21,13 +21,13 @@ from p2pledger.threshold.group import Scalar, as_scalar, base_times, times
 from p2pledger.threshold.shamir import combine, combine_points
 
 NEEDED = 3
-"""t = n − f of four."""
+"""The number of shares needed: t = n − f, with four validators."""
 
 
 async def make_joint_key(stage: DemoStage) -> None:
-    """The nodes do it themselves, over the chain, as soon as they are linked."""
+    """Wait for the distributed key generation, which the nodes start once they are connected, and check its result."""
     narrator = stage.narrator
-    narrator.step(2, "The four validators make a joint key over the chain; nobody ever has its secret")
+    narrator.step(2, "The four nodes generate a shared key that none of them holds alone")
     with trio.fail_after(PATIENCE_S):
         while (found := await newest(stage.clients[AGENCY]))[2] is None:
             await trio.sleep(0.1)
@@ -38,26 +38,24 @@ async def make_joint_key(stage: DemoStage) -> None:
     stage.joint_key = active
     kept = {name for home in stage.cluster.homes.values() for name in _secrets(home)}
     narrator.check(
-        f"any {active.key.threshold} of {active.key.holders} shares open what is sealed to it",
+        f"it takes {active.key.threshold} of the {active.key.holders} key shares to decrypt a record",
         (active.key.threshold, active.key.holders) == (NEEDED, len(stage.cluster.names)),
-        f"key {active.key.public.hex()[:16]}…, proven at checkpoint {height}",
+        f"public key {active.key.public.hex()[:16]}…, verified at block {height}",
     )
-    narrator.check(
-        "each home holds one share of it; the seed that the share came from is erased", kept == {"share-1-0-0"}
-    )
+    narrator.check("each node stores one share, and has erased the seed that it came from", kept == {"share-1-0-0"})
 
 
 def _secrets(home: Path) -> list[str]:
-    """What a home keeps of a ceremony: its seed until the end, and the share."""
+    """Return the names of a home's secret files: the seed while key generation runs, and then the share."""
     return [path.name for path in (home / "shares").iterdir() if not path.name.startswith(".")]
 
 
 async def try_stolen_homes(
     stage: DemoStage, sealed: SealedRecord, erased: RecordRef, processes: dict[str, int]
 ) -> None:
-    """Combine, offline and with no validator's leave, what lies in two homes and in three; then look for the secret."""
+    """Try to decrypt a record offline with two and with three stolen shares, then search for the whole secret key."""
     narrator, active = stage.narrator, stage.joint_key
-    narrator.step(12, "A burglar takes homes and the vault, and combines what is in them")
+    narrator.step(12, "A thief steals the vault and the nodes' disks")
     assert active is not None
     shares = {name: _stolen_share(stage, active, name) for name in stage.cluster.names}
     pairs, triples = [
@@ -65,37 +63,39 @@ async def try_stolen_homes(
         for size in (NEEDED - 1, NEEDED)
     ]
     narrator.check(
-        "with the vault and any two homes, a record that nobody asked for stays closed",
+        "the vault and the disks of any two nodes are not enough to decrypt a record",
         not any(pairs) and not files_with(stage.cluster.homes.values(), _organisations_secrets(stage)),
-        f"{len(pairs)} pairs of shares tried; no home holds an organisation's own key",
+        f"{len(pairs)} pairs of shares tried; the organisations' own keys are on no node's disk",
     )
     narrator.check(
-        "with any three it opens: what no two can do, three organisations together could",
+        "three disks are enough, so three organisations that collude could read it",
         all(triples),
         f"{len(triples)} triples tried",
     )
     boxes = [name for name in stage.cluster.names if _opens_with_box_key(stage, sealed, name)]
     narrator.check(
-        "of the organisations' own keys, kept elsewhere, its custodian's alone opens it: who keeps it can read it",
+        "of the organisations' own keys, only that of the hospital that stores the record decrypts it",
         boxes == [A],
     )
     narrator.check(
-        "the erased record opens for nobody: its capsule is gone, so that even four shares have nothing to open",
+        "not even four shares can recover the erased record, because its encrypted key is gone",
         erased.index not in {entry.index for entry in stage.vault(A).manifest(erased.batch_id).entries},
     )
     _look_for_secret(stage, active, shares, processes)
 
 
 def _organisations_secrets(stage: DemoStage) -> list[bytes]:
-    """The seeds of what organisations act and read with, as bytes and as their files have them."""
+    """Return the seeds of the organisations' account and box keys, both as in their files and as raw bytes."""
     offices = [member.layout.office for member in stage.cluster.members.values()]
     texts = [path.read_bytes().strip() for office in offices for path in sorted(office.iterdir())]
-    assert len(texts) == 2 * len(offices) == len(files_with(offices, texts)), "the search finds them where they are"
+    assert len(texts) == 2 * len(offices) == len(files_with(offices, texts)), (
+        "the search must find the keys in their own files"
+    )
     return [*texts, *(bytes.fromhex(text.decode()) for text in texts)]
 
 
 def _stolen_share(stage: DemoStage, active: ActiveKey, name: str) -> tuple[int, Scalar]:
-    """(index, share) out of a copy of what lies in a home."""
+    """Copy a home's share files as a thief would, and return (index, share)."""
     copy = stage.folder / "stolen" / stage.cluster.homes[name].name
     shutil.copytree(stage.cluster.homes[name] / "shares", copy)
     card = next(card for card in stage.cluster.founding.genesis.cards if card.name == name)
@@ -113,7 +113,7 @@ def _label(stage: DemoStage, sealed: SealedRecord) -> Label:
 
 
 def _opens(stage: DemoStage, sealed: SealedRecord, shares: dict[int, Scalar]) -> bool:
-    """Whether these shares open the record, down to the bytes of its commitment."""
+    """Return whether these shares decrypt the record to the content that was committed to."""
     label = _label(stage, sealed)
     u = check_capsule(sealed.capsule, label)
     secret = combine_points({index: times(share, u) for index, share in shares.items()})
@@ -126,7 +126,7 @@ def _opens(stage: DemoStage, sealed: SealedRecord, shares: dict[int, Scalar]) ->
 
 
 def _opens_with_box_key(stage: DemoStage, sealed: SealedRecord, name: str) -> bool:
-    """Whether an organisation's box key opens it without any share."""
+    """Return whether an organisation's box key decrypts the record without any share."""
     manifest = stage.vault(A).manifest(sealed.ref.batch_id)
     try:
         open_record(sealed.object, sealed.ref, manifest, stage.organisations[name].custodian.box)
@@ -138,29 +138,32 @@ def _opens_with_box_key(stage: DemoStage, sealed: SealedRecord, name: str) -> bo
 def _look_for_secret(
     stage: DemoStage, active: ActiveKey, shares: dict[str, tuple[int, Scalar]], processes: dict[str, int]
 ) -> None:
-    """The secret exists here for the first time, to be searched for; the stolen shares show that the search finds."""
+    """Reconstruct the secret key, which has never existed before, and search files and memory for it.
+
+    Finding each node's own share shows that the search works.
+    """
     narrator = stage.narrator
     secret = combine(dict(list(shares.values())[:NEEDED]))
-    assert base_times(secret) == active.key.public, "three shares make the secret"
+    assert base_times(secret) == active.key.public, "three shares must reconstruct the secret key"
     homes: Sequence[Path] = list(stage.cluster.homes.values())
     own = [files_with([home], [share]) for home, (_, share) in zip(homes, shares.values(), strict=True)]
     narrator.check(
-        "in the files of the four homes stands each one's own share, and nowhere the secret",
+        "each node's files contain its own share, and none contains the whole secret key",
         all(len(found) == 1 for found in own) and not files_with(homes, [secret]),
     )
     wanted = [secret, *(share for _, share in shares.values())]
     try:
         seen = {name: memory_has(pid, wanted) for name, pid in processes.items()}
     except OSError as error:
-        narrator.say(f"  the memory of the processes cannot be searched here: {error.strerror}")
+        narrator.say(f"  skipped: cannot search the memory of the processes on this machine ({error.strerror})")
         return
     expected = {name: [False, *(holder == name for holder in shares)] for name in processes}
     narrator.check(
-        "in the memory of the running nodes and of the vault, too: each node has its own share, nobody the secret",
+        "the same holds for the memory of the running nodes, and the vault service has no share at all",
         seen == expected,
         f"{len(processes)} processes searched",
     )
     nodes = [processes[name] for name in stage.cluster.names]
     own_keys = _organisations_secrets(stage)
     found = [any(memory_has(pid, own_keys)) for pid in nodes]
-    narrator.check("no node's process knows its organisation's keys", not any(found))
+    narrator.check("no node has its organisation's own keys in memory", not any(found))

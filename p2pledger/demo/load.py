@@ -1,4 +1,4 @@
-"""Many transactions in flight at once, from several custodians, and what became of each."""
+"""Generate load: submit many transactions at once from several custodians, and record each outcome."""
 
 import secrets
 import time
@@ -13,7 +13,7 @@ from p2pledger.primitives.errors import Code, Refused, Rejected, Unavailable
 
 
 def single_record_batch(pid: bytes, organisation: bytes) -> RecordBatch:
-    """A commitment to one sealed record, as a laboratory would hand it in."""
+    """Return a random commitment to one encrypted record, such as a laboratory would submit."""
     return RecordBatch(
         batch_id=secrets.token_bytes(16),
         pid=pid,
@@ -31,28 +31,28 @@ def single_record_batch(pid: bytes, organisation: bytes) -> RecordBatch:
 
 @dataclass
 class Load:
-    """Record batches of several custodians, all handed in at once."""
+    """Record batches from several custodians, all submitted at once."""
 
     clients: Sequence[tuple[LedgerClient, bytes, bytes]]
-    """(client of a custodian, a pid there, the organisation)."""
+    """For each custodian: its client, a patient id there, and its organisation id."""
     each: int
     wanted: int = 500
     receipts: list[Receipt] = field(default_factory=list)
     latencies_s: list[float] = field(default_factory=list)
     in_flight: int = 0
     enough: trio.Event = field(default_factory=trio.Event)
-    """Set when `wanted` transactions are on their way and undecided."""
+    """Set once `wanted` transactions are in flight."""
     is_done: bool = False
 
     async def run(self) -> None:
-        """Hand everything in; returns when every transaction has a proven receipt."""
+        """Submit everything, and return when every transaction has a verified receipt."""
         async with trio.open_nursery() as nursery:
             for client, pid, organisation in self.clients:
                 nursery.start_soon(self._all_of, client, pid, organisation)
         self.is_done = True
 
     async def _all_of(self, client: LedgerClient, pid: bytes, organisation: bytes) -> None:
-        """In bulk. Raises as `LedgerClient.submit` does for the first that has no proven receipt of success."""
+        """Submit one custodian's transactions in bulk. Raises like `LedgerClient.submit` for the first that fails."""
         self.in_flight += self.each
         if self.in_flight >= self.wanted:
             self.enough.set()
@@ -73,6 +73,6 @@ class Load:
 
 
 def quantile_ms(latencies_s: Sequence[float], share: float) -> float:
-    """A quantile in milliseconds; 0 of nothing."""
+    """Return a quantile in milliseconds, or 0 if there are no samples."""
     ordered = sorted(latencies_s)
     return 1000 * ordered[min(len(ordered) - 1, int(share * len(ordered)))] if ordered else 0.0

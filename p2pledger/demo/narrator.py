@@ -1,4 +1,4 @@
-"""Tells the story in a terminal: steps, facts that were checked, tables; plain text where there is no terminal."""
+"""Print the demo's steps, checks and tables, as plain text if the output is not a terminal."""
 
 import time
 from collections.abc import Iterator, Sequence
@@ -13,11 +13,11 @@ from p2pledger.records.vault import Progress as Report
 
 
 class DemoFailed(P2PLedgerError):
-    """Something that the demonstration promises did not hold."""
+    """One of the demo's checks failed."""
 
 
 class Narrator:
-    """One console; every promise is checked before it is printed."""
+    """The demo's console. It checks each claim before printing it."""
 
     def __init__(self, console: Console) -> None:
         self._console = console
@@ -25,25 +25,26 @@ class Narrator:
         self.checked = 0
 
     def step(self, number: int, title: str) -> None:
-        """A new part of the story."""
+        """Print the heading of a new step."""
         elapsed = time.monotonic() - self._started
         self._console.print()
-        self._console.rule(f"[bold]{number}. {title}[/]  ({elapsed:.1f} s)", align="left")
+        # Not a rule, which would cut off a title that is wider than the terminal.
+        self._console.print(f"[bold]{number}. {title}[/]  [dim]({elapsed:.1f} s)[/]", highlight=False)
 
     def say(self, text: str) -> None:
-        """What is happening."""
+        """Print a line of explanation."""
         self._console.print(text, highlight=False)
 
     def check(self, promise: str, holds: bool, found: str = "") -> None:
-        """A fact that must be true; raises DemoFailed if it is not."""
+        """Print a claim with a tick, or raise DemoFailed if it does not hold."""
         shown = f" — {found}" if found else ""
         if not holds:
-            raise DemoFailed(f"{promise}{shown}")
+            raise DemoFailed(f"the demo could not confirm this claim: {promise}{shown}")
         self.checked += 1
-        self._console.print(f"  [green]✓[/] {promise}{shown}", highlight=False)
+        self._console.print(f"  [green]✓[/] {promise}{shown}", highlight=False, soft_wrap=True)
 
     def table(self, title: str, columns: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
-        """Facts side by side."""
+        """Print a table."""
         table = Table(title=title, title_justify="left", show_edge=False, pad_edge=False)
         for column in columns:
             table.add_column(column, overflow="fold")
@@ -53,7 +54,7 @@ class Narrator:
 
     @contextmanager
     def progress(self, title: str) -> Iterator[Report]:
-        """A bar while something long goes on; without a terminal, nothing."""
+        """Show a progress bar if the output is a terminal, and yield the function that updates it."""
         columns = (TextColumn("  {task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
         with Progress(*columns, console=self._console, disable=not self._console.is_terminal) as bar:
             task = bar.add_task(title, total=None)

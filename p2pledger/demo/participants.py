@@ -1,4 +1,4 @@
-"""Everybody who plays a part in the demonstration, and how they reach the ledger."""
+"""The organisations and people in the demo, and the helpers with which they reach the ledger."""
 
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -28,7 +28,7 @@ T = TypeVar("T")
 
 @dataclass
 class DemoStage:
-    """Everybody who plays a part."""
+    """The state that the demo's steps share: the cluster, the participants and the measurements."""
 
     narrator: Narrator
     cluster: Cluster
@@ -36,21 +36,21 @@ class DemoStage:
     organisations: dict[str, OrganisationWallet]
     clients: dict[str, LedgerClient] = field(default_factory=dict)
     patient: dict[str, Persona] = field(default_factory=dict)
-    """The patient as each custodian knows them."""
+    """The patient's identity at each custodian."""
     doctor: Persona | None = None
     researcher: Persona | None = None
     joint_key: ActiveKey | None = None
-    """Of the validators: what record keys are sealed to."""
+    """The validators' threshold key, to which record keys are encrypted."""
     receipts: list[Receipt] = field(default_factory=list)
-    """Acknowledged while the primary was being killed; to be found again in the stopped stores."""
+    """Receipts from the step that kills the primary. The last step looks them up in the stopped nodes' stores."""
     latencies_s: list[float] = field(default_factory=list)
-    """Of transactions that nobody else competed with."""
+    """Latencies of the transactions that were submitted without background load."""
     load_latencies_s: list[float] = field(default_factory=list)
-    """Of those that were in flight when the primary died."""
+    """Latencies of the transactions that were in flight when the primary was killed."""
     transactions: int = 0
 
     async def submit(self, client: LedgerClient, *operations: object, cosigners: Sequence[object] = ()) -> Receipt:
-        """Submit, believe the proof, note how long it took."""
+        """Submit a transaction, wait for its verified receipt, and record the latency."""
         started = time.perf_counter()
         receipt = await client.submit(*operations, cosigners=cosigners)  # type: ignore[arg-type]
         self.latencies_s.append(time.perf_counter() - started)
@@ -58,18 +58,18 @@ class DemoStage:
         return receipt
 
     def vault(self, name: str) -> Vault:
-        """The vault in a member's home, as its custodian opens it."""
+        """Open the vault in a member's home with the custodian's key."""
         return Vault(self.cluster.homes[name] / "vault", self.organisations[name].custodian.box)
 
 
 def now_ms() -> Millis:
-    """The wall clock."""
+    """Return the wall-clock time in milliseconds."""
     return Millis(time.time_ns() // 1_000_000)
 
 
 @asynccontextmanager
 async def all_clients(stage: DemoStage) -> AsyncIterator[None]:
-    """A client for each organisation, its own node first."""
+    """Open a client for each organisation, which prefers that organisation's own node."""
     async with AsyncExitStack() as stack:
         for name, _ in MEMBERS:
             stage.clients[name] = await client_of(stack, stage, stage.organisations[name].account, name)
@@ -77,6 +77,7 @@ async def all_clients(stage: DemoStage) -> AsyncIterator[None]:
 
 
 async def client_of(stack: AsyncExitStack, stage: DemoStage, account: SigningKey, first: str) -> LedgerClient:
+    """Open a client that signs with `account` and prefers the node of the member `first`."""
     names = [first, *(name for name in stage.cluster.names if name != first)]
     ledger = open_ledger(stage.cluster.founding, stage.cluster.addresses(names), account)
     return await stack.enter_async_context(ledger)
@@ -92,7 +93,7 @@ async def enter(stage: DemoStage, persona: Persona, kind: str, organisation: str
 
 
 async def block_time_passes(client: LedgerClient, until_ms: int) -> tuple[int, int]:
-    """Wait for a block of that time; (height, time) of the newest one then."""
+    """Wait until block time reaches `until_ms`, and return the latest block's height and time."""
     with trio.fail_after(PATIENCE_S):
         while True:
             status = await client.status()
@@ -102,7 +103,7 @@ async def block_time_passes(client: LedgerClient, until_ms: int) -> tuple[int, i
 
 
 async def when_proven(attempt: Callable[[], Awaitable[T]]) -> T:
-    """What becomes possible with the next checkpoint."""
+    """Retry a call while it raises Unavailable, as it does until the next checkpoint provides a proof."""
     with trio.fail_after(PATIENCE_S):
         while True:
             try:
@@ -112,7 +113,7 @@ async def when_proven(attempt: Callable[[], Awaitable[T]]) -> T:
 
 
 async def refusal(attempt: Awaitable[object]) -> Code:
-    """The code in which somebody says no to an attempt; OK where nobody does."""
+    """Await a call and return the code with which it is refused, or OK if it succeeds."""
     try:
         await attempt
     except (Refused, Rejected) as error:

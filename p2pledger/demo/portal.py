@@ -1,4 +1,4 @@
-"""`p2pledger demo --pages`: a patient with a story, and the pages that show it, until Ctrl-C."""
+"""`p2pledger demo --pages`: create a patient with some history, and serve the portal until Ctrl-C."""
 
 import subprocess
 import sys
@@ -38,7 +38,7 @@ PARAMETERS = {"heartbeat_ms": 2_000, "recovery_delay_min_ms": 1_000}
 
 
 async def show_pages(console: Console, folder: Path | None) -> None:
-    """Needs the built pages (`built.require_pages`); raises DemoFailed."""
+    """Run the portal demo. The web app must have been built (`built.require_pages`). Raises DemoFailed."""
     with tempfile.TemporaryDirectory(prefix="p2pledger-demo-") as temporary:
         root = folder or Path(temporary)
         with Cluster.create(root / "consortium", MEMBERS, params=PARAMETERS) as cluster:
@@ -52,7 +52,7 @@ async def show_pages(console: Console, folder: Path | None) -> None:
                 at_vault = f"--vault={vault.host}:{vault.port}={A}"
                 with served_pages(stage, at_vault) as addresses:
                     async with open_consoles(stage, at_vault) as consoles:
-                        stage.narrator.step(6, "Open the pages; Ctrl-C ends everything")
+                        stage.narrator.step(6, "Open the portal in your browser; press Ctrl-C to stop the demo")
                         text = _directions(wallet, {"patients": addresses["patients"], **consoles})
                         console.print(text, markup=False, highlight=False, soft_wrap=True)
                         await trio.sleep_forever()
@@ -60,17 +60,22 @@ async def show_pages(console: Console, folder: Path | None) -> None:
 
 def _directions(wallet: Wallet, addresses: Mapping[str, str]) -> str:
     lines = [
-        f"The patient of {A} has the number {PATIENT_NUMBER}, and these 24 words:\n  {wallet.phrase}\n",
-        "Staff sign in at a demonstration provider without passwords: each address below signs its person in,",
-        "and the last one out. Practitioner and officer first ask for approval of the browser; the operator",
-        'gives it under "Devices". Then open their addresses again.\n',
+        (
+            f"The patient's number at {A} is {PATIENT_NUMBER}. Restore the patient's wallet from these 24 "
+            f"words:\n  {wallet.phrase}\n"
+        ),
+        ("Staff need no password in this demo: opening a staff address signs that person in and the previous one out."),
+        ("The practitioner and the privacy officer must first ask for their browser to be approved. Approve it as the"),
+        'operator, under "Devices", and then open their addresses again.\n',
         *(f"{whom}: {address}" for whom, address in addresses.items()),
     ]
     return "\n".join(lines)
 
 
 async def live_story(stage: DemoStage) -> Wallet:
-    """The wallet of a patient whose records were read, refused, opened in an emergency, and asked to be erased."""
+    """Create a patient whose log has a read, a refusal, an emergency access and an erasure request. Return
+    the wallet.
+    """
     await stage.cluster.wait_ready()
     async with all_clients(stage):
         await make_joint_key(stage)
@@ -94,7 +99,7 @@ async def live_story(stage: DemoStage) -> Wallet:
 async def _visits(stage: DemoStage, manifest: Manifest) -> None:
     narrator, patient, doctor, chain = stage.narrator, stage.patient[A], stage.doctor, stage.cluster.founding.chain
     assert doctor is not None
-    narrator.step(5, "The doctor reads, asks for too much, and breaks the glass")
+    narrator.step(5, "The doctor reads records, is refused others, and then reads those in an emergency")
     allergies, medicines = (ChartIndex.of([manifest]).of_classes(name) for name in ("allergy", "medication"))
     vault, until_ms = OwnVault(stage.vault(A)), now_ms() + 30 * DAY_MS
     async with AsyncExitStack() as stack:
@@ -105,23 +110,31 @@ async def _visits(stage: DemoStage, manifest: Manifest) -> None:
         await stage.submit(own, grant)
         request, ticket = ask_for(doctor, chain, allergies, "TREAT", until_ms, card=card)
         await stage.submit(ledger, request)
-        narrator.check("7 allergies open", len((await read_records(ledger, vault, ticket)).records) == 7)
+        narrator.check(
+            "the doctor reads the 7 allergies that the consent covers",
+            len((await read_records(ledger, vault, ticket)).records) == 7,
+        )
         request, _ = ask_for(doctor, chain, medicines, "TREAT", until_ms, card=card)
         decided = decision_of((await stage.submit(ledger, request)).executed)
-        narrator.check("the medicines are refused", decided.decision == Code.E_SCOPE)
+        narrator.check(
+            "the medications are refused, because the consent does not cover them", decided.decision == Code.E_SCOPE
+        )
         request, ticket = ask_for(doctor, chain, medicines, "BTG", until_ms, reason=REASON.encode())
         Tickets(stage.folder / "tickets").keep(ticket)
         (stage.folder / "reason.json").write_bytes(reason_file(ticket, REASON))
         slip = Slip(ticket.access_id, ticket.salt, ticket.scope, REASON)
         await Slips(tables_of(stage, A)).keep(slip.dump(), request)
         await stage.submit(ledger, request, cosigners=(stage.organisations[B].account,))
-        narrator.check("in an emergency they open", bool((await read_records(ledger, vault, ticket)).records))
+        narrator.check(
+            "in an emergency the doctor can read them (break the glass), and it is logged",
+            bool((await read_records(ledger, vault, ticket)).records),
+        )
         await stage.submit(own, EraseLetter.of(patient.did, allergies.refs[:1]).request("patient"))
 
 
 @contextmanager
 def served_pages(stage: DemoStage, *more: str) -> Iterator[dict[str, str]]:
-    """The addresses by whom they are for, from the command that an operator types; raises ProcessFailed."""
+    """Run `p2pledger portal serve`, and yield its URLs by audience. Raises ProcessFailed."""
     nodes = [f"--node={one.host}:{one.port}={one.key.hex()}" for one in stage.cluster.addresses()]
     options = ["--listen=127.0.0.1:0", "--operator", f"--names={stage.folder / 'names'}", *nodes, *more]
     command = [sys.executable, "-m", "p2pledger", "portal", "serve", f"--home={stage.cluster.homes[A]}", *options]
@@ -130,7 +143,7 @@ def served_pages(stage: DemoStage, *more: str) -> Iterator[dict[str, str]]:
         try:
             lines = [process.stderr.readline().strip() for _ in range(3)]
             if not all(": http" in line for line in lines):
-                raise ProcessFailed(f"the pages are not served: {' '.join(lines)}")
+                raise ProcessFailed(f"the portal did not start: {' '.join(lines)}")
             yield dict(line.split(": ", 1) for line in lines)
         finally:
             process.kill()

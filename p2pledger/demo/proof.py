@@ -1,4 +1,4 @@
-"""Steps 11, 13 and 14: the access log convinces without any node, and four stopped stores say the same."""
+"""Demo steps 11, 13 and 14: read the access log, verify it offline, and compare the stopped nodes' stores."""
 
 import subprocess
 import sys
@@ -25,12 +25,13 @@ from p2pledger.primitives.errors import Code
 from p2pledger.storage.release_entries import ReleaseEntries
 
 UNPROVEN = 5
-"""Exit status of a proof that does not verify."""
+"""The exit status for a proof that does not verify."""
 EXPECTED = (Code.OK, Code.E_SCOPE, Code.E_NO_CONSENT, Code.E_REVOKED, Code.OK, Code.E_EXPIRED)
-"""What has been answered to whoever asked, in the steps before."""
+"""The decisions on the access requests of the earlier steps, in order."""
 
 
 async def read_log(stage: DemoStage) -> bytes:
+    """Show the patient's verified access log, and return it as an export."""
     narrator = stage.narrator
     narrator.step(11, "The patient sees who asked, when and why, and can prove it to anybody")
     patient = stage.patient[A]
@@ -58,16 +59,16 @@ async def read_log(stage: DemoStage) -> bytes:
     narrator.table("Access log", ("#", "UTC", "who", "organisation", "purpose", "decision", "basis"), rows)
     decisions = [line.decision for line in log.lines]
     narrator.check(
-        f"verified by the patient's own program alone, complete up to checkpoint {log.height}",
+        f"the patient's own client verified that the log is complete up to block {log.height}",
         decisions == [int(code) for code in EXPECTED],
-        f"{len(log.lines)} lines",
+        f"{len(log.lines)} entries",
     )
     await _audit_shares(stage)
     return export
 
 
 async def _audit_shares(stage: DemoStage) -> None:
-    """What every validator has written down before a share left it, against what it told the chain (I-9)."""
+    """Compare each validator's own log of released shares with what it reported on the chain (invariant I-9)."""
     audited: list[Audited] = []
     for name, folder in stage.cluster.homes.items():
         home = Home.load(folder, {})
@@ -75,19 +76,19 @@ async def _audit_shares(stage: DemoStage) -> None:
             counts = Counter(entry.access.access_id for entry in entries)
         audited += await audit_releases(stage.clients[name], counts, home.validator)
     stage.narrator.check(
-        "every share that left a validator is on the chain, under an access or a recovery that was allowed",
+        "every key share that a node released is reported on the ledger, for an allowed access or recovery",
         bool(audited) and all(one.verdict == "reported" for one in audited),
-        f"{sum(one.reported for one in audited)} shares, "
-        f"{counted(len({one.access_id for one in audited}), 'occasion')}",
+        f"{sum(one.reported for one in audited)} shares for "
+        f"{counted(len({one.access_id for one in audited}), 'request')}",
     )
 
 
 async def verify_offline(stage: DemoStage, export: bytes) -> None:
-    """The file convinces without any node; no falsified one does."""
+    """Stop all nodes, then check that the exported log verifies and that no forgery does."""
     narrator, cluster = stage.narrator, stage.cluster
-    narrator.step(13, "Everybody goes home; the access log still convinces")
+    narrator.step(13, "The exported access log is verified offline, and forged logs are rejected")
     await cluster.stop()
-    narrator.say("  all nodes are stopped now")
+    narrator.say("  All nodes are now stopped.")
     chain = cluster.founding.chain.hex()
     path = stage.folder / "access-log.json"
     path.write_bytes(export)
@@ -96,19 +97,19 @@ async def verify_offline(stage: DemoStage, export: bytes) -> None:
     forged = forgeries(export, lookalike.founding, keys)
     statuses: dict[str, int] = {}
 
-    async def judge(name: str, path: Path) -> None:
+    async def verify(name: str, path: Path) -> None:
         statuses[name] = await _verify(path, chain)
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(judge, "", path)
-        for number, (misdeed, data) in enumerate(forged.items()):
+        nursery.start_soon(verify, "", path)
+        for number, (forgery, data) in enumerate(forged.items()):
             one = stage.folder / f"forged-{number}.json"
             one.write_bytes(data)
-            nursery.start_soon(judge, misdeed, one)
-    narrator.check(f"`p2pledger verify {path.name} --genesis {chain[:8]}…` believes the exported log", not statuses[""])
-    for misdeed in forged:
-        status = statuses[misdeed]
-        narrator.check(f"refused with exit status {UNPROVEN}: {misdeed}", status == UNPROVEN, f"status {status}")
+            nursery.start_soon(verify, forgery, one)
+    narrator.check(f"`p2pledger verify {path.name} --genesis {chain[:8]}…` accepts the real log", not statuses[""])
+    for forgery in forged:
+        status = statuses[forgery]
+        narrator.check(f"forgery rejected: {forgery}", status == UNPROVEN, f"exit status {status}")
 
 
 def _consensus_key(home: Path) -> SigningKey:
@@ -121,12 +122,13 @@ async def _verify(path: Path, chain: str) -> int:
     return done.returncode
 
 
-# 14. The balance
+# 14. The stores
 
 
 async def close_books(stage: DemoStage, view_changes: int) -> None:
+    """Check that the four stopped nodes stored the same chain and state, and print the run's figures."""
     narrator, cluster = stage.narrator, stage.cluster
-    narrator.step(14, "The balance, read from the four stopped stores")
+    narrator.step(14, "The four stopped nodes have stored the same ledger")
     tips: dict[str, int] = {}
     rows: list[Sequence[object]] = []
     digests: dict[str, tuple[object, ...]] = {}
@@ -145,19 +147,19 @@ async def close_books(stage: DemoStage, view_changes: int) -> None:
         disk = sum(path.stat().st_blocks * 512 for path in (home / "data").rglob("*") if path.is_file())
         shown = "-" if state is None else state.hex()[:16]
         rows.append((name, tips[name], block.hex()[:16], shown, f"{disk / 2**20:.1f} MiB"))
-        narrator.check(f"{name} holds every acknowledged receipt", lost == 0, f"{len(stage.receipts)} looked up")
+        narrator.check(f"{name} has every receipt from step 10", lost == 0, f"{len(stage.receipts)} looked up")
     narrator.table("Stores", ("node", "height", f"block {common}", f"state root {checkpoint}", "on disk"), rows)
     narrator.check(
-        f"equal blocks, effects roots and state roots up to height {common} in all four, the killed node included",
+        f"all four, including the killed node, have the same blocks, results and state up to block {common}",
         len(set(digests.values())) == 1,
     )
     quiet, loaded = stage.latencies_s, stage.load_latencies_s
     narrator.table(
         "Run",
-        ("blocks", "transactions", "finality p50 / p99", "with 2,000 in flight and a dying primary", "view changes"),
+        ("blocks", "transactions", "latency p50 / p99", "latency in step 10", "primary changes"),
         [(common, stage.transactions, _quantiles(quiet), _quantiles(loaded), view_changes)],
     )
-    narrator.say("  finality: from handing a transaction in to a verified proof")
+    narrator.say("  Latency is the time from submitting a transaction to holding its verified receipt.")
 
 
 def _quantiles(latencies_s: Sequence[float]) -> str:
@@ -165,7 +167,7 @@ def _quantiles(latencies_s: Sequence[float]) -> str:
 
 
 def _lost(receipts: Sequence[Receipt], remains: Remains) -> int:
-    """How many acknowledged receipts a stopped store does not hold with the same content."""
+    """Count the acknowledged receipts that a stopped node's store lacks or holds with other content."""
     held = {
         executed
         for height in {receipt.executed.receipt.height for receipt in receipts}

@@ -1,8 +1,8 @@
-"""A small FHIR R4 server with sample patients: what a hospital has, for the trial of the gateway and for its tests.
+"""A small FHIR R4 server that stands in for a hospital's own, in the gateway's demo and tests.
 
-It reads, searches by patient, pages and stores, and trusts whoever asks. Other parameters are passed over, as many a
-server does. `python -m p2pledger.demo.r4_server FOLDER PORT SECONDS` serves the Bundles of a folder, each answer that
-much later.
+It supports reads, search by patient, paging and writes, and has no authentication. Like many real servers, it ignores
+unknown search parameters. `python -m p2pledger.demo.r4_server FOLDER PORT SECONDS` serves the Bundles in a folder, and
+delays each response by SECONDS.
 """
 
 import json
@@ -34,17 +34,17 @@ _TEMPORARY = re.compile(r'("reference": ?")urn:uuid:([^"]+)')
 
 
 def sample(name: str) -> bytes:
-    """The sample Bundle of a patient, by the beginning of its name."""
+    """Return the sample Bundle whose file name starts with `name`."""
     folder = files("p2pledger") / "samples" / "bundles"
     return next(path for path in folder.iterdir() if path.name.startswith(name)).read_bytes()
 
 
 class R4Server:
-    """Resources in memory, each in its last version."""
+    """An in-memory FHIR server that keeps only the latest version of each resource."""
 
     def __init__(self, bundles: Iterable[bytes] = ()) -> None:
         self.records: dict[tuple[str, str], Extracted] = {}
-        """By type and id; whoever holds the server may change them."""
+        """The resources by type and id. Tests may change them directly."""
         self.asked: list[str] = []
         """The path and query of each request."""
         self.headers: list[dict[str, str]] = []
@@ -58,7 +58,7 @@ class R4Server:
             self.load(bundle)
 
     def load(self, bundle: bytes) -> str | None:
-        """As a transaction does: references inside the Bundle lead to the new addresses. The id of its patient."""
+        """Load a Bundle, resolving its internal references as a transaction would. Return its patient's id."""
         types = {local_id(one.full_url or ""): one.resource_type for one in extract_bundle(bundle)}
         text = _TEMPORARY.sub(lambda found: f"{found[1]}{types[found[2]]}/{found[2]}", bundle.decode())
         for one in extract_bundle(text.encode()):
@@ -66,17 +66,17 @@ class R4Server:
         return next((name for name, kind in types.items() if kind == "Patient"), None)
 
     def put(self, resource: dict[str, Any]) -> None:
-        """One resource, in place of the one with its id."""
+        """Store a resource, replacing any that has the same type and id."""
         data = json.dumps(resource).encode()
         self.records[resource["resourceType"], resource["id"]] = Extracted(0, data, resource)
 
     def collection(self) -> bytes:
-        """All of them in one Bundle, for another server."""
+        """Return all resources as one Bundle, to be loaded into another server."""
         entries = b",".join(b'{"resource":%s}' % one.data for one in self.records.values())
         return b'{"resourceType":"Bundle","type":"collection","entry":[%s]}' % entries
 
     def app(self) -> Starlette:
-        """As a web application, below `/fhir`."""
+        """Return the web application, which serves under `/fhir`."""
         routes = {
             "/metadata": self._metadata,
             "/{type}/{id}/_history/{version}": self._read,
@@ -111,13 +111,13 @@ class R4Server:
         return self._stored(request, json.loads(await request.body()), None, None)
 
     async def _update(self, request: Request) -> Response:
-        """Over the version that If-Match names."""
+        """Update a resource if If-Match names its current version."""
         self._note(request)
         match = request.headers.get("if-match", "")
         return self._stored(request, json.loads(await request.body()), request.path_params["id"], match)
 
     async def _transact(self, request: Request) -> Response:
-        """All of it, or nothing; references inside the Bundle lead to the new addresses."""
+        """Apply a transaction Bundle atomically, and resolve its internal references."""
         self._note(request)
         before, found, places = dict(self.records), list[dict[str, Any]](), dict[str, str]()
         for entry in json.loads(await request.body())["entry"]:
@@ -140,7 +140,7 @@ class R4Server:
     def _stored(
         self, request: Request, resource: dict[str, Any], identifier: str | None, match: str | None
     ) -> Response:
-        """A new resource where no id is named, else the next version of one."""
+        """Create a resource if `identifier` is None, and otherwise store its next version."""
         found = None if identifier is None else self.records.get((resource["resourceType"], identifier))
         version = 0 if found is None else int(found.resource.get("meta", {}).get("versionId", 1))
         if identifier is not None and match != f'W/"{version}"':
@@ -159,11 +159,11 @@ class R4Server:
         return _response(_bundle("searchset", found, request, start, count))
 
     def is_meant(self, one: Extracted, request: Request) -> bool:
-        """Whether a search finds it."""
+        """Return whether a resource matches a search."""
         query = request.query_params
         if one.resource_type != request.path_params["type"]:
             return False
-        patient = query.get("patient")  # a look at the bytes rules out most records, and is much faster
+        patient = query.get("patient")  # searching the raw bytes first quickly rules out most records
         if patient is not None and (patient.encode() not in one.data or patient not in subjects_of(one.resource).names):
             return False
         if "_id" in query and query["_id"] != one.resource["id"]:
@@ -199,7 +199,7 @@ def _response(body: bytes, status: int = 200) -> Response:
 
 
 async def _serve(folder: Path, port: int, delay_s: float) -> None:
-    """All Bundles of a folder, at a port of this machine."""
+    """Serve all Bundles in a folder on a local port."""
     server = R4Server(path.read_bytes() for path in sorted(folder.iterdir()))
     app = server.app()
 

@@ -1,4 +1,4 @@
-"""Steps 6 and 8: a reader opens what the chain allows, nothing beside it, and nothing after the end."""
+"""Demo steps 6 and 8: a doctor can decrypt only what the consent covers, and only until it expires."""
 
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
@@ -20,13 +20,13 @@ from p2pledger.records.vault_service import VaultSource
 from p2pledger.wallet.consents import ConsentCard, decision_of, grant_consent
 
 CONSENT_MS = 8_000
-"""Long enough to read in, also on a busy machine; short enough to wait for its end."""
+"""The consent's lifetime: long enough to read on a busy machine, and short enough to wait for it to expire."""
 HOUR_MS = 3_600_000
 
 
 @dataclass(frozen=True, slots=True)
 class Read:
-    """An access that was used, under a consent that ends soon."""
+    """A completed read, under a consent that expires soon."""
 
     ticket: Ticket
     index: ChartIndex
@@ -35,9 +35,9 @@ class Read:
 
 
 async def read_allergies(stage: DemoStage, manifest: Manifest, served: Served) -> Read:
-    """The doctor reads the seven allergies, and fails at an eighth record."""
+    """Have the doctor read the seven allergies, and check that an eighth record is refused."""
     narrator, doctor, patient = stage.narrator, stage.doctor, stage.patient[A]
-    narrator.step(6, "The emergency doctor reads: request, receipt, shares of three validators, record")
+    narrator.step(6, "The doctor reads records: the ledger logs the request, then three nodes release their key shares")
     assert doctor is not None
     allergies = ChartIndex.of([manifest]).of_classes("allergy")
     compartments = compartments_of(manifest, "allergy")
@@ -53,45 +53,51 @@ async def read_allergies(stage: DemoStage, manifest: Manifest, served: Served) -
         narrator.check(
             f"the doctor asks for {counted(len(allergies.refs), 'allergy', 'allergies')}: ALLOWED",
             decided.decision == Code.OK,
-            f"under a consent of {CONSENT_MS // 1000} seconds",
+            f"under a new consent that lasts {CONSENT_MS // 1000} seconds",
         )
         reading = await read_records(ledger, service, ticket)
         whole = bundle_of("Fidel_Bins")
         narrator.check(
-            "7 records open, as committed to on the chain, byte for byte as the hospital got them",
+            "7 records are decrypted; they match the hash on the ledger and the hospital's originals",
             len(reading.records) == 7 and not reading.blamed and all(one.data in whole for one in reading.records),
         )
         eighth = next(ref for ref in map(manifest.ref, range(len(manifest.entries))) if ref not in allergies.refs)
         greedy = replace(ticket, scope=(*ticket.scope, eighth))
         found = await refusal(read_records(ledger, service, greedy, [eighth]))
-        narrator.check(f"an eighth record: the hospital's vault refuses, {code_name(found)}", found == Code.E_SCOPE)
+        narrator.check(
+            f"the doctor tries an eighth record: the hospital's vault refuses ({code_name(found)})",
+            found == Code.E_SCOPE,
+        )
         found = await refusal(read_records(ledger, OwnVault(stage.vault(A)), greedy, [eighth]))
         narrator.check(
-            f"with the sealed bytes of it in hand: the validators refuse, {code_name(found)}", found == Code.E_SCOPE
+            f"even with a stolen copy of it, the nodes refuse their key shares ({code_name(found)})",
+            found == Code.E_SCOPE,
         )
     return Read(ticket, allergies, card, ends_ms)
 
 
 async def read_after_the_end(stage: DemoStage, read: Read, served: Served) -> None:
-    """The very same request, once the chain's time has passed the end of its consent."""
+    """Repeat the read once block time has passed the end of the consent, and check that it is refused."""
     narrator, doctor = stage.narrator, stage.doctor
-    narrator.step(8, "The doctor's consent has ended by the chain's own time")
+    narrator.step(8, "The doctor's consent expires")
     assert doctor is not None
     async with AsyncExitStack() as stack:
         ledger = await client_of(stack, stage, doctor.signing, B)
         height, block_ms = await block_time_passes(ledger, read.ends_ms)
         narrator.check(
-            "the consent is over, with no transaction of anybody",
+            "the ledger's clock has passed the end of the consent; nobody had to revoke it",
             block_ms >= read.ends_ms,
-            f"block {height}, {block_ms - read.ends_ms} ms after its end",
+            f"block {height}, {block_ms - read.ends_ms} ms after the end",
         )
         service = VaultSource(await served.address(), doctor.signing, ledger.founding.chain)
         found = await refusal(read_records(ledger, service, read.ticket))
-        narrator.check(f"the access of step 6 again: the vault refuses, {code_name(found)}", found == Code.E_EXPIRED)
+        narrator.check(
+            f"the doctor repeats the read of step 6: the vault refuses ({code_name(found)})", found == Code.E_EXPIRED
+        )
         found = await refusal(read_records(ledger, OwnVault(stage.vault(A)), read.ticket))
-        narrator.check(f"and so do the validators, {code_name(found)}", found == Code.E_EXPIRED)
+        narrator.check(f"the nodes refuse their key shares too ({code_name(found)})", found == Code.E_EXPIRED)
         request, _ = ask_for(doctor, ledger.founding.chain, read.index, "ETREAT", now_ms() + HOUR_MS, card=read.card)
         decided = decision_of((await stage.submit(ledger, request)).executed)
         narrator.check(
-            f"a new request under it: DENIED({code_name(decided.decision)})", decided.decision == Code.E_EXPIRED
+            f"the doctor makes a new request: DENIED({code_name(decided.decision)})", decided.decision == Code.E_EXPIRED
         )

@@ -1,4 +1,4 @@
-"""Step 4: a hospital takes records in."""
+"""Demo step 4: a hospital encrypts sample records and commits to them on the chain."""
 
 import json
 from importlib.resources import files
@@ -15,8 +15,9 @@ RESOURCES = {"Fidel_Bins": 182, "Trenton_Turner": 173}
 
 
 async def ingest(stage: DemoStage) -> Manifest:
+    """Ingest two sample Bundles and a bulk export, and return the manifest of the main patient's records."""
     narrator = stage.narrator
-    narrator.step(4, "A hospital takes records in: sealed at home, committed to on the chain")
+    narrator.step(4, "A hospital encrypts records in its own store, the vault; only a hash goes on the ledger")
     charts = {"Fidel_Bins": stage.patient[A].patient, "Trenton_Turner": await _another_patient(stage, "Trenton_Turner")}
     bundles = {name: _sealed_bundle(stage, name, patient) for name, patient in charts.items()}
     bulk = await _sealed_bulk(stage)
@@ -26,16 +27,16 @@ async def ingest(stage: DemoStage) -> Manifest:
     for name, prepared in bundles.items():
         await stage.submit(stage.clients[A], prepared.operation)
         narrator.check(
-            f"{name}: every resource is sealed, its key in a capsule; one transaction carries the salted root",
+            f"{name}: each FHIR resource is encrypted, and one transaction records a salted hash of them all",
             prepared.operation.n == RESOURCES[name],
-            f"{prepared.operation.n} resources, root {prepared.operation.root.hex()[:16]}…",
+            f"{prepared.operation.n} resources, hash {prepared.operation.root.hex()[:16]}…",
         )
     manifest = bundles["Fidel_Bins"].manifest
     allergies = [entry for entry in manifest.entries if entry.resource_type == "AllergyIntolerance"]
-    narrator.check("7 of the first one's are allergies", len(allergies) == 7)
+    narrator.check("Fidel_Bins, the patient in this demo, has 7 allergy records", len(allergies) == 7)
     await stage.submit(stage.clients[A], *(prepared.operation for prepared in bulk))
     narrator.check(
-        "a bulk export in NDJSON became one batch for each patient, all in one transaction",
+        "a FHIR bulk export is split by patient and recorded in one transaction",
         len(bulk) == len({prepared.manifest.pid for prepared in bulk}) > 1,
         f"{sum(prepared.operation.n for prepared in bulk)} resources of {len(bulk)} patients",
     )
@@ -43,8 +44,8 @@ async def ingest(stage: DemoStage) -> Manifest:
 
 
 def _sealed_bundle(stage: DemoStage, name: str, patient: Patient) -> Prepared:
-    """For the hospital and the patient; each key goes into a capsule of the validators, too."""
-    assert stage.joint_key is not None, "the ceremony comes before the first record"
+    """Encrypt a Bundle for the hospital and the patient, with a capsule of each record's key for the validators."""
+    assert stage.joint_key is not None, "the threshold key must exist before the first record"
     capsules = Capsules.to_key(stage.joint_key.key, stage.cluster.founding.chain)
     with stage.narrator.progress(name) as progress:
         return prepare_bundle(
@@ -53,7 +54,7 @@ def _sealed_bundle(stage: DemoStage, name: str, patient: Patient) -> Prepared:
 
 
 async def _another_patient(stage: DemoStage, name: str) -> Patient:
-    """A patient of hospital A who plays no further part."""
+    """Register a patient at hospital A who plays no further part."""
     wallet = Wallet.create(stage.folder / "wallets" / f"{name}.key", None)
     persona = wallet.at(stage.organisations[A].organisation)
     await enter(stage, persona, "patient", A)
@@ -61,7 +62,9 @@ async def _another_patient(stage: DemoStage, name: str) -> Patient:
 
 
 async def _sealed_bulk(stage: DemoStage) -> list[Prepared]:
-    """One NDJSON export: many patients, one batch for each; for hospital and patients only, without capsules."""
+    """Encrypt an NDJSON export as one record batch per patient, for the hospital and the patients only (no
+    capsules).
+    """
     custodian = stage.organisations[A]
     folder = files("p2pledger") / "samples" / "bulk10"
     data = [(folder / f"{kind}.000.ndjson").read_bytes() for kind in BULK]
@@ -78,7 +81,7 @@ async def _sealed_bulk(stage: DemoStage) -> list[Prepared]:
 
 
 def bundle_of(name: str) -> bytes:
-    """A sample Bundle by the beginning of its name."""
+    """Return the sample Bundle whose file name starts with `name`."""
     folder = files("p2pledger") / "samples" / "bundles"
     return next(path for path in folder.iterdir() if path.name.startswith(name)).read_bytes()
 
@@ -88,6 +91,6 @@ def _patient_ids(ndjson: bytes) -> list[str]:
 
 
 async def _keep(stage: DemoStage, prepared: Prepared) -> None:
-    """Into the custodian's sealed store, durable before the chain commits to it."""
+    """Store a record batch in the vault. It must be durable before the chain commits to it."""
     batch = (prepared.operation.batch_id, prepared.sealed_manifest, prepared.objects)
     await trio.to_thread.run_sync(stage.vault(A).put_batch, *batch)

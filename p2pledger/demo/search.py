@@ -1,4 +1,4 @@
-"""Looking for bytes where they must not be: in files, and in the memory of running processes."""
+"""Search files and the memory of running processes for secrets that must not be there."""
 
 import mmap
 import re
@@ -8,15 +8,15 @@ from pathlib import Path
 _REGION = re.compile(r"([0-9a-f]+)-([0-9a-f]+) (\S+) \S+ \S+ \S+\s*(.*)")
 _CHUNK_BYTES = 16 * 1024 * 1024
 _OVERLAP_BYTES = 4096
-"""Longer than whatever is looked for."""
+"""The overlap between chunks of memory. It must exceed the length of any search string."""
 
 
 def files_with(folders: Iterable[Path], needles: Collection[bytes]) -> set[Path]:
-    """The files in and below these folders in which one of them stands."""
-    return {path for folder in folders for path in folder.rglob("*") if path.is_file() and _stands_in(path, needles)}
+    """Return the files in or below these folders that contain any of the needles."""
+    return {path for folder in folders for path in folder.rglob("*") if path.is_file() and _contains(path, needles)}
 
 
-def _stands_in(path: Path, needles: Collection[bytes]) -> bool:
+def _contains(path: Path, needles: Collection[bytes]) -> bool:
     if not path.stat().st_size:
         return False
     with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
@@ -24,8 +24,10 @@ def _stands_in(path: Path, needles: Collection[bytes]) -> bool:
 
 
 def memory_has(pid: int, needles: Collection[bytes]) -> list[bool]:
-    """For each, whether it stands in what a process has written to its memory; raises OSError where that is not ours
-    to read. Files that are mapped count as files, not as memory."""
+    """Return, for each needle, whether a process's writable memory contains it.
+
+    Memory-mapped LMDB files are skipped, because they count as files. Raises OSError if the memory may not be read.
+    """
     found = [False] * len(needles)
     for chunk in _memory(pid):
         for place, needle in enumerate(needles):
@@ -41,11 +43,11 @@ def _memory(pid: int) -> Iterator[bytes]:
                     memory.seek(at)
                     yield memory.read(min(_CHUNK_BYTES, end - at))
                 except OSError:
-                    break  # the region has gone meanwhile, or is the kernel's
+                    break  # the region has been unmapped, or belongs to the kernel
 
 
 def _regions(pid: int) -> Iterator[tuple[int, int]]:
-    """Of its own pages: readable and writable, and of no data file."""
+    """Yield the address ranges that are readable and writable, except those of LMDB files."""
     for line in Path(f"/proc/{pid}/maps").read_text().splitlines():
         match = _REGION.match(line)
         if match is not None and match[3].startswith("rw") and not match[4].endswith(".mdb"):

@@ -1,4 +1,4 @@
-"""A member's vault service as a process of its own, beside its node."""
+"""Run a member's vault service as a separate process beside its node."""
 
 import json
 import os
@@ -19,7 +19,7 @@ from p2pledger.vault.connection import VaultAddress
 
 @dataclass(frozen=True, slots=True)
 class Served:
-    """A vault service that is starting, or runs."""
+    """A vault service that is starting or running."""
 
     name: str
     layout: Layout
@@ -27,7 +27,7 @@ class Served:
     process: subprocess.Popen[bytes]
 
     async def address(self) -> VaultAddress:
-        """Where it listens, as soon as it does; raises ProcessFailed."""
+        """Wait until the service is listening, and return its address. Raises ProcessFailed."""
         with trio.move_on_after(READY_S_MAX):
             while self.process.poll() is None:
                 if self.layout.vault_ports.exists():
@@ -35,14 +35,14 @@ class Served:
                     return VaultAddress(self.name, "127.0.0.1", port, self.node)
                 await trio.sleep(POLL_S)
         said = (self.layout.root / "vault.log").read_text(errors="replace")[-2_000:]
-        raise ProcessFailed(f"the vault service of {self.name!r} did not come up:\n{said}")
+        raise ProcessFailed(f"the vault service of {self.name!r} did not start:\n{said}")
 
 
 @contextmanager
 def vault_service(cluster: Cluster, name: str, gateways: str = "", partners: str = "") -> Iterator[Served]:
-    """Serve a member's vault at any free port; the process does not outlive the block.
+    """Serve a member's vault on a free port until the block ends.
 
-    `gateways` and `partners`: as those settings are written.
+    `gateways` and `partners` are the values of the settings `vault.gateways` and `vault.partners`.
     """
     layout = cluster.member(name).layout
     layout.vault_ports.unlink(missing_ok=True)

@@ -1,4 +1,4 @@
-"""An identity provider for demonstrations: it signs in whomever the address names, and asks for no password."""
+"""An identity provider for demos, which signs in whoever the URL names without asking for a password."""
 
 import secrets
 import time
@@ -16,19 +16,19 @@ from p2pledger.portal.staff.sign_in import challenge_of
 
 
 class PasswordlessProvider:
-    """The authorization code flow, for one client."""
+    """The OAuth authorization code flow, for a single client."""
 
     def __init__(self, url: str, client_id: str, return_to: str, people: Mapping[str, str]) -> None:
-        """`url`: where it is served; `people`: names by subject."""
+        """Create a provider that will be served at `url`. `people` maps subjects to names."""
         self.issuer, self._return_to, self._people = Issuer(client_id), return_to, people
         self.issuer.url = url
         self.issuer.described = {"authorization_endpoint": f"{url}/authorize", "token_endpoint": f"{url}/token"}
         self.claims: dict[str, object] = {}
-        """They go before those that it makes."""
+        """Claims that override the default ones."""
         self._codes: dict[str, Mapping[str, str]] = {}
 
     def app(self) -> Starlette:
-        """With the issuer's description and keys."""
+        """Return the web application, including the issuer's discovery document and keys."""
         own = [Route("/authorize", self._authorize), Route("/token", self._token, methods=["POST"])]
         return Starlette(routes=[*self.issuer.app().routes, *own])
 

@@ -1,4 +1,4 @@
-"""The consoles of the demonstration's first hospital, from the command that an operator types."""
+"""Serve the staff portal of the demo's first hospital, using the same command as an operator would."""
 
 import subprocess
 import sys
@@ -30,7 +30,7 @@ CLIENT, PATIENT_NUMBER = "consoles", "1001"
 
 @asynccontextmanager
 async def open_consoles(stage: DemoStage, *options: str) -> AsyncIterator[dict[str, str]]:
-    """The addresses that sign in, by whom they are for. Raises ProcessFailed."""
+    """Start the staff portal and an identity provider, and yield a sign-in URL for each role. Raises ProcessFailed."""
     listen, port = f"127.0.0.1:{await free_port()}", await free_port()
     provider = PasswordlessProvider(f"http://127.0.0.1:{port}", CLIENT, f"http://{listen}{RETURN_PATH}", PEOPLE)
     with served_consoles(stage, A, listen, [f"--issuer={provider.issuer.url}", *options]) as base:
@@ -41,10 +41,10 @@ async def open_consoles(stage: DemoStage, *options: str) -> AsyncIterator[dict[s
             nursery.cancel_scope.cancel()
 
 
-async def allow_allergies(stage: DemoStage, house: str) -> ConsentCard:
-    """The story's patient lets a house's staff see the allergies."""
+async def allow_allergies(stage: DemoStage, member: str) -> ConsentCard:
+    """Have the demo's patient consent to an organisation's staff reading the allergies."""
     patient, (manifest, *_) = stage.patient[A], stage.vault(A).chart(stage.patient[A].did)
-    reader, parts = stage.organisations[house].organisation, compartments_of(manifest, "allergy")
+    reader, parts = stage.organisations[member].organisation, compartments_of(manifest, "allergy")
     grant, card = grant_consent(
         patient, reader, parts, ("TREAT",), now_ms() - 60_000, now_ms() + DAY_MS, kind="organisation"
     )
@@ -55,22 +55,22 @@ async def allow_allergies(stage: DemoStage, house: str) -> ConsentCard:
     return card
 
 
-def tables_of(stage: DemoStage, house: str) -> Tables:
-    """Its office's."""
-    return Tables(stage.cluster.member(house).layout.office_tables, stage.organisations[house].custodian)
+def tables_of(stage: DemoStage, member: str) -> Tables:
+    """Return the tables of an organisation's custodian service."""
+    return Tables(stage.cluster.member(member).layout.office_tables, stage.organisations[member].custodian)
 
 
-def key_setting(stage: DemoStage, house: str) -> str:
-    """The line of `vault.gateways` or `vault.partners` that lets a house's consoles ask."""
-    return f"consoles={console_key(stage.organisations[house].custodian).public.hex()}"
+def key_setting(stage: DemoStage, member: str) -> str:
+    """Return the entry of `vault.gateways` or `vault.partners` that admits an organisation's staff portal."""
+    return f"consoles={console_key(stage.organisations[member].custodian).public.hex()}"
 
 
 @contextmanager
-def served_consoles(stage: DemoStage, house: str, listen: str, options: Sequence[str]) -> Iterator[str]:
-    """Their origin. The house gets a staff list, and a number for the story's patient. Raises ProcessFailed."""
-    layout, patient = stage.cluster.member(house).layout, stage.patient[A]
+def served_consoles(stage: DemoStage, member: str, listen: str, options: Sequence[str]) -> Iterator[str]:
+    """Write a staff list and a patient number, run the staff portal, and yield its origin. Raises ProcessFailed."""
+    layout, patient = stage.cluster.member(member).layout, stage.patient[A]
     (layout.root / "staff.csv").write_text(STAFF_LIST)
-    people = PeopleTable(tables_of(stage, house))
+    people = PeopleTable(tables_of(stage, member))
     people.enter({("", PATIENT_NUMBER): Person(Bytes16(patient.organisation), Bytes16(patient.did))})
     nodes = [f"--node={one.host}:{one.port}={one.key.hex()}" for one in stage.cluster.addresses()]
     own = [f"--listen={listen}", f"--client-id={CLIENT}", f"--operator={OPERATOR}", f"--names={stage.folder / 'names'}"]
@@ -91,7 +91,7 @@ def served_consoles(stage: DemoStage, house: str, listen: str, options: Sequence
         try:
             line = process.stderr.readline().strip()
             if not line.startswith("staff: http"):
-                raise ProcessFailed(f"the consoles are not served: {line}")
+                raise ProcessFailed(f"the staff portal did not start: {line}")
             Thread(target=_keep_log, args=(process.stderr, layout.root / "staff.log"), daemon=True).start()
             yield f"http://{listen}"
         finally:
@@ -99,6 +99,6 @@ def served_consoles(stage: DemoStage, house: str, listen: str, options: Sequence
 
 
 def _keep_log(lines: Iterable[str], path: Path) -> None:
-    """A pipe that nobody reads would stop the server."""
+    """Copy the server's output to a file, because a full pipe would block the server."""
     with suppress(ValueError, OSError), path.open("w", buffering=1) as file:  # until the pipe is closed
         file.writelines(lines)

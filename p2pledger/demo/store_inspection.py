@@ -1,4 +1,4 @@
-"""What a stopped node's stores say: its journal, its blocks, and the roots of its own execution. Changes nothing."""
+"""Inspect a node's vote journal, blocks and state without changing them."""
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -27,7 +27,7 @@ from p2pledger.storage.state_store import LmdbStateStore
 
 
 class Remains:
-    """The stores of a stopped node. Every root here comes from executing its own blocks, not from what headers say."""
+    """The stores of a stopped node. All roots come from executing its blocks, not from the block headers."""
 
     def __init__(self, home: Home, ledger: LmdbLedgerStore, state: LmdbStateStore, executor: Executor) -> None:
         self.home = home
@@ -38,7 +38,7 @@ class Remains:
         self._executor = executor
 
     def execute_rest(self) -> None:
-        """What a restart would execute again; like the node's recovery, but nothing is flushed."""
+        """Execute the blocks above the flushed state, as a restart would, but without flushing."""
         for height in range(self._state.height() + 1, self.tip + 1):
             _execute(self._executor, self._ledger, Height(height))
             if self._executor.checkpoint == height:
@@ -51,7 +51,7 @@ class Remains:
 
     @property
     def journal(self) -> list[JournalRecord]:
-        """Everything above the committed height that the node must not forget."""
+        """The vote journal's records above the committed height."""
         return self._ledger.journal()
 
     @property
@@ -60,7 +60,7 @@ class Remains:
         return max((record.view for record in self.journal if isinstance(record, ViewRecord)), default=View(0))
 
     def prepared(self) -> list[Height]:
-        """Heights above the tip whose block was prepared (a COMMIT signed, a certificate locked), but not committed."""
+        """Return the uncommitted heights whose block was prepared: the node signed a COMMIT or locked a certificate."""
         heights: set[Height] = set()
         for record in self.journal:
             match record:
@@ -73,24 +73,24 @@ class Remains:
         return sorted(height for height in heights if height > self.tip)
 
     def proposed(self) -> list[Height]:
-        """Heights above the tip of which the journal keeps a block: accepted, prepared or not."""
+        """Return the uncommitted heights for which the journal holds an accepted block, prepared or not."""
         heights = {record.header.height for record in self.journal if isinstance(record, BlockRecord)}
         return sorted(height for height in heights if height > self.tip)
 
     def block_hash(self, height: int) -> BlockHash:
-        """Of a committed block; raises StoreError where there is none."""
+        """Return the hash of a committed block. Raises StoreError if there is none."""
         return self._ledger.committed_hash(Height(height))
 
     def receipts(self, height: int) -> list[Executed]:
-        """Of all transactions of a committed height, in order."""
+        """Return the receipts of all transactions at a committed height, in order."""
         return self._executor.receipts_at(Height(height))
 
     def effects_root(self, height: int) -> bytes:
-        """The root over a height's receipts and writes."""
+        """Return the Merkle root of a height's receipts and writes."""
         return root_of_hashes(self._executor.effects_leaves(Height(height)))
 
     def state_root(self, height: int) -> bytes | None:
-        """The root of the authenticated state tree, where the height was a checkpoint."""
+        """Return the state root at a height, or None if the height is not a checkpoint."""
         known = self._roots.get(height)
         if known is not None:
             return known
@@ -98,14 +98,14 @@ class Remains:
             return snapshot.tree(b"r" + height.to_bytes(8, "big"))
 
     def last_checkpoint(self, upto: int | None = None) -> Height:
-        """The highest height, at most `upto`, that has a state root; 0 for none."""
+        """Return the highest height up to `upto` that has a state root, or 0 if there is none."""
         for height in range(self.tip if upto is None else min(upto, self.tip), 0, -1):
             if self.state_root(height) is not None:
                 return Height(height)
         return Height(0)
 
     def state_digest(self) -> bytes:
-        """SHA-256 over every key and value of the state at the tip: equal tips must give equal digests."""
+        """Return the SHA-256 of all keys and values in the latest state. Nodes at the same height must agree on it."""
         digest = sha256()
         for key, value in self._executor.state.scan(b""):
             digest.update(len(key).to_bytes(4, "big") + key + len(value).to_bytes(4, "big") + value)
@@ -114,7 +114,7 @@ class Remains:
 
 @contextmanager
 def remains_of(home: Path) -> Iterator[Remains]:
-    """Open the stores of a stopped node; raises ConfigError while it runs, StoreError and Divergence for damage."""
+    """Open a stopped node's stores. Raises ConfigError if it is running, and StoreError or Divergence on damage."""
     loaded = Home.load(home, {})
     founding = loaded.founding
     map_size = loaded.config.node.map_gib << 30
@@ -134,7 +134,7 @@ def remains_of(home: Path) -> Iterator[Remains]:
 
 @contextmanager
 def watching(home: Path) -> Iterator[Callable[[], bool]]:
-    """Whether a *running* node's journal shows a height that is prepared and not committed, now; changes nothing."""
+    """Yield a function that tells whether a running node's journal has a prepared but uncommitted height."""
     vote, height = Struct(">cBQQQ"), Struct(">Q")
     with lmdb.open(str(home / "data" / "ledger"), readonly=True, max_dbs=8) as environment:
         journal = environment.open_db(JOURNAL.encode(), create=False)
@@ -153,7 +153,7 @@ def watching(home: Path) -> Iterator[Callable[[], bool]]:
 def _execute(executor: Executor, ledger: LmdbLedgerStore, height: Height) -> None:
     record = ledger.block(height)
     if record is None:
-        raise StoreError(f"ledger has no block {height} below its tip {ledger.tip()}")
+        raise StoreError(f"block {height} is missing from the ledger, whose latest block is {ledger.tip()}")
     bodies = []
     for key in record.header.batches:
         data = ledger.body(key)

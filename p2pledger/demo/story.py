@@ -1,4 +1,4 @@
-"""The demonstration, step by step; every sentence that promises something is checked before it is printed."""
+"""The main demo, step by step. Every claim is checked before it is printed."""
 
 import shutil
 import tempfile
@@ -40,11 +40,11 @@ from p2pledger.wallet.consents import (
 from p2pledger.wallet.keyring import Persona, Wallet
 
 RULES = {"heartbeat_ms": 1_000, "checkpoint_interval": 2, "recovery_delay_min_ms": 1_000}
-"""Everything that is waited for comes in seconds; the defaults are for a year."""
+"""Genesis parameters that shorten every wait to seconds. The defaults suit a long-running chain."""
 
 
 async def tell(console: Console, folder: Path | None, keep: bool) -> None:
-    """The whole story. Raises DemoFailed, or what went wrong; leaves nothing behind unless `keep`."""
+    """Run the demo. Raises DemoFailed if a check fails. With `keep`, the nodes and their files stay afterwards."""
     narrator = Narrator(console)
     root = Path(tempfile.mkdtemp(prefix="p2pledger-demo-")) if folder is None else folder
     try:
@@ -81,7 +81,7 @@ async def _play(stage: DemoStage) -> None:
             await try_stolen_homes(stage, _closed_record(stage, manifest, read, gone), gone, processes)
     await verify_offline(stage, export)
     await close_books(stage, views)
-    narrator.say(f"\nAll {narrator.checked} promises held.")
+    narrator.say(f"\nAll {narrator.checked} checks passed.")
 
 
 # 1. The network
@@ -90,12 +90,15 @@ async def _play(stage: DemoStage) -> None:
 async def _found(stage: DemoStage) -> None:
     narrator, cluster = stage.narrator, stage.cluster
     narrator.step(1, "Four organisations found a consortium")
-    narrator.say("Demo only: one machine sees all keys. For real, each member runs `p2pledger node init` at home.")
+    narrator.say(
+        "In this demo one machine holds all keys. In production, each member runs `p2pledger node init` on its "
+        "own.\nEach ✓ is a claim that the demo has just checked."
+    )
     for name, member in cluster.members.items():
         keys = [path for folder in (member.layout.keys, member.layout.office) for path in folder.iterdir()]
         modes = {oct(path.stat().st_mode & 0o777) for path in keys}
         narrator.check(
-            f"{name}: four separate keys, for its owner's eyes; two, to act and read with, not in its node's home",
+            f"{name} has four private keys: two for its node, and two of its own that are stored apart",
             (modes, len(keys), len(list(member.layout.keys.iterdir()))) == ({"0o600"}, 4, 2),
             str(member.home),
         )
@@ -103,11 +106,11 @@ async def _found(stage: DemoStage) -> None:
     await cluster.start()
     await cluster.wait_ready()
     narrator.check(
-        "four node processes linked over mutual TLS 1.3 and ready",
+        "four node processes are ready and connected over mutual TLS 1.3",
         len(cluster.running) == len(MEMBERS),
         f"{time.monotonic() - started:.1f} s",
     )
-    narrator.say(f"  chain {cluster.founding.chain.hex()}")
+    narrator.say(f"  chain id: {cluster.founding.chain.hex()}")
 
 
 # 3. People
@@ -115,7 +118,7 @@ async def _found(stage: DemoStage) -> None:
 
 async def _register(stage: DemoStage) -> None:
     narrator, organisations = stage.narrator, stage.organisations
-    narrator.step(3, "People get wallets; the chain learns their keys, not their names")
+    narrator.step(3, "A patient, a doctor and a researcher register; the ledger learns their keys, not their names")
     wallets = {
         who: Wallet.create(stage.folder / "wallets" / f"{who}.key", None) for who in ("patient", "doctor", "researcher")
     }
@@ -124,7 +127,7 @@ async def _register(stage: DemoStage) -> None:
         stage.patient[name] = persona
         await enter(stage, persona, "patient", name)
     narrator.check(
-        "the patient has one pid and one key for each custodian, which nobody else can join",
+        "the patient has a different id and key at each hospital, so that others cannot link them",
         stage.patient[A].did != stage.patient[B].did and stage.patient[A].account != stage.patient[B].account,
         f"{stage.patient[A].did.hex()} at {A}, {stage.patient[B].did.hex()} at {B}",
     )
@@ -135,7 +138,11 @@ async def _register(stage: DemoStage) -> None:
     valid = (Millis(now_ms() - 60_000), Millis(now_ms() + 365 * DAY_MS))
     await stage.submit(stage.clients[B], issue_credential(stage.doctor.did, "physician", *valid))
     await stage.submit(stage.clients[AGENCY], issue_credential(stage.researcher.did, "researcher", *valid))
-    narrator.check("the doctor's and the researcher's credentials stand on the chain", True, f"{B} and {AGENCY} signed")
+    narrator.check(
+        "the doctor's and the researcher's employers confirm their roles on the ledger",
+        True,
+        f"signed by {B} and {AGENCY}",
+    )
 
 
 # 5. Consent
@@ -149,7 +156,7 @@ async def _consent(stage: DemoStage, manifest: Manifest) -> None:
     sealed = stage.vault(A).sealed_manifest(manifest.batch_id)
     own = open_manifest(sealed, manifest.batch_id, patient.box)
     allergies, medications = compartments_of(own, "allergy"), compartments_of(own, "medication")
-    narrator.check("the patient's own key opens the manifest of the sealed records", len(own.entries) == 182)
+    narrator.check("the patient's own key decrypts the list of the patient's records", len(own.entries) == 182)
     async with AsyncExitStack() as stack:
         wallet = await client_of(stack, stage, patient.signing, A)
         doctor = await client_of(stack, stage, stage.doctor.signing, B)
@@ -157,14 +164,21 @@ async def _consent(stage: DemoStage, manifest: Manifest) -> None:
 
         grant, card = grant_consent(patient, stage.doctor.did, allergies, ("ETREAT",), now_ms(), now_ms() + DAY_MS)
         await stage.submit(wallet, grant)
-        narrator.say("  granted: the emergency doctor may read the allergies for 24 hours, purpose ETREAT")
+        narrator.say("  The patient consents: the doctor may read the allergies for emergency treatment, for 24 hours.")
         await _ask(stage, doctor, stage.doctor, card, allergies, Code.OK, "the doctor asks for the allergies")
         await _ask(stage, doctor, stage.doctor, card, medications, Code.E_SCOPE, "the doctor asks for the medications")
         await _ask(
-            stage, researcher, stage.researcher, None, allergies, Code.E_NO_CONSENT, "a researcher asks", "HRESCH"
+            stage,
+            researcher,
+            stage.researcher,
+            None,
+            allergies,
+            Code.E_NO_CONSENT,
+            "a researcher asks without consent",
+            "HRESCH",
         )
         await stage.submit(wallet, revoke_consent(card.consent_id))
-        narrator.say("  revoked by the patient")
+        narrator.say("  The patient revokes the consent.")
         await _ask(stage, doctor, stage.doctor, card, allergies, Code.E_REVOKED, "the doctor asks again")
 
 
@@ -178,7 +192,7 @@ async def _ask(
     what: str,
     purpose: Purpose = "ETREAT",
 ) -> None:
-    """One access request with a final, proven answer."""
+    """Submit an access request, and check that the verified decision is the expected one."""
     request = request_access(
         reader,
         stage.cluster.founding.chain,
@@ -190,25 +204,25 @@ async def _ask(
     )
     decided = decision_of((await stage.submit(client, request)).executed)
     answer = "ALLOWED" if decided.decision == Code.OK else f"DENIED({code_name(decided.decision)})"
-    stage.narrator.check(f"{what}: {answer}", decided.decision == expected, "final, proven to the reader")
+    stage.narrator.check(f"{what}: {answer}", decided.decision == expected, "logged on the ledger")
 
 
 def _closed_record(stage: DemoStage, manifest: Manifest, read: Read, gone: RecordRef) -> SealedRecord:
-    """A record that nobody has ever asked for."""
+    """Return a record that nobody has read or erased."""
     refs = (manifest.ref(entry.index) for entry in manifest.entries)
     return stage.vault(A).sealed_record(next(ref for ref in refs if ref not in (*read.index.refs, gone)))
 
 
 async def _leave_running(stage: DemoStage) -> None:
-    """`--keep`: start everything again and let it outlive this program."""
+    """Restart the nodes and leave them running after the demo exits (`--keep`)."""
     narrator, cluster = stage.narrator, stage.cluster
     await cluster.start()
     await cluster.wait_ready()
-    narrator.say("\nThe network is running. Talk to it:")
+    narrator.say("\nThe four nodes are running again. Try these commands:")
     for name, member in cluster.members.items():
         office = f"--organisation-keys {member.layout.office}"
         narrator.say(f"  p2pledger --home {member.home} {office} status      # {name}")
     first = cluster.member(A)
     narrator.say(f"  p2pledger --home {first.home} --organisation-keys {first.layout.office} chain block tail")
     pids = " ".join(str(pid) for pid in cluster.let_go())
-    narrator.say(f"Stop it: kill {pids}; then remove {stage.folder}")
+    narrator.say(f"To stop the nodes, run `kill {pids}`. Then remove {stage.folder}")

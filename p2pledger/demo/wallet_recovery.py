@@ -1,4 +1,4 @@
-"""Step 7: the patient's wallet is gone; guardians put another one in its place, and old records open with it."""
+"""Demo step 7: the patient loses the wallet, guardians approve a new one, and it decrypts the old records."""
 
 from contextlib import AsyncExitStack
 
@@ -22,13 +22,15 @@ HOUR_MS = 3_600_000
 
 
 async def recover(stage: DemoStage, manifest: Manifest) -> None:
-    """Named while all is well; the wallet's file is deleted; two of three are enough, after a delay, and one is not."""
+    """Name three guardians, delete the wallet, and check that two guardians can replace it after a delay."""
     narrator, lost = stage.narrator, stage.folder / "wallets" / "patient.key"
-    narrator.step(7, "The patient loses the wallet; guardians, who hold no key of it, put a new one in its place")
+    narrator.step(7, "The patient loses the wallet; relatives named as guardians approve a new one")
     helpers = {name: Wallet.create(stage.folder / "wallets" / f"{name}.key", None) for name in GUARDIANS}
     cards, copy = await _name_guardians(stage, Wallet.load(lost), helpers)
     lost.unlink()
-    narrator.say("  the wallet's file is deleted; what the guardians keep opens nothing and signs nothing")
+    narrator.say(
+        "  The wallet file is deleted. The guardians have no copy of it, and cannot read or sign for the patient."
+    )
     wallet = Wallet.create(stage.folder / "wallets" / "patient-new.key", None)
     request, wallet = guardians.ask(copy, wallet, now_ms() + HOUR_MS)
     approvals = [guardians.approve_request(request, cards[name], helpers[name]) for name in GUARDIANS[:NEEDED]]
@@ -42,7 +44,7 @@ async def recover(stage: DemoStage, manifest: Manifest) -> None:
         before = await client_of(stack, stage, stage.patient[A].signing, A)
         roles = (await before.whoami()).role, (await client.whoami()).role
         narrator.check(
-            "after the delay the new key is the patient's at both hospitals, and the lost one is nobody's",
+            "after the delay, both hospitals' patient ids belong to the new key, and the lost key no longer works",
             roles == ("stranger", "patient"),
         )
         guarded = copy.places[0]
@@ -54,16 +56,16 @@ async def recover(stage: DemoStage, manifest: Manifest) -> None:
     vault, whole = Vault(stage.cluster.homes[A] / "vault", former), bundle_of("Fidel_Bins")
     records = [vault.open_record(manifest.ref(entry.index)) for entry in manifest.entries]
     narrator.check(
-        f"with the shares of validators the new wallet opens all {len(records)} old records",
+        f"with the nodes' key shares, the new wallet decrypts all {len(records)} old records",
         len(records) == len(manifest.entries) and all(record in whole for record in records),
-        "sealed to the lost wallet",
+        "they were encrypted for the lost wallet",
     )
 
 
 async def _name_guardians(
     stage: DemoStage, wallet: Wallet, helpers: dict[str, Wallet]
 ) -> tuple[dict[str, GuardianCard], GuardianCard]:
-    """A card for each guardian, and one that is nobody's."""
+    """Name the guardians at both hospitals. Return each guardian's card, and a spare card that names no guardian."""
     chain = stage.cluster.founding.chain
     personas = [wallet.at(stage.organisations[name].organisation) for name in (A, B)]
     accepted = [guardians.accept(guardians.invite(personas, chain), helper) for helper in helpers.values()]
@@ -72,7 +74,7 @@ async def _name_guardians(
         async with AsyncExitStack() as stack:
             client = await client_of(stack, stage, persona.signing, name)
             _, _, active = await newest(client)
-            assert active is not None, "records are sealed to it already"
+            assert active is not None, "the threshold key must exist by now"
             escrow = guardians.keep_boxes(persona, wallet.box_secrets(persona.organisation), chain, active)
             one = guardians.name_guardians(persona, accepted, NEEDED, DELAY_MS, escrow)
             await stage.submit(client, one.operation)
@@ -81,14 +83,15 @@ async def _name_guardians(
     told = [encode(one.operation) for one in named]
     known = [place.guardian for one in named for place in one.places if place.guardian is not None]
     stage.narrator.check(
-        f"{NEEDED} of {len(helpers)} guardians are named at both hospitals; the chain sees salted hashes of their keys",
+        f"the patient names {len(helpers)} guardians, of whom {NEEDED} must agree; the ledger sees only "
+        "salted hashes of their keys",
         len(known) == 2 * len(helpers) and not any(sent.count(key) for key in known for sent in told),
     )
     return dict(zip(helpers, cards, strict=True)), copy
 
 
 async def _start(stage: DemoStage, wallet: Wallet, request: RecoveryRequest, approvals: list[GuardianApproval]) -> int:
-    """Bring the approvals to the chain, at each hospital; when the delay is over."""
+    """Start the recovery at each hospital, and return the block time at which the delay ends."""
     narrator, due = stage.narrator, [0]
     for name, place in zip((A, B), request.places, strict=True):
         async with AsyncExitStack() as stack:
@@ -96,14 +99,14 @@ async def _start(stage: DemoStage, wallet: Wallet, request: RecoveryRequest, app
             if name == A:
                 alone = guardians.start_recovery(place, request, approvals[:1])
                 found = await refusal(client.submit(alone))
-                narrator.check(f"one guardian alone is refused: {found.name}", found == Code.E_THRESHOLD)
+                narrator.check(f"one guardian alone cannot start a recovery ({found.name})", found == Code.E_THRESHOLD)
             await stage.submit(client, guardians.start_recovery(place, request, approvals))
             early = await refusal(stage.clients[A].submit(RecoveryFinalize(place.pid, place.recovery)))
             recovery = (await client.guardian_status(place.pid, recovery=place.recovery)).recovery
             due.append(0 if recovery is None else recovery.due_ms)
     narrator.check(
-        "two start the recovery; until the delay is over the old key could veto",
+        "two guardians can, but must wait for a delay in which the old key could veto",
         early == Code.E_TIMELOCK and min(due[1:]) > 0,
-        f"{early.name} before, {DELAY_MS / 1000:g} s here, days in practice",
+        f"{early.name} until then; {DELAY_MS / 1000:g} s here, days in production",
     )
     return max(due)

@@ -88,7 +88,7 @@ class Machines(Cluster):
                 start_new_session=True,
             )
 
-    async def _tell(self, member: Member, target: str) -> str | None:  # type: ignore[override]
+    async def _get(self, member: Member, target: str) -> str | None:  # type: ignore[override]
         """The ops port listens on the loopback of the member's own network."""
         port = member.ports().get("ops")
         if port is None:
@@ -174,7 +174,7 @@ class Machines(Cluster):
 
     async def _are_back(self) -> bool:
         """Whether each takes part, or only follows because it has no seat."""
-        told = [await self._tell(self.member(name), "/readyz?verbose") or "" for name in self.running]
+        told = [await self._get(self.member(name), "/readyz?verbose") or "" for name in self.running]
         return all(each.endswith("\nready\n") or "this node is not a validator" in each for each in told)
 
     async def restart(
@@ -183,7 +183,7 @@ class Machines(Cluster):
         """In order, with something done while it is down. A node that is still starting could not obey."""
 
         async def is_up() -> bool:
-            return await self._tell(self.member(name), "/readyz") is not None
+            return await self._get(self.member(name), "/readyz") is not None
 
         await until(is_up, f"an answer of {name!r}")
         await self.stop(name)

@@ -14,11 +14,11 @@ from tests.node.processes import processes_of
 pytestmark = pytest.mark.process
 
 KEPT = (
-    "7 records open, as committed to on the chain",
-    "an eighth record: the hospital's vault refuses, E_SCOPE",
-    "and so do the validators, E_EXPIRED",
-    "the new wallet opens all 182 old records",
-    "no byte of it is in any home, backup or wallet any more",
+    "7 records are decrypted; they match the hash on the ledger",
+    "an eighth record: the hospital's vault refuses (E_SCOPE)",
+    "the nodes refuse their key shares too (E_EXPIRED)",
+    "the new wallet decrypts all 182 old records",
+    "no trace of it in any node's directory, backup or wallet",
     "6 pairs of shares tried",
     "4 triples tried",
 )
@@ -38,7 +38,7 @@ def test_the_demonstration_keeps_all_its_promises_and_cleans_up(tmp_path: Path) 
     environ = {**os.environ, "TMPDIR": str(tmp_path), "NO_COLOR": "1"}
     done = subprocess.run(DEMO, env=environ, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout[-4_000:] + done.stderr[-2_000:]
-    assert "promises held" in done.stdout
+    assert "checks passed" in done.stdout
     for promise in KEPT:
         assert promise in done.stdout, promise
     assert list(tmp_path.iterdir()) == []
@@ -48,9 +48,9 @@ def test_the_demonstration_keeps_all_its_promises_and_cleans_up(tmp_path: Path) 
 @pytest.mark.parametrize(
     ("profile", "kept"),
     [
-        ("audit", "none is missing"),
-        ("trial", "an outcome that was switched shows"),
-        ("drug", "it sees at once who has how much"),
+        ("audit", "the log has both requests"),
+        ("trial", "a report that switches an outcome is detected"),
+        ("drug", "sees at once where the remaining packages are"),
     ],
 )
 def test_each_first_project_runs_alone(profile: str, kept: str) -> None:
@@ -59,7 +59,7 @@ def test_each_first_project_runs_alone(profile: str, kept: str) -> None:
     command = [*DEMO, "--profile", profile]
     done = subprocess.run(command, env={**os.environ, "NO_COLOR": "1"}, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout[-4_000:] + done.stderr[-2_000:]
-    assert kept in done.stdout and "promises held" in done.stdout
+    assert kept in done.stdout and "checks passed" in done.stdout
 
 
 def test_the_search_finds_what_is_there(tmp_path: Path) -> None:
