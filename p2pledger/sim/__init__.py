@@ -1,13 +1,14 @@
-"""Whole consortia in a seed: deterministic simulation with faults and liars, as a library.
+"""Deterministic simulation of a whole consortium, with faults and Byzantine validators. A seed determines the run.
 
     from p2pledger.sim import Workload, draw, run_plan
 
     class Stock(Workload): ...
     run_plan(draw(seed=7, n=4, profile="nasty"), Stock(StockApplication()))
 
-`World` is the virtual consortium itself; `Plan` says what will happen to one; `run_plan` lets it happen, heals, and
-demands progress; `Faults` and `adversaries.BY_NAME` list what can go wrong. `p2pledger.sim.strategies` (hypothesis) and
-`p2pledger.sim.pytest_plugin` serve tests. docs/testing.md has three worked examples.
+`World` is the simulated consortium, and a `Plan` says what will happen to it. `run_plan` injects the plan's faults,
+then heals the world (stops all faults) and checks that the chain makes progress. `Faults` and `adversaries.BY_NAME`
+list what can go wrong. For tests, there are `p2pledger.sim.strategies` (Hypothesis) and `p2pledger.sim.pytest_plugin`.
+docs/testing.md has worked examples.
 """
 
 from importlib import import_module
@@ -24,7 +25,7 @@ if TYPE_CHECKING:
     from p2pledger.sim.workload import Registers, Workload
     from p2pledger.sim.world import World
 
-_HOMES = {
+_MODULES = {
     "Adversary": "adversaries",
     "Rewriter": "adversaries",
     "Result": "campaign",
@@ -42,7 +43,9 @@ _HOMES = {
     "Workload": "workload",
     "World": "world",
 }
-"""They are imported when they are asked for: pytest loads the plugin in this package for every project."""
+"""The module of each public name. They are imported lazily, because pytest loads this package's plugin in every
+project.
+"""
 
 __all__ = [
     "PROFILES",
@@ -65,8 +68,8 @@ __all__ = [
 
 
 def __getattr__(name: str) -> object:
-    if name in _HOMES:
-        return getattr(import_module(f"{__name__}.{_HOMES[name]}"), name)
+    if name in _MODULES:
+        return getattr(import_module(f"{__name__}.{_MODULES[name]}"), name)
     if name.isidentifier() and not name.startswith("_") and find_spec(f"{__name__}.{name}"):
         return import_module(f"{__name__}.{name}")  # `sim.adversaries` needs no import of its own
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -1,4 +1,4 @@
-"""The smallest application: registers of bytes. Simulations of agreement need no more."""
+"""A minimal key-value application ("registers"), which is all that simulations of consensus need."""
 
 from collections.abc import Sequence
 from typing import Annotated, Any
@@ -22,18 +22,18 @@ _PREFIX = b"\x7f"
 _CHARTER = b"\x7e"
 _RULES = b"\x7c"
 _WINDOW = b"\x7d"
-"""W of the epoch that the adopted charter begins; of the present one where there is none."""
+"""The state key of the window size W: that of the next epoch if one has been adopted, otherwise the current one."""
 
 
 class Put(Record, frozen=True, tag=1):
-    """Set a register. Value `refuse` is refused, so that failing transactions occur too."""
+    """An operation that sets a register. The value `refuse` is refused, so that runs include failed transactions."""
 
     key: Annotated[bytes, Meta(max_length=32)]
     value: Annotated[bytes, Meta(max_length=256)]
 
 
 class Adopt(Record, frozen=True, tag=2):
-    """From here on these vote, by these rules and parameters. Whoever may set registers may say so: nobody counts."""
+    """An operation that sets the next epoch's validators, parameters and protocol version, without any vote."""
 
     validators: Annotated[tuple[Validator, ...], Meta(max_length=limits.VALIDATORS_MAX)]
     parameters: Parameters
@@ -41,9 +41,9 @@ class Adopt(Record, frozen=True, tag=2):
 
 
 class RegisterApplication(Application):
-    """Founding members' accounts may set registers, and change who votes.
+    """An application in which the founding members' accounts can set registers and change the validator set.
 
-    Each number of rules leaves its own trace in what it writes, so that a block cannot be executed by others unnoticed.
+    Each protocol version marks the values that it writes, so that executing a block with the wrong version is detected.
     """
 
     def __init__(self, rules: int = 1) -> None:
@@ -51,7 +51,7 @@ class RegisterApplication(Application):
         self._trace = b"" if rules == 1 else b" by rules %d" % rules
 
     def genesis_writes(self, founding: Founding) -> Writes:
-        """Accounts of the founding members, numbered from 1."""
+        """Open an account for each founding member, numbered from 1."""
         state = Overlay(NOTHING)
         for card in founding.genesis.cards:
             state.apply(keys.open_account(card.account, state))
@@ -59,11 +59,11 @@ class RegisterApplication(Application):
         return state.freeze()
 
     def opening_writes(self, state: StateView) -> Writes:
-        """Which rules began here."""
+        """Record which protocol version starts here."""
         return {_RULES: encode(self._rules)}
 
     def decode(self, operations: bytes) -> Sequence[Record]:
-        """The Puts of a transaction, or a validator's duties; raises Rejected(E_FORMAT)."""
+        """Decode a transaction's operations, including a validator's evidence. Raises Rejected(E_FORMAT)."""
         try:
             return decode(tuple[Put | Adopt | ValidatorEvidence, ...], operations, limits.TRANSACTION_BYTES_MAX)
         except InvalidInput as error:
@@ -79,7 +79,7 @@ class RegisterApplication(Application):
         return None
 
     def next_charter(self, state: StateView, past: Past) -> NextCharter | None:
-        """The one that was adopted last."""
+        """Return the most recently adopted epoch configuration."""
         return _adopted(state)
 
     def execute(self, operation: Any, call: Call, state: StateView) -> Outcome:
@@ -91,7 +91,7 @@ class RegisterApplication(Application):
         return Outcome({_PREFIX + operation.key: operation.value + self._trace}, (operation.key,))
 
     def _adopt(self, operation: Adopt, call: Call, state: StateView) -> Outcome:
-        """Raises Refused(E_STATE) until the epoch after the last change has begun (P17)."""
+        """Schedule the next epoch. Raises Refused(E_STATE) if the previous change has not taken effect yet (P17)."""
         before, window = _adopted(state), state.get(_WINDOW)
         assert window is not None
         if before is not None and call.height < before.first:

@@ -1,4 +1,8 @@
-"""A liar pays no attention to what it, or its twin, has said: the honest code would fall silent over it (P20)."""
+"""Switch off rollback detection in a Byzantine validator's replica.
+
+An honest replica stops signing when it sees a vote of its own that it does not remember (P20). A Byzantine validator
+must carry on, whatever it or its twin has signed.
+"""
 
 from collections.abc import Iterator
 
@@ -9,14 +13,14 @@ from p2pledger.consensus.replica import Replica
 
 
 class Heedless(Recovery):
-    """Looks past its own votes in certificates."""
+    """A `Recovery` that ignores the validator's own votes in certificates."""
 
     def weigh(self, certificate: Certificate, replica: Replica) -> Iterator[Effect]:
-        """Whether it ends a silence, and nothing else."""
+        """Let a certificate end a signing pause, but never start one."""
         self.lift(certificate.height, certificate.view)
         return iter(())
 
 
 def make_heedless(replica: Replica) -> None:
-    """Before its start."""
+    """Make a replica ignore its own earlier votes. Call this before it starts."""
     replica.recovery = Heedless(replica.recovery.answers_needed, is_waiting=False)

@@ -1,4 +1,4 @@
-"""Runs worlds through faults, heals them, and demands progress: one line replays a failure."""
+"""Run a simulation: inject the faults, heal the world, and check that the chain makes progress."""
 
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -16,16 +16,16 @@ from p2pledger.sim.workload import Workload
 from p2pledger.sim.world import World
 
 CHANGE_ROUNDS = 10
-"""As often the next members are proposed amid faults."""
+"""While faults are active, the next validator set is proposed once in this many rounds."""
 LEFTOVERS_MS = 2_500
-"""After healing the world goes on for this long before anything is demanded: most deliveries from before are in."""
+"""How long to wait after healing before checking progress, so that most delayed messages have arrived."""
 
 
 def healed_bound_ms(world: World) -> int:
-    """I9: how long after healing a fresh transaction may take, with every node backed off to the cap.
+    """Return how long a new transaction may take after healing, if every timeout has reached its cap (I9).
 
-    The slack is one capped retransmission before a node tells where it stands and hears it of others, and one for those
-    that started at the healing and must be answered first (P20).
+    The slack is two capped retransmission intervals: one for nodes to exchange their status, and one for nodes that
+    started at the moment of healing and must wait for their peers' replies before they sign (P20).
     """
     cap_ms = world.parameters.timeout_cap_ms
     return liveness_bound_ms(world.observer.terms.newest.f, cap_ms, HEALED_DELAY_MS[1], 2 * cap_ms)
@@ -33,19 +33,19 @@ def healed_bound_ms(world: World) -> int:
 
 @dataclass(slots=True)
 class Result:
-    """What one run showed."""
+    """The outcome of one run."""
 
     plan: Plan
     heights: list[int]
     messages: int
     simulated_ms: int
     trace: str = ""
-    """Digest of the event log: the same for the same plan, on every machine."""
+    """A digest of the event log. The same plan gives the same digest on every machine."""
     reached: Counter[str] = field(default_factory=Counter)
 
 
 def run_seed(seed: int, n: int, heights: int = 20, profile: str = "swarm", byzantine: int | None = None) -> Result:
-    """The world of a seed through faults and healing. Raises InvariantBroken with the line that replays it."""
+    """Draw the plan for a seed and run it. Raises InvariantBroken, with the command that replays the failure."""
     try:
         return run_plan(draw(seed, n, profile, heights, byzantine))
     except InvariantBroken as broken:
@@ -60,11 +60,10 @@ def run_plan(
     log: list[str] | None = None,
     demands: Callable[[World], object] = lambda _: None,
 ) -> Result:
-    """One world through its faults and healing; `log` takes the event log, line by line.
+    """Run a plan: inject its faults, heal the world, and check that the chain makes progress.
 
-    `demands`: what is asked of the healed world beyond progress.
-
-    Raises InvariantBroken, also for any error of our own code.
+    The event log is appended to `log`, line by line. `demands` makes further checks on the healed world. Raises
+    InvariantBroken if an invariant is violated or the code under test raises an error.
     """
     signatures.remember_verifications()
     world = plan.world(log, workload)
@@ -84,16 +83,16 @@ def run_plan(
 
 
 def go_through_faults(world: World, rounds: int = 400, heights: int = 20, changes: Sequence[Members] = ()) -> None:
-    """Submit transactions to random nodes while everything may go wrong, until `heights` are reached.
+    """Submit transactions to random nodes while faults are active, until the chain reaches `heights`.
 
-    `changes`: who is to vote one after the other, meanwhile.
+    `changes` are the validator sets to adopt in the meantime, in order.
     """
     wanted = list(changes)
     for round_ in range(rounds):
         if wanted and round_ % CHANGE_ROUNDS == 0:
             if world.seated == list(wanted[0]):
                 del wanted[0]
-            else:  # it may have been lost, or came too early
+            else:  # the previous proposal may have been lost or come too early
                 adopt(world, wanted[0], world.random.choice(world.seated))
         world.workload.submit(world, round_)
         world.run_until(world.now + world.random.randint(5, 120))
@@ -104,16 +103,21 @@ def go_through_faults(world: World, rounds: int = 400, heights: int = 20, change
 
 
 def _end_epoch(world: World) -> None:
-    """Whoever was adopted takes over, without any transaction: its client may have asked a node that leaves."""
+    """Wait for a pending epoch change. Submit nothing, because a client might pick a node that is leaving."""
     limit = world.now + 2 * healed_bound_ms(world)
     while any(node.engine is not None and node.engine.executor.next_charter is not None for node in world.nodes):
         if world.now > limit:
-            raise InvariantBroken(f"P17: an epoch does not end in a healed world, heights {world.heights()}")
+            raise InvariantBroken(
+                f"P17: the pending epoch change did not complete after healing; heights {world.heights()}"
+            )
         world.run_until(world.now + 100)
 
 
 def demand_progress(world: World, heights: int = 0) -> None:
-    """Invariant 7 on a healed world: fresh transactions of all are executed within the bound; then up to `heights`."""
+    """Check that a healed world executes a new transaction from every honest node in time, and then reaches `heights`.
+
+    This is invariant 7 (liveness). Raises InvariantBroken.
+    """
     world.run_until(world.now + LEFTOVERS_MS)
     _end_epoch(world)
     honest = [index for index in world.seated if world.nodes[index].is_honest]
@@ -128,15 +132,15 @@ def demand_progress(world: World, heights: int = 0) -> None:
     else:
         missing = sum(1 for key in fresh if not world.observer.is_executed(key))
         raise InvariantBroken(
-            f"7: {missing} of {len(fresh)} fresh transactions undecided {bound_ms} ms after healing, "
-            f"heights {world.heights()}"
+            f"7: no progress or nodes still behind {bound_ms} ms after healing: {missing} of {len(fresh)} new "
+            f"transactions are undecided; heights {world.heights()}"
         )
     while max(world.heights()) < heights:
         before = max(world.heights())
         world.submit_fresh(honest[0])
         world.run_until(world.now + 500)
         if max(world.heights()) == before and world.now > limit + bound_ms:
-            raise InvariantBroken(f"7: stuck at height {before} in a healed world")
+            raise InvariantBroken(f"7: the chain stalled at height {before} after healing, and should reach {heights}")
     limit = world.now + bound_ms
     while world.now < limit and not world.observer.is_settled():
         world.run_until(world.now + 100)

@@ -1,4 +1,4 @@
-"""A consortium whose keys depend on nothing but their names: the same for the same arguments, on every machine."""
+"""Create a consortium with deterministic keys, identical on every machine."""
 
 import hashlib
 from collections.abc import Callable
@@ -10,31 +10,31 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import AccountKey, Millis, NodeId, ValidatorId
 
 WALL_START_MS = 1_750_000_000_000
-"""Unix time in milliseconds at which every virtual world begins."""
+"""The Unix time, in milliseconds, at which every simulation starts."""
 
 
 def seeded_key(*parts: object) -> SigningKey:
-    """A key that depends on nothing but its name."""
+    """Derive a signing key from a name."""
     return SigningKey(hashlib.sha256(repr(parts).encode()).digest())
 
 
 def organisation(index: int) -> bytes:
-    """The id of the member that was named with this number."""
+    """Return the organisation id of the member with this number."""
     return hashlib.sha256(b"organisation %d" % index).digest()[:16]
 
 
 @dataclass(frozen=True)
 class Consortium:
-    """A founded chain with all its keys."""
+    """A chain's genesis and all of its private keys."""
 
     founding: Founding
     accounts: list[SigningKey]
     consensus: list[SigningKey]
     nodes: list[SigningKey]
-    """All three: the founding members' in the order of the genesis, then the candidates'."""
+    """The node keys. All three lists hold the founders in genesis order, followed by the candidates."""
 
     def validator(self, index: int) -> ValidatorId:
-        """The id under which a member votes."""
+        """Return a member's validator id."""
         return ValidatorId(self.consensus[index].public)
 
 
@@ -44,10 +44,10 @@ def found(
     certificate_of: Callable[[SigningKey], bytes] = lambda key: b"",
     candidates: int = 0,
 ) -> Consortium:
-    """A consortium of n members with one validator each, the same for the same arguments.
+    """Create a consortium of `n` members with one validator each. The same arguments give the same consortium.
 
-    `certificate_of` makes the transport certificate of a node key; where nothing is transported there is none.
-    `candidates`: so many more have keys, and may get a seat later.
+    `certificate_of` creates the TLS certificate for a node key; by default there is none. `candidates` is the number of
+    extra nodes that have keys and may become validators later.
     """
     accounts = [seeded_key("account", i) for i in range(n + candidates)]
     consensus = [seeded_key("consensus", i) for i in range(n + candidates)]
@@ -65,7 +65,8 @@ def found(
             certificate_of(nodes[i]),
         )
         cards.append(sign_card(card, accounts[i]))
-    # Always number 1, which a workload fills with its contracts: saved seeds and scenarios depend on the chain id.
+    # Always protocol version 1, for which the workload supplies the contracts: saved seeds and scenarios depend on the
+    # chain id.
     genesis: Genesis = assemble_genesis("Simulated", Millis(WALL_START_MS - 1_000), parameters, cards, rules=1)
     signed = combine(genesis, {AccountKey(key.public): sign_genesis(genesis, key) for key in accounts[:n]})
     order = {card.account: i for i, card in enumerate(genesis.cards)}

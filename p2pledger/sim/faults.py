@@ -1,70 +1,75 @@
-"""How unkind a world is, and chance that is drawn in separate streams: one more draw here moves none elsewhere."""
+"""The faults that a simulation injects, and its independent random streams."""
 
 import hashlib
 import random
 from dataclasses import dataclass
 
 AIMS = ["PrePrepare", "Prepare", "Commit", "ViewChange", "NewView", "ViewRecord", "LockRecord", "AppendBlock"]
-"""Writes at which faults aim: the phases of the protocol. `LockRecord` is the moment a validator locks."""
+"""The kinds of write that faults can target, one for each protocol phase. A validator writes `LockRecord` when it
+locks.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Faults:
-    """What may go wrong until the world heals. Shares and chances are 0 to 1; times are milliseconds."""
+    """The faults to inject until the world heals. Probabilities range from 0 to 1, and times are in milliseconds."""
 
     loss: float = 0.0
-    """Share of messages lost."""
+    """The fraction of messages that are lost."""
     duplicate: float = 0.0
-    """Share of messages delivered twice, at different times."""
+    """The fraction of messages that are delivered twice, at different times."""
     delay_ms: tuple[int, int] = (1, 20)
-    """Every message takes a time between these, each its own, so that messages overtake each other."""
+    """The range from which each message's delay is drawn, so that messages can overtake each other."""
     heavy_tail: float = 0.0
-    """Share of messages whose delay is Pareto distributed (shape 1.1, cut off at 10 s)."""
+    """The fraction of messages whose delay is Pareto distributed (shape 1.1, capped at 10 s)."""
     slow: float = 0.0
-    """Share of messages delayed beyond the timeout."""
+    """The fraction of messages that are delayed by up to 3 s, usually beyond the timeout."""
     partition: float = 0.0
-    """Chance per 200 ms that the network splits; it joins again, or splits otherwise, 200 ms later."""
+    """The probability, every 200 ms, of a network partition. It lasts for 200 ms."""
     one_way: float = 0.0
-    """Chance that a split lets messages through in one direction."""
+    """The probability that a partition lets messages through in one direction."""
     isolate_at: str = ""
-    """A kind of record (see AIMS): whoever writes one may be cut off right then."""
+    """A kind of write (see AIMS), after which the node is cut off with probability `isolate`, for `isolate_ms`."""
     isolate: float = 0.0
     isolate_ms: int = 1_000
     crash: float = 0.0
-    """Chance of a crash at each boundary between two effects."""
+    """The probability of a crash between any two effects."""
     crash_at: str = ""
-    """A kind of record: crashes aim at the boundaries of turns that write one."""
+    """A kind of write (see AIMS). In turns that make one, the probability of a crash rises to `crash_aimed`."""
     crash_aimed: float = 0.0
     disk: float = 0.0
-    """Chance that a write fails: the node must stop. Whether the failed transaction is on the disk is open."""
+    """The probability that a write fails, which stops the node. The data may or may not have reached the disk."""
     disk_full: float = 0.0
-    """Chance that a write finds the disk full; it stays full for some seconds."""
+    """The probability that a write finds the disk full. It stays full for a few seconds."""
     stall: float = 0.0
-    """Chance that a sync takes `stall_ms` at most instead of no time."""
+    """The probability that a disk sync takes up to `stall_ms` instead of no time."""
     stall_ms: int = 2_000
     slow_nodes: int = 0
-    """So many nodes need `busy_ms` for each event."""
+    """The number of nodes that take `busy_ms` to handle each event."""
     busy_ms: int = 5
     skew_ms: int = 0
-    """Wall clocks differ by so much at most."""
+    """The maximum error of a node's wall clock."""
     clock_jump: float = 0.0
-    """Chance per 200 ms that one node's wall clock jumps by `jump_ms` at most, either way."""
+    """The probability, every 200 ms, that one node's wall clock jumps to an error of up to `jump_ms` either way."""
     jump_ms: int = 20_000
     retries: float = 0.0
-    """Share of transactions that a client hands to several nodes."""
+    """The fraction of transactions that a client submits to a second node too."""
     flood: float = 0.0
-    """Chance per submission that fifty more come at once."""
+    """The probability that a submission is followed by fifty more at once."""
 
 
 class Chance:
-    """Independent random streams of one seed, by name (design after FoundationDB's and TigerBeetle's simulators)."""
+    """Named random streams derived from one seed, as in FoundationDB's and TigerBeetle's simulators.
+
+    An extra draw from one stream does not change any other.
+    """
 
     def __init__(self, seed: int) -> None:
         self._seed = seed
         self._streams: dict[str, random.Random] = {}
 
     def __getitem__(self, name: str) -> random.Random:
-        """The stream of this name: the same numbers for the same seed and name, whatever other streams give."""
+        """Return the stream with this name. Its numbers depend only on the seed and the name."""
         stream = self._streams.get(name)
         if stream is None:
             digest = hashlib.blake2b(f"{self._seed} {name}".encode(), digest_size=16).digest()

@@ -1,4 +1,4 @@
-"""What a node keeps on its machine, and copies of it: disks are renewed, and homes are put back to older copies."""
+"""The files of a simulated node besides its stores: the sign floor, backups and archives."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -15,29 +15,29 @@ from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.storage.sign_floor import Floor
 
 FLOOR_EVERY_HEIGHTS = 64
-"""As often a driver raises the sign floor."""
+"""The number of heights after which a real node's driver raises the sign floor."""
 
 
 @dataclass(frozen=True, slots=True)
 class KeyMemory:
-    """What stands beside the key: its sign floor, and the first start that nobody has answered yet."""
+    """What is stored beside the consensus key: the sign floor, and any first start that peers have not yet answered."""
 
     floor: Floor
     first_start: FirstStart | None = None
 
     @classmethod
     def of(cls, ledger: MemoryLedgerStore) -> "KeyMemory":
-        """Of a key that has never signed."""
+        """Return the initial state, for a key that has never signed."""
         nothing = Mark(Height(0), Epoch(0), View(0))
         return cls(Floor(Bytes16(ledger.identity), nothing, nothing))
 
     def adopting(self, ledger: MemoryLedgerStore) -> "KeyMemory":
-        """With an empty journal, as an operator who accepts the risk has it: what the key ever reached stays."""
+        """Bind the floor to an empty journal, as when an operator accepts the risk. The key's high-water mark stays."""
         nothing = Mark(Height(0), Epoch(0), View(0))
         return KeyMemory(self.floor.adopting(ledger.identity, nothing), self.first_start)
 
     def noting(self, replica: Replica) -> "KeyMemory":
-        """As a driver notes it before each write."""
+        """Return the state updated with the replica's recovery status, as the driver does before each write."""
         recovery, floor = replica.recovery, self.floor
         if recovery.found is not None:
             height, view = recovery.found
@@ -45,25 +45,25 @@ class KeyMemory:
         return KeyMemory(floor, recovery.first_start)
 
     def raised(self, height: Height, replica: Replica) -> "KeyMemory":
-        """The journal has reached this."""
+        """Return the state with the floor raised to this height and the replica's view."""
         return KeyMemory(self.floor.raised(Mark(height, replica.epoch, replica.view)), self.first_start)
 
 
 @dataclass(frozen=True, slots=True)
 class Copy:
-    """A home as it was between two turns."""
+    """A backup of a node's home, taken between two turns."""
 
     ledger: MemoryLedgerStore
     state: MemoryStateStore
     memory: KeyMemory
     life: Life | None
-    """What the observer knew of the node by then; None for a liar."""
+    """What the checker knew about the node at that time, or None for a Byzantine node."""
 
 
 def make_archive(
     founding: Founding, ledger: MemoryLedgerStore, state: MemoryStateStore, asked: Archive
 ) -> tuple[list[ArchivePart], list[tuple[int, int]]]:
-    """An archive, and by which keys the receipts in it are looked up; empty where nothing is proven yet."""
+    """Return an archive and the lookup keys of its receipts. The archive is empty if no block can be proven yet."""
     with state.snapshot() as snapshot:
         outcomes = StoredOutcomes(founding.header.height, snapshot)
         head, parts = archive_head(founding, ledger, asked.first), list[PastReply]()
@@ -74,7 +74,7 @@ def make_archive(
 
 
 def last_in(archive: Sequence[ArchivePart]) -> Height:
-    """Its last block."""
+    """Return the height of an archive's last block."""
     last = archive[-1]
-    assert isinstance(last, PastReply), "a head comes first"
+    assert isinstance(last, PastReply), "an archive ends with blocks, not with its head"
     return last.blocks[-1].header.height

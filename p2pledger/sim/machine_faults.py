@@ -1,9 +1,9 @@
-"""What befalls the machines of a consortium in months of ordinary life, one thing after another, and what must follow.
+"""Inject the machine faults ("mishaps") of everyday operation, one at a time, and check that nodes recover.
 
-Clocks are set or run ahead, hosts stand still, members are away for long, disks are renewed, homes are put back to an
-older copy, ledgers have few certificates, nodes die while they catch up. The network is good and never more is wrong at
-a time than the consortium bears; so after each mishap every correct validator that runs must vote on new heights again
-within VOTES_AGAIN_MS, and the chain must go on.
+Clocks are set wrongly, hosts pause, members are down for a long time, disks are replaced, homes are restored from
+backups, ledgers lack certificates, and nodes crash while catching up. The network is reliable, and no more than f
+validators are faulty at once. After each fault, the chain must therefore make progress, and every honest running
+validator must vote on new heights within VOTES_AGAIN_MS.
 """
 
 from collections.abc import Collection, Mapping
@@ -33,61 +33,68 @@ FAMILIES = {
     "renewals": ("renewal",),
     "copies": ("copy",),
 }
-"""Kinds of mishaps, by the profile that has only these."""
+"""The kinds of machine fault in each specialised profile."""
 ALL = "mishaps"
-"""The profile that mixes them."""
+"""The profile that mixes all of these kinds."""
 GAPS = "gaps"
-"""The profile in which certificates are missing; not in the mix, since it needs long chains."""
+"""The profile in which ledgers lack certificates. It is not part of the mix, because it needs long chains."""
 LIVES = (*FAMILIES, GAPS, ALL)
-"""All profiles with mishaps."""
+"""All profiles with machine faults."""
 RELAYS_REMEMBERED = 16
-"""Of each origin: a few heights of votes, so that a short life has as much behind it as a long one."""
+"""Relayed messages remembered per origin. The limit is low, so that short runs overflow it as long ones do."""
 WORK_MS = (20, 80)
-"""Between two transactions, at first; the longer something takes, the fewer there are."""
+"""The initial time between two transactions. It grows as a wait drags on."""
 HOUR_MS, DAY_MS = 3_600_000, 86_400_000
 QUIET_MS = 1_000
-"""As long a good network takes to decide what was submitted."""
+"""The time that a reliable network needs to decide all submitted transactions."""
 FIRST_HEIGHTS = 12
-"""Before anything happens: more than a range may have headers behind its blocks."""
+"""Heights to commit before the first fault: more than the number of trailing headers that a sync range may have."""
 LONG_HEIGHTS = 70
-"""An absence of more than a validator sees ahead (P21) and a range has blocks at the least."""
+"""The length of a long absence: more than a validator looks ahead (P21), and more than a sync range's minimum size."""
 STEPS_MS = (4_000, 9_000, -9_000, 60_000, HOUR_MS, -HOUR_MS, DAY_MS, -DAY_MS)
-"""By so much wall clocks are off: within the drift that a chain bears, and far beyond it."""
+"""The clock errors to draw from, both within the drift that a chain tolerates and far beyond it."""
 HEALING_MS = 30_000
-"""As long ledgers may take to get the certificates that others have."""
+"""The time allowed for a node to fetch missing certificates from its peers."""
 STARTS = 8
-"""Heights from which each node must be able to serve a range."""
+"""The number of starting heights at which each node is checked for being able to serve a sync range."""
 
 
 @dataclass(frozen=True, slots=True)
 class Mishap:
-    """One thing that happens to some nodes at once, and is over."""
+    """A temporary machine fault that hits one or more nodes at once."""
 
     kind: str
-    """`clock`: wall clocks are off for some seconds. `restart`: nodes start while theirs are off. `pause`: they stand
-    still. `absence`: they are down. `renewal`: they come back with empty disks. `copy`: with older copies of homes.
-    `gaps`: with ledgers of release 0.1.0, which lack most certificates. `torn`: the next primary opens its view on a
-    block that only it saw prepared, dies, and dies again within a range of what was decided instead. `change`: these
-    are the next validators.
+    """One of:
+
+    - `clock`: the nodes' wall clocks are wrong for a few seconds.
+    - `restart`: the nodes restart while their clocks are wrong.
+    - `pause`: the nodes freeze.
+    - `absence`: the nodes are down.
+    - `renewal`: the nodes come back with empty disks.
+    - `copy`: the nodes come back with their homes restored from a backup.
+    - `gaps`: the nodes come back with ledgers of release 0.1.0, which lack most certificates.
+    - `torn`: the next primary starts its view on a block that only it saw prepared, crashes, and crashes again while
+      syncing the blocks that were decided instead.
+    - `change`: the nodes become the next validator set.
     """
     nodes: tuple[int, ...]
-    """Of `torn`: as many of those who are no primary are away until it dies."""
+    """The affected nodes. For `torn` only the count matters: that many non-primaries are down until the crash."""
     ms: int = 0
-    """By how much clocks are off, or how long a pause, the way back or the healing of ledgers takes."""
+    """The clock error, or the duration of the pause, of the downtime, or of the wait for missing certificates."""
     heights: int = 0
-    """So many are committed meanwhile; with 0 nobody wants anything."""
+    """The number of heights committed in the meantime. With 0, no transactions are submitted."""
     back: int = 0
-    """Of a `copy`: it was taken before this mishap, or so many mishaps earlier."""
+    """For `copy`: the backup's age, in faults. With 0, it was taken just before this fault."""
     strikes_primary: bool = False
-    """Of a `copy`: whoever is primary by then takes the place of the first node, unless it lies."""
+    """For `copy`: whether the current primary, if honest, replaces the first of `nodes`."""
     starts_in_vain: bool = False
-    """Of a `copy`: it first starts with one other within reach, takes in what that one has, and dies unanswered."""
+    """For `copy`: whether the node first syncs from a single reachable peer, and crashes before the others reply."""
     away: tuple[int, ...] = ()
-    """These are down all the time, and until the others have shown that they go on."""
+    """Nodes that stay down during the fault, and until the others have made progress again."""
 
 
 def draw_mishaps(chance: Random, n: int, profile: str, liars: Collection[int]) -> tuple[Mishap, ...]:
-    """Some mishaps of a profile's kinds, each within what `n` validators bear beside these liars."""
+    """Draw a profile's machine faults, each of which `n` validators can tolerate besides the Byzantine ones."""
     if profile == GAPS:
         return _draw_gaps(chance, [node for node in range(n) if node not in liars], (n - 1) // 3 - len(liars))
     kinds = [kind for family, kinds in FAMILIES.items() if profile in (family, ALL) for kind in kinds]
@@ -95,12 +102,12 @@ def draw_mishaps(chance: Random, n: int, profile: str, liars: Collection[int]) -
     spare = (n - 1) // 3 - len(liars)
     drawn = [chance.choice(kinds) for _ in range(chance.randint(2, 4))]
     if profile == "renewals":
-        drawn[0] = "absence"  # who was away for long has few certificates to serve the others with
+        drawn[0] = "absence"  # a node that was down for long has few certificates to serve to others
     return tuple(_draw(chance, kind, honest, spare) for kind in drawn)
 
 
 def draw_changes(chance: Random, n: int, everybody: int, liars: Collection[int]) -> tuple[Mishap, ...]:
-    """Members that change, and what may befall those who vote in between."""
+    """Draw a sequence of validator set changes, with machine faults in between."""
     drawn, seated = [], tuple(range(n))
     for step in range(chance.randint(2, 5)):
         if step == 0 or chance.random() < 0.5:
@@ -134,7 +141,7 @@ def _draw(chance: Random, kind: str, honest: list[int], spare: int) -> Mishap:
 
 
 def _draw_gaps(chance: Random, honest: list[int], spare: int) -> tuple[Mishap, ...]:
-    """One member, several or all have few certificates, and then some need the whole chain from them."""
+    """Draw faults in which one, several or all members lack certificates, and others then sync the chain from them."""
     mixed = chance.sample(honest, len(honest))
     needy, others = tuple(mixed[:spare]), mixed[spare:]
     away = needy if chance.random() < 0.5 else ()
@@ -147,7 +154,7 @@ def _draw_gaps(chance: Random, honest: list[int], spare: int) -> tuple[Mishap, .
 
 
 class Chronicle:
-    """Lets a world live through its mishaps."""
+    """The injector of a world's machine faults."""
 
     def __init__(self, world: "World") -> None:
         self._world = world
@@ -155,31 +162,31 @@ class Chronicle:
         self._chance = world.chance["mishaps"]
         f, cap_ms = faults(world.n + world.candidates), world.parameters.timeout_cap_ms
         self._height_ms = liveness_bound_ms(f, cap_ms, world.faults.delay_ms[1])
-        """No height takes longer while q validators run and hear each other."""
+        """The longest that one height may take while a quorum of validators is running and connected."""
         self._copies: list[Mapping[int, Copy]] = []
-        """Of all homes, before each mishap."""
+        """Backups of all homes, taken before each fault."""
         self._renewed: set[int] = set()
 
     def live(self, mishaps: Collection[Mishap]) -> None:
-        """Each in turn; raises InvariantBroken for who does not take part afterwards."""
+        """Inject each fault in turn. Raises InvariantBroken if a validator does not vote again afterwards."""
         if not mishaps:
             return
-        self._go_on(FIRST_HEIGHTS)
+        self._commit_more(FIRST_HEIGHTS)
         for mishap in mishaps:
             self._world.note(f"{mishap}")
             self._copies.append({node.index: node.copied() for node in self._world.nodes})
             for index in mishap.away:
                 self._world.crash(index)
-            self._befall(mishap)
-            self._demand_votes(mishap)
+            self._inject(mishap)
+            self._check_voting(mishap)
             for index in mishap.away:
                 self._world.restart(index)
             if mishap.away:
-                self._demand_votes(mishap)
+                self._check_voting(mishap)
         if any(mishap.kind == "gaps" for mishap in mishaps):
-            self._demand_ranges(is_healed=False)
+            self._check_ranges(is_healed=False)
 
-    def _befall(self, mishap: Mishap) -> None:
+    def _inject(self, mishap: Mishap) -> None:
         match mishap.kind:
             case "clock":
                 self._clock(mishap)
@@ -192,27 +199,29 @@ class Chronicle:
             case "gaps":
                 self._lose_certificates(mishap)
             case "torn":
-                self._tear(mishap)
+                self._crash_on_abandoned_block(mishap)
             case "change":
                 self._change(mishap)
             case _:
-                raise AssertionError(f"there is no mishap {mishap.kind!r}")
+                raise AssertionError(f"unknown kind of machine fault: {mishap.kind!r}")
 
-    # Kinds
+    # Kinds of fault
 
     def _clock(self, mishap: Mishap) -> None:
         self._count("clock step", mishap)
         right = self._set_clocks(mishap)
         self._pass(3_000 + 100 * mishap.heights, is_busy=mishap.heights > 0)
-        self._set_right(right)
+        self._restore_clocks(right)
 
     def _restart(self, mishap: Mishap) -> None:
-        """Once with clocks that are off, and again when they are right; peers remember and forget what was said."""
+        """Restart nodes with wrong clocks and then with correct ones, at different ages of their peers'
+        relay memory.
+        """
         self._count("clock step at a restart", mishap)
         right = {index: self._world.nodes[index].skew_ms for index in mishap.nodes}
         for is_off in (True, False):
-            self._demand_votes(mishap)
-            self._go_on(mishap.heights)
+            self._check_voting(mishap)
+            self._commit_more(mishap.heights)
             for index in mishap.nodes:
                 self._world.crash(index)
             self._pass(500, is_busy=False)
@@ -221,7 +230,7 @@ class Chronicle:
             for index in mishap.nodes:
                 self._world.restart(index)
             self._pass(500, is_busy=False)
-            self._set_right(right)
+            self._restore_clocks(right)
 
     def _set_clocks(self, mishap: Mishap) -> dict[int, int]:
         nodes = [self._world.nodes[index] for index in mishap.nodes]
@@ -230,7 +239,7 @@ class Chronicle:
             node.skew_ms += mishap.ms
         return right
 
-    def _set_right(self, right: Mapping[int, int]) -> None:
+    def _restore_clocks(self, right: Mapping[int, int]) -> None:
         for index, skew_ms in right.items():
             self._world.nodes[index].skew_ms = skew_ms
 
@@ -241,12 +250,12 @@ class Chronicle:
         self._pass(mishap.ms, is_busy=True)
 
     def _leave(self, mishap: Mishap) -> None:
-        """Nodes are down for some heights, or lose some, and come back with what they left, less, or nothing."""
+        """Take nodes down for a while, and bring them back with their own data, a backup or an empty disk."""
         nodes = [self._world.nodes[index] for index in mishap.nodes]
         is_copy = mishap.kind == "copy"
         if is_copy:
-            self._go_on(mishap.heights)
-            self._pass(QUIET_MS, is_busy=False)  # with nothing left to decide, the view does not end meanwhile
+            self._commit_more(mishap.heights)
+            self._pass(QUIET_MS, is_busy=False)  # with nothing left to decide, the view will not change
             primary = next((node for node in self._world.nodes if node.is_honest and self._is_primary(node)), None)
             if mishap.strikes_primary and primary is not None and primary not in nodes:
                 nodes[0] = primary
@@ -256,39 +265,41 @@ class Chronicle:
         view = self._view()
         self._pass(mishap.ms, is_busy=not is_copy)
         if not is_copy:
-            self._go_on(mishap.heights)
+            self._commit_more(mishap.heights)
             self._reached["away while a view ended"] += self._view() > view
         for node in nodes:
             if is_copy:
                 copies = self._copies[-1 - min(mishap.back, len(self._copies) - 1)]
                 node.put_back(copies[node.index])
                 if mishap.starts_in_vain:
-                    self._start_in_vain(node)
+                    self._catch_up_and_crash(node)
             elif mishap.kind == "renewal":
                 node.renew_disk()
             self._world.restart(node.index)
-            self._world.submit_fresh(node.index)  # its clients have waited for it
+            self._world.submit_fresh(node.index)  # a client has been waiting for this node
         self._reached["long absence" if mishap.heights >= LONG_HEIGHTS else mishap.kind] += 1
         if mishap.kind == "renewal":
             self._reached["several renewed disks"] += bool(self._renewed - set(mishap.nodes))
             self._renewed.update(mishap.nodes)
 
     def _change(self, mishap: Mishap) -> None:
-        """Raises InvariantBroken where the next epoch does not begin."""
+        """Change the validator set. Raises InvariantBroken if the next epoch does not begin."""
         world = self._world
         epoch, limit = world.observer.terms.newest_epoch, max(world.heights()) + 2 * world.parameters.window + 8
         members.adopt(world, mishap.nodes, self._chance.choice(self._running()))
         while world.observer.terms.newest_epoch == epoch:
             if max(world.heights()) > limit:
-                raise InvariantBroken(f"P17: {mishap} was proposed, and the epoch goes on at height {limit}")
-            self._go_on(1)
+                raise InvariantBroken(f"P17: the new epoch has not begun by height {limit}, after proposing {mishap}")
+            self._commit_more(1)
         self._reached["members changed"] += 1
 
-    def _start_in_vain(self, node: "SimNode") -> None:
-        """Then it stands where the others do, and nobody has told it yet what it has forgotten."""
+    def _catch_up_and_crash(self, node: "SimNode") -> None:
+        """Let a restored node catch up from one peer and crash, before anybody tells it which votes it has
+        forgotten.
+        """
         world = self._world
         friend = self._chance.choice([index for index in self._running() if world.nodes[index].is_honest])
-        world.crash(friend)  # so that this one has not heard it
+        world.crash(friend)  # the restart makes this peer forget the node's votes
         world.restart(friend)
         self._pass(QUIET_MS, is_busy=False)
         tip, limit = world.nodes[friend].ledger.tip(), world.now + self._height_ms
@@ -301,8 +312,8 @@ class Chronicle:
         self._reached["copy that caught up unanswered"] += node.ledger.tip() >= tip
 
     def _lose_certificates(self, mishap: Mishap) -> None:
-        """Of each range that release 0.1.0 took in, only the end has one; where ranges ended, members may differ."""
-        self._go_on(mishap.heights)
+        """Keep a certificate only at the end of each synced range, as release 0.1.0 did. Ranges may differ by node."""
+        self._commit_more(mishap.heights)
         length = self._chance.choice([20, 80, 300])
         shifts = [self._chance.randrange(length) for _ in mishap.nodes]
         if self._chance.random() < 0.5:
@@ -317,15 +328,15 @@ class Chronicle:
         who = "one" if len(mishap.nodes) == 1 else "all" if len(mishap.nodes) + down == self._world.n else "several"
         self._reached[f"few certificates at {who}"] += 1
         self._pass(mishap.ms, is_busy=False)
-        self._demand_ranges(is_healed=mishap.ms >= HEALING_MS)
+        self._check_ranges(is_healed=mishap.ms >= HEALING_MS)
 
-    def _tear(self, mishap: Mishap) -> None:
-        """A node dies on a tip that loses, and again within a range of what was decided instead."""
+    def _crash_on_abandoned_block(self, mishap: Mishap) -> None:
+        """Crash a node on a block that will be abandoned, and again while it syncs the blocks decided instead."""
         world = self._world
         victim, tip = self._open_alone(len(mishap.nodes))
         first = int(victim.ledger.tip()) + 1
         last = self._chance.randint(first, max(first, tip - 1))
-        self._go_on(last - max(world.heights()) + mishap.heights)
+        self._commit_more(last - max(world.heights()) + mishap.heights)
         source = max((node.ledger for node in world.nodes if node.is_honest), key=lambda ledger: ledger.tip())
         victim.take_in(source, Height(last))
         self._reached["death within a range below a lost tip"] += last < tip
@@ -333,9 +344,10 @@ class Chronicle:
         world.restart(victim.index)
 
     def _open_alone(self, away: int) -> tuple["SimNode", int]:
-        """The next primary, dead, and the height on which it has opened its view.
+        """Have the next primary start its view on a block that only it saw prepared. Crash it; return it and the
+        height.
 
-        With so many away every vote was needed, and its own were lost: only it saw that block prepared.
+        With `away` nodes down every vote is needed, and this node's own votes are dropped.
         """
         self._pass(QUIET_MS, is_busy=False)
         world, view = self._world, self._view()
@@ -361,7 +373,7 @@ class Chronicle:
         return next(node for node in self._world.nodes if node.validator == validator)
 
     def _view(self) -> int:
-        """The latest in which anybody stands."""
+        """Return the highest view of any running node."""
         return max(node.engine.replica.view for node in self._world.nodes if node.engine is not None)
 
     def _is_primary(self, node: "SimNode") -> bool:
@@ -372,7 +384,7 @@ class Chronicle:
     def _count(self, what: str, mishap: Mishap) -> None:
         self._reached[f"{what}, {'alone' if len(mishap.nodes) == 1 else 'together'}"] += 1
 
-    # Meanwhile and afterwards
+    # Running the world, and checking progress
 
     def _running(self) -> list[int]:
         now = self._world.now
@@ -380,7 +392,7 @@ class Chronicle:
         return [node.index for node in nodes if node.engine is not None and node.stalled_until <= now]
 
     def _work(self, until: int = 0) -> None:
-        """Somebody who runs is handed a transaction, and some time passes, up to a moment at least."""
+        """Submit a transaction to a running node, and advance time at least to `until`."""
         running = self._running()
         if running:
             self._world.submit_fresh(self._chance.choice(running))
@@ -393,30 +405,30 @@ class Chronicle:
             self._work(min(until, self._world.now + (self._world.now - began) // 10))
         self._world.run_until(until)
 
-    def _go_on(self, heights: int) -> None:
-        """So many more are committed; raises InvariantBroken if the chain stands."""
+    def _commit_more(self, heights: int) -> None:
+        """Commit this many more heights. Raises InvariantBroken if the chain stalls."""
         until = max(self._world.heights()) + heights
         while (height := max(self._world.heights())) < until:
             limit = self._world.now + self._height_ms
             while max(self._world.heights()) == height:
                 if self._world.now > limit:
-                    raise InvariantBroken(f"7: nothing is committed above height {height} for {self._height_ms} ms")
+                    raise InvariantBroken(f"7: the chain stalled at height {height} for {self._height_ms} ms")
                 self._work()
 
-    def _demand_votes(self, mishap: Mishap) -> None:
-        """Every correct validator that runs votes on new heights again."""
+    def _check_voting(self, mishap: Mishap) -> None:
+        """Check that every honest running validator votes on new heights again."""
         since, began = max(self._world.heights()), self._world.now
         while absent := self._world.observer.absent(since):
             if self._world.now - began > VOTES_AGAIN_MS:
                 height = max(self._world.heights())
                 raise InvariantBroken(
-                    f"I9: {VOTES_AGAIN_MS} ms after {mishap} nodes {absent} run and vote on nothing above height "
-                    f"{since}; the chain is at {height}"
+                    f"I9: nodes {absent} are running but have not voted above height {since}, "
+                    f"{VOTES_AGAIN_MS} ms after {mishap}; the chain is at height {height}"
                 )
             self._work(self._world.now + (self._world.now - began) // 10)
 
-    def _demand_ranges(self, is_healed: bool) -> None:
-        """P21: every node can serve blocks from any height on, and in the end proves them as well as any other can."""
+    def _check_ranges(self, is_healed: bool) -> None:
+        """Check that every node can serve blocks from any height and, once healed, prove them if any peer can (P21)."""
         founding = self._world.consortium.founding
         nodes = [node for node in self._world.nodes if node.is_honest and node.engine is not None]
         for node in nodes:
@@ -424,10 +436,12 @@ class Chronicle:
             for start in range(1, tip + 1, tip // STARTS + 1):
                 reply, before = range_reply(node.ledger, Height(start)), node.ledger.block(Height(start - 1))
                 if reply is None:
-                    raise InvariantBroken(f"P21: node {node.index} has no range for who needs block {start}")
+                    raise InvariantBroken(f"P21: node {node.index} cannot serve a sync range from block {start}")
                 try:
                     check_range(reply, founding.header if before is None else before.header, Charters(founding))
                 except Unproven as far:
                     nearest = [other.ledger.certified_from(Height(start)) for other in nodes]
                     if is_healed and any(one is not None and one.header.height < start + REACH for one in nearest):
-                        raise InvariantBroken(f"P21: node {node.index} proves nothing from {start} on: {far}") from far
+                        raise InvariantBroken(
+                            f"P21: node {node.index} cannot prove blocks from {start} on: {far}"
+                        ) from far

@@ -1,4 +1,4 @@
-"""Members that come and go: which validators a run has one after the other, and how its world is told."""
+"""Draw validator set changes for a simulation, and submit them to its chain."""
 
 from collections.abc import Collection, Iterable
 from random import Random
@@ -14,16 +14,16 @@ if TYPE_CHECKING:
 
 PROFILE = "members"
 CANDIDATES = 3
-"""So many more than the founders may get a seat."""
+"""The number of extra nodes that may become validators."""
 _SEATS = (4, 4, 5, 7)
-"""Of the next validators, as far as there are so many."""
+"""The sizes from which that of the next validator set is drawn, capped at the number of nodes."""
 
 Members = tuple[int, ...]
-"""The nodes of one set of validators, by index."""
+"""A validator set, as node indices."""
 
 
 def draw_members(chance: Random, everybody: int, liars: Collection[int]) -> Members:
-    """Some nodes, among which no more are liars than they bear."""
+    """Draw a validator set with no more Byzantine members than it can tolerate."""
     while True:
         members = chance.sample(range(everybody), min(everybody, chance.choice(_SEATS)))
         if len(set(members) & set(liars)) <= faults(len(members)):
@@ -31,7 +31,7 @@ def draw_members(chance: Random, everybody: int, liars: Collection[int]) -> Memb
 
 
 def seats_of(world: "World", members: Iterable[int]) -> tuple[Validator, ...]:
-    """The seats of these nodes, each with an organisation of its own."""
+    """Return the validator entries for these nodes, each with its own organisation."""
     consortium = world.consortium
     return tuple(
         Validator(consortium.validator(i), NodeId(consortium.nodes[i].public), Bytes16(organisation(i)))
@@ -40,6 +40,6 @@ def seats_of(world: "World", members: Iterable[int]) -> tuple[Validator, ...]:
 
 
 def adopt(world: "World", members: Members, by: int) -> None:
-    """Hand a node the transaction after which these are the next validators; every second one brings newer rules."""
+    """Submit a change of validator set to node `by`. Every second change also raises the protocol version."""
     rules = min(1 + (world.observer.terms.newest_epoch + 1) // 2, max(world.workload.rulebook))
     world.submit_operations(by, [Adopt(seats_of(world, members), world.parameters, rules)])

@@ -1,4 +1,4 @@
-"""The unreliable network of a virtual world: who hears whom, how late, how often. It knows no bytes."""
+"""The simulated network, which decides whether, when and how often a message arrives. It never sees the content."""
 
 import random
 
@@ -10,7 +10,7 @@ HEALED_DELAY_MS = (1, 20)
 
 
 class Network:
-    """Delays and cuts between n nodes, drawn from one stream."""
+    """The delays and partitions between `n` nodes, drawn from one random stream."""
 
     def __init__(self, n: int, faults: Faults, chance: random.Random, links: frozenset[frozenset[int]] | None) -> None:
         self._n = n
@@ -19,17 +19,17 @@ class Network:
         self._links = links
         self._cut: set[tuple[int, int]] = set()
         self._isolated: dict[int, tuple[int, int | None]] = {}
-        """Until when, and from whom not."""
+        """For each isolated node: when the isolation ends, and the one peer that it can still reach, if any."""
         self.muted: int | None = None
-        """A node that hears everybody and is heard by nobody."""
+        """A node that receives messages but whose own messages are all dropped."""
         self.is_healed = False
 
     def may_link(self, a: int, b: int) -> bool:
-        """Whether these two are ever linked."""
+        """Return whether the topology has a link between two nodes."""
         return self._links is None or frozenset((a, b)) in self._links
 
     def deliveries(self, now: int, source: int, target: int) -> list[int]:
-        """The delays in ms after which one message arrives: none if it is lost, two if it is doubled."""
+        """Return a message's delivery delays in ms: none if it is lost, and two if it is duplicated."""
         if not self.may_link(source, target):
             return []
         if self.is_healed:
@@ -55,7 +55,7 @@ class Network:
         return delay
 
     def isolate(self, node: int, until: int, friend: int | None = None) -> None:
-        """Cut one node off, both ways, until a moment; perhaps from all but one."""
+        """Cut a node off in both directions until the given time, optionally from all peers but `friend`."""
         self._isolated[node] = until, friend
 
     def _is_cut(self, now: int, source: int, target: int) -> bool:
@@ -67,7 +67,7 @@ class Network:
         return until > now and other != friend
 
     def shift(self) -> str | None:
-        """Join a split network, or split it by chance; the name of what was done."""
+        """End the current partition, or start one at random. Return the kind of partition started, if any."""
         if self._cut:
             self._cut.clear()
             return None
@@ -82,7 +82,7 @@ class Network:
         return "one-way partition" if is_one_way else "partition"
 
     def heal(self) -> None:
-        """From now on everything that may be linked is, and delays are short."""
+        """End all network faults: from now on every link works and delays are short."""
         self.is_healed = True
         self._cut.clear()
         self._isolated.clear()

@@ -1,6 +1,6 @@
-"""One node of a virtual world: the real engine, performed as the driver does it, and stores that outlive it.
+"""A simulated node: the real engine on in-memory stores, with its effects performed as the real driver would.
 
-It may crash at every boundary between two effects. What was not durable by then is gone.
+The node can crash between any two effects, and then loses whatever was not yet durable.
 """
 
 from collections import deque
@@ -71,9 +71,9 @@ BOUNDARIES: dict[type, str] = {
     Archive: "before an archive",
     Stop: "before a stop",
 }
-"""Between which effects a crash fell."""
+"""The names under which crashes are counted, by the effect that was about to be performed."""
 ACCUSATIONS = ("sync_refused", "state_refused", "message_rejected")
-"""Reports that name a peer and what it did wrong."""
+"""The engine's reports that blame a peer and give a reason."""
 
 
 class _Crash(Exception):
@@ -81,7 +81,7 @@ class _Crash(Exception):
 
 
 def _kind_of(write: LedgerWrite) -> str:
-    """What a write is about: the message of a vote, else the kind of record."""
+    """Return a write's kind: the message type for a vote, and otherwise the record type."""
     if isinstance(write, PutJournal):
         record = write.record
         return type(record.message if isinstance(record, VoteRecord) else record).__name__
@@ -89,7 +89,7 @@ def _kind_of(write: LedgerWrite) -> str:
 
 
 class _WatchedState:
-    """The state store as the engine sees it: what the engine itself flushes while it recovers is observed, too."""
+    """A wrapper of the state store, so that the checker also sees what the engine flushes during recovery."""
 
     def __init__(self, node: "SimNode") -> None:
         self.flush = node.flush
@@ -100,14 +100,14 @@ class _WatchedState:
         self._node = node
 
     def install(self, pieces: Iterable[StateFlush], gone: Height) -> None:
-        """As one flush, which the observer looks at."""
+        """Install a synced state, and report it to the checker as one flush."""
         whole = list(pieces)
         self._node.state.install(whole, gone)
         self._node.flushed(together(whole))
 
 
 class _WatchedLedger:
-    """The ledger store as a state that was taken goes into it: observed like everything else."""
+    """A wrapper of the ledger store, so that the checker also sees what state sync writes."""
 
     def __init__(self, node: "SimNode") -> None:
         self._node = node
@@ -121,7 +121,7 @@ class _WatchedLedger:
 
 
 class SimNode:
-    """Its stores survive it, its engine does not."""
+    """A simulated node. Its stores survive a crash; its engine does not."""
 
     def __init__(self, world: "World", index: int, adversary: "Adversary | None", is_amnesiac: bool) -> None:
         consortium = world.consortium
@@ -132,14 +132,14 @@ class SimNode:
         self.validator = ValidatorId(self.consensus.public)
         self.adversary = adversary
         self.is_amnesiac = is_amnesiac
-        """Starts again with an empty disk: counts among the faulty."""
+        """Whether the node loses its disk in every crash. Such a node counts as faulty."""
         self.engine: Engine | None = None
         self.incarnation = 0
-        """What was meant for an earlier one does not arrive any more."""
+        """A counter of starts and crashes. Events addressed to an earlier incarnation are dropped."""
         self.skew_ms = 0
         self.busy_ms = 0
         self.stalled_until = 0
-        """No event is handled, and nothing leaves, before this moment: a slow machine or a slow sync."""
+        """The time before which the node handles and sends nothing, because of a slow machine or disk sync."""
         self.wake_at: int | None = None
         self._backlog: deque[EngineEvent] = deque()
         self._full_until = 0
@@ -155,7 +155,7 @@ class SimNode:
         self.state = MemoryStateStore()
         self.shelf = MemoryShelf()
         self.archives: list[list[ArchivePart]] = []
-        """Of what it has let go; they outlive its disk."""
+        """The archives of its old blocks. They survive the loss of its disk."""
         self.memory = KeyMemory.of(self.ledger)
         if adversary is not None:
             adversary.join(world, self)
@@ -165,13 +165,13 @@ class SimNode:
         return self.adversary is None and not self.is_amnesiac
 
     def moment(self) -> Now:
-        """Monotonic time is everybody's; wall clocks differ."""
+        """Return the node's current time. All nodes share the monotonic clock, but their wall clocks differ."""
         return Now(self._world.now, self._world.wall_ms + self.skew_ms)
 
-    # Life
+    # Starting and crashing
 
     def start(self) -> None:
-        """Run a new engine on the stores."""
+        """Start a new engine on the node's stores."""
         self.incarnation += 1
         self._floor_at = 0
         if self.state.is_new:
@@ -212,17 +212,17 @@ class SimNode:
         return [encode(record.header) for record in records if record is not None]
 
     def flush(self, flush: StateFlush) -> None:
-        """Make a state durable."""
+        """Write a state flush to the store."""
         self.state.flush(flush)
         self.flushed(flush)
 
     def flushed(self, flush: StateFlush) -> None:
-        """Tell the observer."""
+        """Report a durable state flush to the checker."""
         root = flush.tree.get(b"r" + flush.height.to_bytes(8, "big"))
         self._observer.flushed(self.index, flush.height, root, flush.writes, flush.effects)
 
     def crash(self) -> None:
-        """Die where it stands: what was not durable is gone, what was being flushed is there or not."""
+        """Crash the node. Whatever is not durable is lost, and a flush in progress may or may not survive."""
         self.engine = None
         self.incarnation += 1
         self.wake_at = None
@@ -245,36 +245,42 @@ class SimNode:
         self.state, self.shelf = MemoryStateStore(), MemoryShelf()
 
     def crash_for_a_while(self) -> None:
-        """Die, and start again some time later."""
+        """Crash the node, and schedule its restart."""
         self.crash()
         pause = max(self._chance.randint(50, 2_000), self._full_until - self._world.now)
         self._world.at(pause, lambda: self._world.restart(self.index))
 
     def copied(self) -> Copy:
-        """A backup of its home as of now."""
+        """Take a backup of the node's home."""
         return Copy(self.ledger.copied(), self.state.copied(), self.memory, self._observer.copied(self.index))
 
     def put_back(self, copy: Copy) -> None:
-        """Its home is an older copy from now on; only while it is down."""
+        """Restore the node's home from a backup. The node must be down."""
         assert self.engine is None
         self.ledger, self.state, self.memory = copy.ledger.copied(), copy.state.copied(), copy.memory
         self.shelf = MemoryShelf()
         self._observer.put_back(self.index, copy.life)
 
     def renew_disk(self) -> None:
-        """Its data is lost, its keys and their floor are not, and the operator accepts the risk; only while down."""
+        """Empty the stores but keep the keys and sign floor, with the operator accepting the risk. The node must be
+        down.
+        """
         assert self.engine is None
         self._empty()
         self.memory = self.memory.adopting(self.ledger)
         self._observer.put_back(self.index)
 
     def lose_certificates(self, heights: Collection[Height]) -> None:
-        """Its ledger was written by release 0.1.0, which kept none for these blocks; only while down."""
+        """Drop these blocks' certificates, as in a ledger of release 0.1.0. The node must be down."""
         assert self.engine is None
         self.ledger = self.ledger.without_certificates(heights)
 
     def take_in(self, source: MemoryLedgerStore, last: Height) -> None:
-        """It died right after a range whose large blocks end there, before their certificate (P21); only while down."""
+        """Append blocks up to `last` without a certificate, as if the node had crashed in the middle of block sync
+        (P21).
+
+        The node must be down.
+        """
         assert self.engine is None
         for height in range(self.ledger.tip() + 1, last + 1):
             record = source.block(Height(height))
@@ -284,7 +290,7 @@ class SimNode:
             self.ledger.apply([AppendBlock(CommittedRecord(record.header, None))])
 
     def pause(self, ms: int) -> None:
-        """Stand still; then overdue timers come before everything that has arrived meanwhile."""
+        """Freeze the node for `ms`. When it resumes, overdue timers fire before any queued message is handled."""
         self.stalled_until = max(self.stalled_until, self._world.now + ms)
         if not self._backlog:
             self._world.at(self.stalled_until - self._world.now, self._catch_up)
@@ -293,7 +299,7 @@ class SimNode:
     # Turns
 
     def hear(self, event: EngineEvent) -> None:
-        """Handle an event, or keep it in order while the node is busy."""
+        """Handle an event, or queue it while the node is busy."""
         if self.stalled_until <= self._world.now and not self._backlog:
             self.handle(event)
             return
@@ -302,14 +308,14 @@ class SimNode:
         self._backlog.append(event)
 
     def _catch_up(self) -> None:
-        """Work the backlog off until the node is busy again."""
+        """Handle queued events until the node is busy again."""
         while self._backlog and self.stalled_until <= self._world.now:
             self.handle(self._backlog.popleft())
         if self._backlog:
             self._world.at(self.stalled_until - self._world.now, self._catch_up)
 
     def handle(self, event: EngineEvent) -> None:
-        """One turn of the engine and everything that follows from it at once."""
+        """Run one turn of the engine, and every turn that follows from it immediately."""
         if isinstance(event, Woke):
             self.wake_at = None
         engine = self.engine
@@ -328,7 +334,7 @@ class SimNode:
             self.stalled_until = max(self.stalled_until, self._world.now + self.busy_ms)
 
     def _perform(self, effects: list[EngineEffect]) -> None:
-        """As the driver does: own batches, all writes of the turn durably, then the rest in order."""
+        """Perform effects in the driver's order: the node's own batches, then all writes, then the rest."""
         engine = self.engine
         assert engine is not None
         moment = self.moment()
@@ -350,7 +356,7 @@ class SimNode:
                 event = self._perform_one(engine, effect)
                 if event is not None:
                     events += 1
-                    assert events < TURN_EVENTS_MAX, "a turn that never ends"
+                    assert events < TURN_EVENTS_MAX, "the engine keeps producing events within one turn"
                     queue.append(engine.handle(event, moment))
         tip, replica = self.ledger.tip(), engine.replica
         is_due = tip >= self._floor_at + FLOOR_EVERY_HEIGHTS or self.memory.floor.lost is not None
@@ -400,7 +406,7 @@ class SimNode:
             raise _Crash from error
 
     def became_durable(self, writes: Sequence[LedgerWrite]) -> None:
-        """Tell the observer."""
+        """Report durable ledger writes to the checker."""
         if not self.is_honest:
             return
         blocks = []
@@ -435,7 +441,7 @@ class SimNode:
         raise _Crash
 
     def _perform_one(self, engine: Engine, effect: EngineEffect) -> EngineEvent | None:
-        """Do it; the event that answers at once, if one does."""
+        """Perform an effect, and return the event that results immediately, if any."""
         match effect:
             case Transmit():
                 for receiver in effect.transmission.nodes:
@@ -475,9 +481,7 @@ class SimNode:
         return None
 
     def _archive(self, asked: Archive) -> None:
-        """As `node/maintenance/archiver.py` does it: each of its steps is durable by itself, and the node may die
-        after it.
-        """
+        """Archive old blocks like `node/maintenance/archiver.py`. The node may crash after each durable step."""
         archive, keys = make_archive(self._founding, self.ledger, self.state, asked)
         if not archive:
             self._world.deliver(1, self, Archived(None))
@@ -492,7 +496,9 @@ class SimNode:
 
     def _sign(self, engine: Engine, effect: SignMessage) -> Signed:
         if effect.message.epoch == engine.replica.epoch and not engine.replica.may_sign:
-            raise InvariantBroken(f"P20: node {self.index} signs while it must be silent")
+            raise InvariantBroken(
+                f"P20: node {self.index} signed a {type(effect.message).__name__} while it was not allowed to sign"
+            )
         message = effect.message
         match message:
             case Prepare(view=view) if view > 0 and engine.replica.base == (message.height, message.block_hash):

@@ -1,4 +1,4 @@
-"""What a run will be, as plain data: drawn from a seed, saved as a scenario, made smaller when it fails."""
+"""The plan of a simulation run, as plain data that can be drawn from a seed, saved as a scenario, and shrunk."""
 
 import json
 import random
@@ -22,7 +22,7 @@ from p2pledger.sim.workload import Registers, Workload
 from p2pledger.sim.world import World
 
 AMNESIAC = "Amnesiac"
-"""Among the faulty: an honest node that comes back with an empty disk whenever it crashes."""
+"""The name of a faulty node that runs honest code but loses its disk in every crash."""
 PROFILES = ("calm", "lossy", "crashing", "byzantine", "swarm", "nasty", *LIVES, members.PROFILE)
 
 
@@ -33,32 +33,34 @@ class Plan:
     seed: int
     nodes: int = 4
     heights: int = 20
-    """To be reached after healing at the latest."""
+    """The height that the chain must reach, at the latest after healing."""
     rounds: int = 400
-    """Submissions during the faulty time, at most."""
+    """The maximum number of submissions while faults are active."""
     faults: Faults = field(default_factory=Faults)
     liars: Mapping[int, str] = field(default_factory=dict)
-    """Node index to the name of an adversary, or `Amnesiac`; at most f of them."""
+    """The faulty nodes, at most f: each index maps to an adversary's name or to `Amnesiac`."""
     parameters: Parameters = field(default_factory=lambda: Parameters(timeout_ms=300, timeout_cap_ms=2_400))
     cut: tuple[tuple[int, int], ...] = ()
-    """Pairs of nodes without a link, ever; the rest is linked."""
+    """Pairs of nodes that never have a link. All other pairs do."""
     mishaps: tuple[Mishap, ...] = ()
-    """What befalls machines in a good network, one after another, before `faults` begin."""
+    """Machine faults, injected one at a time before the main phase of the run."""
     candidates: int = 0
-    """So many more nodes may get a seat."""
+    """The number of extra nodes that may become validators."""
     changes: tuple[Members, ...] = ()
-    """Who votes one after the other, amid `faults`."""
+    """The validator sets to adopt, in order, while `faults` are active."""
     tidy: tuple[int, ...] = ()
-    """These nodes let old blocks go as soon as they may; for scenarios, none is drawn."""
+    """Nodes that archive old blocks as early as they can. Only scenario files set this; `draw` never does."""
 
     def world(self, log: list[str] | None = None, workload: Workload | None = None) -> World:
-        """The world of this plan, at its beginning. Raises InvalidInput for an unknown adversary."""
+        """Create the world for this plan. Raises InvalidInput for an unknown adversary or an invalid number
+        of nodes.
+        """
         unknown = sorted(set(self.liars.values()) - set(BY_NAME) - {AMNESIAC})
         if unknown:
             known = ", ".join([*sorted(BY_NAME), AMNESIAC])
-            raise InvalidInput(f"unknown adversary {unknown[0]}; known are {known}")
+            raise InvalidInput(f"unknown adversary {unknown[0]}; choose from {known}")
         if not 1 <= self.nodes <= limits.VALIDATORS_MAX:
-            raise InvalidInput(f"{self.nodes} nodes; a consortium has 1 to {limits.VALIDATORS_MAX}")
+            raise InvalidInput(f"cannot simulate {self.nodes} nodes: a consortium has 1 to {limits.VALIDATORS_MAX}")
         missing = {frozenset(pair) for pair in self.cut}
         pairs = {frozenset((a, b)) for a in range(self.nodes) for b in range(a)}
         return World(
@@ -77,22 +79,22 @@ class Plan:
         )
 
     def to_json(self) -> str:
-        """A scenario file: what differs from a plain plan, readable and stable."""
+        """Return the plan as a scenario file, with sorted keys and without most default values."""
         return json.dumps(_plain(self), indent=2, sort_keys=True) + "\n"
 
     @classmethod
     def from_json(cls, text: str) -> "Plan":
-        """The plan of a scenario file; raises InvalidInput naming what is wrong."""
+        """Parse a scenario file. Raises InvalidInput, saying what is wrong with it."""
         try:
             content = read_json(text, "a scenario")
             unknown = sorted(set(content) - {item.name for item in fields(cls)})
             if unknown:
-                raise InvalidInput(f"this is no scenario: unknown key {unknown[0]!r}")
+                raise InvalidInput(f"not a scenario: unknown key {unknown[0]!r}")
             given = {**msgspec.structs.asdict(cls(0).parameters), **content.pop("parameters", {})}
             parameters = msgspec.convert([given[name] for name in Parameters.__struct_fields__], Parameters)
             return replace(msgspec.convert(content, cls, strict=False), parameters=parameters)
         except (ValueError, TypeError, AttributeError) as error:
-            raise InvalidInput(f"this is no scenario: {error}") from error
+            raise InvalidInput(f"not a scenario: {error}") from error
 
 
 def _plain(plan: Plan) -> dict[str, Any]:
@@ -104,23 +106,24 @@ def _plain(plan: Plan) -> dict[str, Any]:
 
 
 def draw(seed: int, n: int, profile: str = "swarm", heights: int = 20, byzantine: int | None = None) -> Plan:
-    """The plan of a seed for `n` nodes, with exactly `byzantine` liars if that is given, else up to f by chance.
+    """Draw the plan for a seed, with `n` nodes of which `byzantine` are faulty (by default a random number up to f).
 
-    Raises InvalidInput for an unknown profile, or for more liars than f = (n - 1) // 3.
-
-    Each kind of fault is on or off by chance, at some intensity (swarm testing: Groce et al., ISSTA 2012). `nasty` has
-    more of them on, `calm` none; `lossy`, `crashing` and `byzantine` have one family each.
+    Each kind of fault is switched on or off at random, with a random intensity (swarm testing: Groce et al., ISSTA
+    2012). The profile `nasty` switches on more of them, and `calm` none; `lossy`, `crashing` and `byzantine` each have
+    one family of faults. Raises InvalidInput for an unknown profile, or if `byzantine` exceeds f = (n - 1) // 3.
     """
     if profile not in PROFILES:
-        raise InvalidInput(f"unknown profile {profile!r}; known are {', '.join(PROFILES)}")
+        raise InvalidInput(f"unknown profile {profile!r}; choose from {', '.join(PROFILES)}")
     if byzantine is not None and not 0 <= byzantine <= (n - 1) // 3:
-        raise InvalidInput(f"{byzantine} liars among {n} nodes; agreement bears at most {(n - 1) // 3}")
+        raise InvalidInput(
+            f"cannot simulate {byzantine} Byzantine validators: {n} nodes tolerate at most {(n - 1) // 3}"
+        )
     chance = random.Random(f"draw {seed} {n} {profile}")
     if profile == members.PROFILE:
         return _draw_members(chance, seed, n, heights, byzantine)
     if profile in LIVES:
-        return _draw_life(chance, seed, n, profile, heights, byzantine)
-    likely = _Likely(chance, {"nasty": 1.6}.get(profile, 1.0))
+        return _draw_machine_faults(chance, seed, n, profile, heights, byzantine)
+    likely = _FaultDrawer(chance, {"nasty": 1.6}.get(profile, 1.0))
     has_network = profile in ("lossy", "swarm", "nasty")
     has_crashes = profile in ("crashing", "swarm", "nasty")
     has_liars = profile in ("byzantine", "swarm", "nasty")
@@ -143,8 +146,10 @@ def draw(seed: int, n: int, profile: str = "swarm", heights: int = 20, byzantine
     return Plan(seed, n, heights, 400, faults, liars, parameters, cut)
 
 
-def _draw_life(chance: random.Random, seed: int, n: int, profile: str, heights: int, byzantine: int | None) -> Plan:
-    """A good network, machines that have mishaps, and sometimes a liar."""
+def _draw_machine_faults(
+    chance: random.Random, seed: int, n: int, profile: str, heights: int, byzantine: int | None
+) -> Plan:
+    """Draw a plan with a reliable network, machine faults, and sometimes a Byzantine validator."""
     count = chance.choice([0, 0, 0, 1]) if n >= (4 if profile in (ALL, "clocks", "pauses") else 7) else 0
     liars = _liars(chance, n, count if byzantine is None else byzantine)
     parameters = Parameters(
@@ -160,11 +165,11 @@ def _draw_life(chance: random.Random, seed: int, n: int, profile: str, heights: 
 
 
 def _draw_members(chance: random.Random, seed: int, n: int, heights: int, byzantine: int | None) -> Plan:
-    """Members change amid faults, or in a good network among mishaps."""
+    """Draw a plan whose validator set changes, either during random faults or between machine faults."""
     everybody = n + members.CANDIDATES
     liars = _liars(chance, n, chance.choice([0, 0, 1]) * (n >= 4) if byzantine is None else byzantine)
     likely, parameters = (
-        _Likely(chance, 0.6),
+        _FaultDrawer(chance, 0.6),
         Parameters(
             window=chance.choice([1, 2, 4]),
             timeout_ms=300,
@@ -182,8 +187,8 @@ def _draw_members(chance: random.Random, seed: int, n: int, heights: int, byzant
     return replace(plan, candidates=members.CANDIDATES, changes=changes)
 
 
-class _Likely:
-    """Draws a fault: 0 if it is off, else an intensity up to `most`."""
+class _FaultDrawer:
+    """A callable that draws a fault's intensity: 0 if the fault is off, and otherwise up to `most`."""
 
     def __init__(self, chance: random.Random, eagerness: float) -> None:
         self.chance = chance
@@ -195,7 +200,7 @@ class _Likely:
         return intensity if is_on else 0.0
 
 
-def _network(likely: _Likely) -> dict[str, Any]:
+def _network(likely: _FaultDrawer) -> dict[str, Any]:
     return {
         "loss": likely(0.6, 0.2),
         "duplicate": likely(0.4, 0.2),
@@ -209,7 +214,7 @@ def _network(likely: _Likely) -> dict[str, Any]:
     }
 
 
-def _crashes(likely: _Likely) -> dict[str, Any]:
+def _crashes(likely: _FaultDrawer) -> dict[str, Any]:
     return {
         "crash": likely(0.6, 0.004),
         "crash_at": likely.chance.choice(AIMS),
@@ -223,7 +228,7 @@ def _crashes(likely: _Likely) -> dict[str, Any]:
     }
 
 
-def _clients(likely: _Likely) -> dict[str, Any]:
+def _clients(likely: _FaultDrawer) -> dict[str, Any]:
     return {"retries": likely(0.4, 0.5), "flood": likely(0.15, 0.02)}
 
 
@@ -233,7 +238,7 @@ def _liars(chance: random.Random, n: int, count: int) -> dict[int, str]:
 
 
 def _cut(chance: random.Random, n: int, liars: Mapping[int, str]) -> tuple[tuple[int, int], ...]:
-    """Links that are missing, such that the honest can reach each other through the honest."""
+    """Draw links to remove, such that the honest nodes stay connected through honest nodes."""
     honest = [index for index in range(n) if index not in liars]
     pairs = [(a, b) for a in range(n) for b in range(a + 1, n)]
     cut: list[tuple[int, int]] = []

@@ -1,10 +1,10 @@
-"""A pytest plugin for fault-injection tests; an installed p2pledger brings it along.
+"""A pytest plugin for fault-injection tests, installed with p2pledger.
 
-A test with an argument `fault_plan` runs once for each of `--sim-seeds` seeds (default 10), drawn as `--sim-profile`
-says for `--sim-nodes` validators. `run_world` runs a plan with your workload; if it fails, the event log and the
-scenario are saved among pytest's temporary files and the message says how to replay them.
+A test with a `fault_plan` argument runs once for each of `--sim-seeds` seeds (default 10), with plans drawn from
+`--sim-profile` for `--sim-nodes` validators. The `run_world` fixture runs a plan with your workload. On failure it
+saves the event log and the scenario in pytest's temporary directory, and says how to replay them.
 
-pytest loads it in every project of the environment, so it imports the simulator only for tests that use it.
+pytest loads this plugin for every project in the environment, so the simulator is imported only when a test uses it.
 """
 
 from __future__ import annotations
@@ -20,16 +20,16 @@ if TYPE_CHECKING:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Which worlds `fault_plan` draws."""
+    """Add the options that choose the plans for `fault_plan`."""
     group = parser.getgroup("p2pledger", "simulated consortia")
-    group.addoption("--sim-seeds", type=int, default=10, help="seeds for each test that takes `fault_plan`")
-    group.addoption("--sim-first-seed", type=int, default=0, help="the first of them")
-    group.addoption("--sim-nodes", type=int, default=4, help="validators in each world")
-    group.addoption("--sim-profile", default="swarm", help="how unkind the worlds are: `calm` to `nasty`")
+    group.addoption("--sim-seeds", type=int, default=10, help="number of seeds for each test that takes `fault_plan`")
+    group.addoption("--sim-first-seed", type=int, default=0, help="the first seed to run")
+    group.addoption("--sim-nodes", type=int, default=4, help="number of validators to simulate")
+    group.addoption("--sim-profile", default="swarm", help="which faults to inject, from `calm` (none) to `nasty`")
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    """One run of the test for each seed."""
+    """Parametrise each test that takes `fault_plan` with one plan per seed."""
     if "fault_plan" not in metafunc.fixturenames:
         return
     from p2pledger.sim.plan import PROFILES, draw
@@ -37,7 +37,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     option = metafunc.config.getoption
     profile = option("--sim-profile")
     if profile not in PROFILES:
-        raise pytest.UsageError(f"--sim-profile {profile!r} is none of {', '.join(PROFILES)}")
+        raise pytest.UsageError(f"unknown --sim-profile {profile!r}; choose from {', '.join(PROFILES)}")
     first = option("--sim-first-seed")
     seeds = range(first, first + option("--sim-seeds"))
     plans = [draw(seed, option("--sim-nodes"), profile) for seed in seeds]
@@ -46,7 +46,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 @pytest.fixture
 def run_world(tmp_path: Path) -> Callable[[Plan, Workload], Result]:
-    """Run a plan with a workload; a failure names the saved event log and the scenario that replays it."""
+    """Return a function that runs a plan with a workload, and saves the event log and scenario on failure."""
     from p2pledger.sim import InvariantBroken, run_plan
 
     def run(plan: Plan, workload: Workload) -> Result:

@@ -1,4 +1,4 @@
-"""Many seeds on all cores: chunks of seeds are pure functions, so a long run can stop and go on where it was."""
+"""Run many seeds in parallel, in deterministic chunks, so that a long run can be interrupted and resumed."""
 
 import hashlib
 import json
@@ -17,13 +17,14 @@ from p2pledger.sim.core import standby
 
 CHUNK = 25
 LAYERS = ("engine", "core", "twins", "spares", "node")
-"""What is real: engines with their contracts; replicas alone; replicas of which some exist twice, without and with one
-signer for both; whole nodes."""
+"""How much real code a run exercises: engines with their contracts (`engine`), replicas only (`core`), replicas with
+duplicated keys (`twins`), replicas with a standby and a shared signer (`spares`), or whole nodes (`node`).
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """Which worlds are drawn: seeds of equal kinds are equal runs. Profile and liars are of engines only."""
+    """The kind of run to draw for each seed. `profile` and `byzantine` apply only to the engine layer."""
 
     nodes: int = 4
     profile: str = "swarm"
@@ -33,7 +34,7 @@ class Kind:
 
     @property
     def name(self) -> str:
-        """As it stands in a journal of finished chunks."""
+        """The name that identifies this kind in the journal of finished chunks."""
         if self.layer != "engine":
             return f"{self.layer}, {self.nodes} nodes"
         liars = "up to f" if self.byzantine is None else self.byzantine
@@ -42,21 +43,21 @@ class Kind:
 
 @dataclass(slots=True)
 class Tally:
-    """What some seeds showed, added up."""
+    """The totals over a set of seeds."""
 
     seeds: int = 0
     messages: int = 0
     simulated_ms: int = 0
     cpu_s: float = 0.0
-    """Spent by the workers, each on one core."""
+    """The CPU time of all workers together."""
     heights: int = 0
     reached: Counter[str] = field(default_factory=Counter)
     failed: dict[int, str] = field(default_factory=dict)
     traces: set[str] = field(default_factory=set)
-    """Distinct fault schedules: digests of event logs, shortened."""
+    """The shortened digests of the event logs, one for each distinct schedule."""
 
     def add(self, other: "Tally") -> None:
-        """Take another tally in."""
+        """Add another tally to this one."""
         self.seeds += other.seeds
         self.messages += other.messages
         self.simulated_ms += other.simulated_ms
@@ -68,17 +69,17 @@ class Tally:
 
     @property
     def messages_per_cpu_s(self) -> float:
-        """Simulated messages per second of one core."""
+        """Simulated messages per CPU second."""
         return self.messages / self.cpu_s if self.cpu_s else 0.0
 
     @property
     def cluster_hours_per_hour(self) -> float:
-        """Simulated time of a whole cluster per time of one core."""
+        """Simulated hours of the whole cluster per CPU hour."""
         return self.simulated_ms / 1_000 / self.cpu_s if self.cpu_s else 0.0
 
 
 def run_chunk(kind: Kind, seeds: Sequence[int]) -> Tally:
-    """Run these seeds one after another; failures are collected, not raised."""
+    """Run these seeds in order. Failures are recorded in the tally instead of being raised."""
     tally = Tally()
     began = process_time()
     for seed in seeds:
@@ -92,7 +93,7 @@ def run_chunk(kind: Kind, seeds: Sequence[int]) -> Tally:
 
 
 def run_twins(scenario: twins.Scenario, tally: Tally) -> None:
-    """One scenario; raises InvariantBroken."""
+    """Run one Twins scenario and add it to the tally. Raises InvariantBroken."""
     outcome = twins.run_scenario(scenario)
     tally.messages += outcome.messages
     tally.heights += outcome.height
@@ -100,7 +101,7 @@ def run_twins(scenario: twins.Scenario, tally: Tally) -> None:
 
 
 def run_node(kind: Kind, seed: int, tally: Tally, events: list[str] | None = None) -> None:
-    """One schedule of whole nodes; raises InvariantBroken."""
+    """Run one seed with whole nodes and add it to the tally. Raises InvariantBroken."""
     outcome = whole.run_seed(seed, kind.nodes, events)
     tally.messages += outcome.frames
     tally.simulated_ms += int(outcome.virtual_s * 1_000)
@@ -138,10 +139,10 @@ def run_many(
     progress: Callable[[Tally], object] = lambda _: None,
     until: Callable[[Tally], bool] = lambda _: False,
 ) -> Tally:
-    """Run a range of seeds, `jobs` processes at a time; `progress` hears every finished chunk.
+    """Run a range of seeds in `jobs` processes, and call `progress` with each finished chunk.
 
-    With a `journal`, finished chunks are appended to that file and skipped when it is given again. `until` ends the run
-    early. Raises InvalidInput if the journal is not one.
+    Finished chunks are appended to the file `journal`, if given, and are skipped when it is given again. The run ends
+    early once `until` returns true. Raises InvalidInput if the journal is malformed.
     """
     total = Tally()
     done = _finished(journal, kind) if journal else {}
@@ -175,7 +176,8 @@ def _run_chunks(kind: Kind, chunks: list[range], jobs: int) -> Iterator[tuple[ra
             for future in as_completed(running):
                 yield running[future], future.result()
         finally:
-            pool.shutdown(wait=True, cancel_futures=True)  # not waiting, an executor dies before it has cancelled
+            # without waiting, the executor would be destroyed before it has cancelled
+            pool.shutdown(wait=True, cancel_futures=True)
 
 
 def _append(journal: Path, kind: Kind, chunk: range, tally: Tally) -> None:
@@ -197,7 +199,7 @@ def _append(journal: Path, kind: Kind, chunk: range, tally: Tally) -> None:
 
 
 def _finished(journal: Path, kind: Kind) -> dict[tuple[int, int], Tally]:
-    """The chunks of this kind that the journal holds; a line that was cut off by a kill does not count."""
+    """Return the journal's finished chunks of this kind, ignoring a last line that was cut off."""
     if not journal.exists():
         return {}
     found: dict[tuple[int, int], Tally] = {}
@@ -209,7 +211,9 @@ def _finished(journal: Path, kind: Kind) -> dict[tuple[int, int], Tally]:
                 found[line["first"], line["beyond"]] = _tally(line)
         except (ValueError, KeyError, TypeError) as error:
             if number < len(lines):
-                raise InvalidInput(f"{journal}: line {number} is no finished chunk ({error})") from error
+                raise InvalidInput(
+                    f"{journal}: line {number} is not a simulator journal entry ({error}); use another journal file"
+                ) from error
     return found
 
 

@@ -1,4 +1,6 @@
-"""Makes a failing plan smaller: hypothesis leaves out faults, liars and length while it still fails."""
+"""Shrink a failing plan with Hypothesis, by removing faults, Byzantine nodes and rounds for as long as it
+still fails.
+"""
 
 from collections.abc import Callable
 from dataclasses import fields, replace
@@ -12,7 +14,7 @@ from p2pledger.sim.workload import Workload
 
 
 def fails(plan: Plan, workload: Callable[[], Workload] | None = None) -> bool:
-    """Whether a run of this plan breaks an invariant."""
+    """Return whether running this plan violates an invariant."""
     try:
         run_plan(plan, workload() if workload else None)
     except InvariantBroken:
@@ -21,9 +23,9 @@ def fails(plan: Plan, workload: Callable[[], Workload] | None = None) -> bool:
 
 
 def shrunk(plan: Plan, attempts: int = 150, still_fails: Callable[[Plan], bool] = fails) -> Plan:
-    """The smallest failing plan found below `plan` in so many runs. Raises InvalidInput if `plan` does not fail.
+    """Return the smallest failing plan found in `attempts` tries. Raises InvalidInput if `plan` itself does not fail.
 
-    Needs hypothesis (`pip install p2pledger[testing]`).
+    Requires Hypothesis (`pip install p2pledger[testing]`).
     """
     from hypothesis import HealthCheck, Phase, find, settings
     from hypothesis import strategies as st

@@ -1,4 +1,4 @@
-"""Situations worth having been in, seen from inside a node: counted, never judged (that is the observer's part)."""
+"""Count interesting situations inside a node, to measure coverage. Checking invariants is left to the checker."""
 
 from collections import Counter
 
@@ -7,14 +7,14 @@ from p2pledger.consensus.replica import Replica
 
 
 class Situations:
-    """Watches one engine's replica from turn to turn; each situation counts once for each place it occurs in."""
+    """A watcher of one engine's replica, which counts each situation once per view and height."""
 
     def __init__(self, reached: Counter[str]) -> None:
         self._reached = reached
         self._seen: set[tuple[str, int, int]] = set()
 
     def after_turn(self, replica: Replica) -> None:
-        """What the turn has led to."""
+        """Count the situations that the replica is in after a turn."""
         if replica.is_active:
             blocks = replica.accepted.blocks
             if blocks and max(blocks) == replica.committed + replica.parameters.window:
@@ -25,7 +25,7 @@ class Situations:
             self._count("primary lacks the tip", replica.view, 0)
 
     def before_check(self, replica: Replica, signed: Signed) -> None:
-        """A statement is worth verifying."""
+        """Count the situations that arise when a message is about to be verified."""
         if isinstance(signed.message, NewView) and replica.is_active and signed.message.view == replica.view:
             self._count("second new view offered", replica.view, 0)
 

@@ -1,10 +1,11 @@
-"""Hypothesis strategies: plans of unkind worlds, for a fault-injection test of your own contract.
+"""Hypothesis strategies that generate fault plans, for testing your own contract.
 
     @given(fault_plans(nodes=4))
     def test_stock_never_runs_below_zero(plan):
         run_plan(plan, Stock())
 
-Hypothesis shrinks a failing plan by itself: fewer faults, fewer liars, a shorter run. Needs `p2pledger[testing]`.
+Hypothesis shrinks a failing plan to fewer faults, fewer Byzantine nodes and a shorter run. Requires
+`p2pledger[testing]`.
 """
 
 from dataclasses import replace
@@ -17,13 +18,13 @@ from p2pledger.sim.plan import AMNESIAC, Plan
 
 
 def _share(most: float) -> st.SearchStrategy[float]:
-    """Off, or in steps up to `most`: shares that shrink to zero and read well."""
+    """Return a strategy for a probability from 0 to `most`, in round steps that shrink to zero."""
     return st.integers(0, 4).map(lambda step: most * step / 4)
 
 
 @st.composite
 def fault_sets(draw: st.DrawFn) -> Faults:
-    """Any mix of network, machine and client faults of bearable intensity."""
+    """Generate any mix of network, machine and client faults, at intensities that the protocol tolerates."""
     return Faults(
         loss=draw(_share(0.2)),
         duplicate=draw(_share(0.2)),
@@ -49,7 +50,7 @@ def fault_sets(draw: st.DrawFn) -> Faults:
 
 @st.composite
 def fault_plans(draw: st.DrawFn, nodes: int = 4, heights: int = 10, byzantine: int | None = None) -> Plan:
-    """Plans for `nodes` validators that must reach `heights`; up to f liars, or at most `byzantine`."""
+    """Generate plans for `nodes` validators that must reach `heights`, with at most f (or `byzantine`) faulty."""
     most = (nodes - 1) // 3 if byzantine is None else min(byzantine, (nodes - 1) // 3)
     names = st.sampled_from([*sorted(BY_NAME), AMNESIAC])
     liars = draw(st.dictionaries(st.integers(0, nodes - 1), names, max_size=most))

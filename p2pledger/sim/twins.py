@@ -1,17 +1,17 @@
-"""Twins: lies made of honest code alone (Bano et al., "Twins: BFT Systems Made Robust", OPODIS 2021).
+"""Twins: Byzantine behaviour from honest code (Bano et al., "Twins: BFT Systems Made Robust", OPODIS 2021).
 
-Up to f validators have two copies that share a key; each copy runs the real replica and knows nothing of the other. For
-each view a scenario says who is its primary and which copies hear each other. Equivocation, forgotten locks and
-conflicting votes all come from where a copy was when. Beyond the paper a view may have two partitions, one until blocks
-are prepared and one for its COMMITs, so that a block may be decided where few know of it. (`run` in that paper is one
-partition a view: `phases=1`.)
+Up to f validators have two copies that share a key. Each copy runs the real replica and knows nothing of the other. For
+each view, a scenario names the primary and says which copies can reach each other. Equivocation, forgotten locks and
+conflicting votes all arise from these partitions. The paper has one partition per view (`phases=1`). Here a view may
+have two, one until blocks are prepared and one for the COMMITs, so that a block can be decided while few nodes know of
+it.
 
-A scenario runs in lock step, without clocks: messages flow in order until none is left, VIEW-CHANGEs that a partition
-held back arrive then, and then all progress timers fire. After its last view everybody hears everybody, and every
-honest validator must commit a fresh block. The judge is that of the core simulation.
+A scenario runs in lock step, without clocks. Messages are delivered in order until none is left, then the VIEW-CHANGEs
+that a partition held back arrive, and then all progress timers fire. After the last view the network heals, and every
+honest validator must commit a new block. The invariants are checked by the core simulation's checker.
 
-    p2pledger sim run --layer twins --seeds 1000    # drawn by chance, views 2 to 8
-    p2pledger sim twins --views 2                   # all of them, up to symmetry
+    p2pledger sim run --layer twins --seeds 1000    # random scenarios of 2 to 8 views
+    p2pledger sim twins --views 2                   # all scenarios, up to symmetry
 """
 
 import itertools
@@ -38,7 +38,7 @@ from p2pledger.sim.core.host import Door, Host, HostInquiry, Wire, block_on
 from p2pledger.sim.core.signatures import Oracle
 
 SETS_MAX = 3
-"""Into how many sets a partition splits the copies at most."""
+"""The maximum number of sets in a partition."""
 VIEWS_MAX = 8
 Partition = tuple[int, ...]
 """The number of each copy's set; sets are numbered in the order of their first copy."""
@@ -49,40 +49,40 @@ class Round:
     """One view of a scenario."""
 
     primary: int
-    """A seat."""
+    """The primary's index in the validator set."""
     prepares: Partition
-    """Who hears whom until blocks are prepared: PRE-PREPARE, PREPARE, NEW-VIEW, and at first VIEW-CHANGE."""
+    """The partition for PRE-PREPARE, PREPARE and NEW-VIEW. It also delays VIEW-CHANGE."""
     commits: Partition
-    """Who hears whose COMMIT."""
+    """The partition for COMMIT."""
 
 
 @dataclass(frozen=True, slots=True)
 class Scenario:
-    """Seats 0 to n-1, of which the last `twins` have a second copy each: copies n to n+twins-1, in the same order."""
+    """A Twins scenario for validators 0 to n-1. The last `twins` of them have second copies, numbered from n."""
 
     n: int
     twins: int
     rounds: tuple[Round, ...]
     blocks: int = 1
-    """Proposals of a primary in each view: a second one is pipelined on the first."""
+    """The number of blocks that a primary proposes in each view. Later ones are pipelined on the first."""
 
 
 @dataclass(frozen=True, slots=True)
 class TwinsOutcome:
-    """What came of a scenario."""
+    """The outcome of a scenario."""
 
     height: int
     """The highest committed height."""
     messages: int
     timeouts: int
-    """How often all progress timers fired after the last view of the scenario, until everybody had a fresh block."""
+    """How often the progress timers fired after the last view, until every honest validator had a new block."""
 
 
-# Which scenarios there are
+# Generating scenarios
 
 
 def partitions(copies: int, sets_max: int = SETS_MAX) -> list[Partition]:
-    """All partitions of so many copies into at most so many sets: 41 of 5 copies into 3."""
+    """Return all partitions of `copies` copies into at most `sets_max` sets. There are 41 for 5 copies and 3 sets."""
     found_: list[Partition] = [()]
     for _ in range(copies):
         found_ = [(*part, i) for part in found_ for i in range(min(sets_max, max(part, default=-1) + 2))]
@@ -91,9 +91,9 @@ def partitions(copies: int, sets_max: int = SETS_MAX) -> list[Partition]:
 
 @lru_cache(maxsize=8)
 def _rounds(n: int, twins: int, phases: int) -> tuple[list[Round], list[list[int]]]:
-    """Every round there is, and for each symmetry what it makes of each round.
+    """Return all possible rounds and, for each symmetry, the index of each round's image.
 
-    Honest seats may trade places, twinned seats too, and so may the two copies of a twin.
+    A symmetry permutes the honest validators, permutes the twinned ones, and may swap the two copies of a twin.
     """
     parts = partitions(n + twins)
     pairs = [(part, part) for part in parts] if phases == 1 else list(itertools.product(parts, repeat=2))
@@ -110,7 +110,7 @@ def _rounds(n: int, twins: int, phases: int) -> tuple[list[Round], list[list[int
 
 
 def _symmetries(n: int, twins: int) -> Iterator[tuple[tuple[int, ...], tuple[int, ...]]]:
-    """(where each seat goes, where each copy goes)."""
+    """Yield each symmetry as (permutation of validators, permutation of copies)."""
     honest = n - twins
     for first in itertools.permutations(range(honest)):
         for second in itertools.permutations(range(twins)):
@@ -122,7 +122,7 @@ def _symmetries(n: int, twins: int) -> Iterator[tuple[tuple[int, ...], tuple[int
 
 
 def _moved(partition: Partition, copies: tuple[int, ...]) -> Partition:
-    """The partition after each copy went where it goes, its sets numbered anew."""
+    """Apply a permutation of the copies to a partition, and renumber its sets."""
     there = [0] * len(copies)
     for copy, to in enumerate(copies):
         there[to] = partition[copy]
@@ -131,14 +131,14 @@ def _moved(partition: Partition, copies: tuple[int, ...]) -> Partition:
 
 
 def count(n: int, twins: int, views: int, phases: int = 1) -> int:
-    """How many scenarios `enumerate_scenarios` yields, by Burnside's lemma."""
+    """Return the number of scenarios that `enumerate_scenarios` yields, using Burnside's lemma."""
     _, images = _rounds(n, twins, phases)
     fixed = (sum(1 for i, to in enumerate(image) if i == to) for image in images)
     return sum(int(same**views) for same in fixed) // len(images)
 
 
 def enumerate_scenarios(n: int, twins: int, views: int, phases: int = 1) -> Iterator[Scenario]:
-    """Every scenario of so many views once, of those that a symmetry makes equal the first."""
+    """Yield every scenario with this many views. Of scenarios that are equal up to symmetry, yield only the first."""
     rounds, images = _rounds(n, twins, phases)
 
     def extended(prefix: tuple[Round, ...], stabilising: list[list[int]]) -> Iterator[Scenario]:
@@ -153,9 +153,9 @@ def enumerate_scenarios(n: int, twins: int, views: int, phases: int = 1) -> Iter
 
 
 def draw(seed: int, n: int = 4, twins: int | None = None) -> Scenario:
-    """A scenario by chance, always the same for a seed: 2 to 8 views; f twins unless told otherwise.
+    """Draw the scenario for a seed, with 2 to 8 views and by default f twins.
 
-    Half of the partitions are drawn among those with a quorum on one side: others end with a timeout at once.
+    Half of the partitions are biased towards having a quorum on one side, because the others just time out.
     """
     chance = random.Random(f"twins {seed} {n}")
     twins = (n - 1) // 3 if twins is None else twins
@@ -177,17 +177,17 @@ def draw(seed: int, n: int = 4, twins: int | None = None) -> Scenario:
     return Scenario(n, twins, tuple(rounds), chance.choice([1, 1, 2, 3]))
 
 
-# How one runs
+# Running a scenario
 
 
 @dataclass(frozen=True)
 class _Scheduled(ValidatorSet):
-    """The validators, with the primaries of the first views as a scenario wants them."""
+    """A validator set whose first primaries are dictated by the scenario."""
 
     schedule: tuple[int, ...] = ()
 
     def primary(self, epoch: Epoch, view: View) -> ValidatorId:
-        """The scheduled one, then in turn as ever."""
+        """Return the scheduled primary or, after the schedule ends, the usual one."""
         return self.members[self.schedule[view]].id if view < len(self.schedule) else super().primary(epoch, view)
 
 
@@ -208,7 +208,7 @@ def _founding(n: int, schedule: tuple[int, ...]) -> Founding:
 
 
 class Stage:
-    """The surroundings of the copies: in-order links, and partitions by the view of a message."""
+    """The environment of a scenario's replicas: in-order links, partitioned according to each message's view."""
 
     def __init__(self, scenario: Scenario) -> None:
         n = scenario.n
@@ -239,7 +239,7 @@ class Stage:
         for host in self.hosts:
             host.is_honest = host.seat not in twinned
             host.start()
-            for member in members:  # P20: nobody has ever signed anything
+            for member in members:  # P20: answer the start-up inquiry; nobody has signed anything yet
                 if host.replica.recovery.is_waiting and member.id != host.id:
                     host.turn(on.InquiryAnswered(member.id, ()))
             host.turn(on.WorkChanged(True))
@@ -247,7 +247,7 @@ class Stage:
     # The run
 
     def run(self) -> TwinsOutcome:
-        """The scenario, then a healed end. Raises InvariantBroken."""
+        """Run the scenario, then heal the network and check for progress. Raises InvariantBroken."""
         last = len(self._rounds)
         for _ in range(last):
             self._drain()
@@ -267,7 +267,10 @@ class Stage:
                 return TwinsOutcome(self.judge.height, self.messages, timeouts)
             self._fire("progress")
         tips = [int(host.store.tip()) for host in self._honest]
-        raise InvariantBroken(f"7: heights {tips} after {bound} timeouts in a healed network, {fresh} is due at all")
+        raise InvariantBroken(
+            f"7: not every honest validator reached height {fresh} within {bound} timeouts after healing; heights "
+            f"{tips}"
+        )
 
     def _has_all(self, height: int) -> bool:
         return all(host.store.tip() >= height for host in self._honest)
@@ -294,19 +297,19 @@ class Stage:
             if generation is not None and host.is_running:
                 host.turn(on.TimerFired(timer, generation))  # type: ignore[arg-type]
 
-    # The surroundings of a host
+    # The HostSurroundings interface
 
     def signing(self, host: Host) -> None:
-        """Nobody crashes here."""
+        """Do nothing: Twins scenarios have no crashes."""
 
     def writing(self, host: Host, writes: list[LedgerWrite]) -> None:
-        """Nobody crashes here."""
+        """Do nothing: Twins scenarios have no crashes."""
 
     def wrote(self, host: Host, writes: list[LedgerWrite]) -> None:
-        """Nobody crashes here."""
+        """Do nothing: Twins scenarios have no crashes."""
 
     def broadcast(self, host: Host, wire: Wire) -> None:
-        """To all within reach, but for the other copy of the same key."""
+        """Send a message to every reachable host except the sender's own twin."""
         if isinstance(wire, HostInquiry):
             return  # answered at the start
         sets = self._sets(wire, host)
@@ -314,7 +317,7 @@ class Stage:
             self._carry(host, target, wire, sets)
 
     def send(self, host: Host, to: ValidatorId, wire: Wire) -> None:
-        """To every copy of one validator that is within reach."""
+        """Send a message to every reachable copy of one validator."""
         sets = self._sets(wire, host)
         for target in self._peers[host.index]:
             if target.id == to:
@@ -331,7 +334,7 @@ class Stage:
     def _carry(self, source: Host, target: Host, wire: Wire, sets: Partition | None) -> None:
         message = wire.message if isinstance(wire, Signed) else None
         if message is not None and not target.is_honest and message.author == target.id:
-            return  # a liar pays no attention when others show it what its other copy said
+            return  # a twin ignores its other copy's messages when they are passed back to it
         if sets is None or sets[source.index] == sets[target.index]:
             self.messages += 1
             self._queue.append((target, source, wire))
@@ -340,14 +343,14 @@ class Stage:
             self._late.append((target, source, wire))
 
     def set_timer(self, host: Host, timer: do.SetTimer) -> None:
-        """The host knows which runs; they fire when nothing else can happen."""
+        """Do nothing: the host records its timers, and they fire when nothing else can happen."""
 
     def build(self, host: Host, order: do.BuildProposal) -> None:
-        """When no message is under way."""
+        """Queue a proposal, to be built when no message is in flight."""
         self._orders.append((host, order))
 
     def _build(self, host: Host, order: do.BuildProposal) -> None:
-        """At most so many in a view as the scenario says."""
+        """Build a proposal, unless the host has reached the scenario's limit for this view."""
         key = (host.index, order.view)
         built = self._built.get(key, 0)
         if built < self._blocks:
@@ -358,7 +361,7 @@ class Stage:
             host.turn(on.ProposalBuilt(order.epoch, order.view, header))
 
     def obtain(self, host: Host, block_hash: BlockHash, answer: on.Event) -> bool:
-        """From anybody who is within reach in this host's view."""
+        """Fetch a block from any host that is reachable in this host's view, and return whether one had it."""
         sets = self._sets(do.SendStatus(Epoch(0), host.replica.view, True, Height(0)), host)
         for other in self.hosts:
             if block_hash in other.held and (sets is None or sets[other.index] == sets[host.index]):
@@ -368,7 +371,7 @@ class Stage:
         return False
 
     def sync(self, host: Host, certificate: Certificate) -> None:
-        """When nothing else can happen, from the honest validator that is furthest."""
+        """Queue a block sync from the most advanced honest validator, to run when the network is idle."""
         self._syncs.append((host, certificate))
 
     def _sync(self, host: Host, certificate: Certificate) -> None:
@@ -383,7 +386,7 @@ class Stage:
 
 
 def run_scenario(scenario: Scenario) -> TwinsOutcome:
-    """Run it to its healed end. Raises InvariantBroken, as does anything that goes wrong inside."""
+    """Run a scenario to its end. Raises InvariantBroken for a violation or for an error in the code under test."""
     try:
         return Stage(scenario).run()
     except (AssertionError, P2PLedgerError, LookupError) as error:

@@ -1,4 +1,4 @@
-"""What clients do in a run, and what must be true of the state they share: the part a user of the simulator writes."""
+"""Workloads, which a user of the simulator writes: what the clients submit, and what must be true of the state."""
 
 from collections.abc import Sequence
 from random import Random
@@ -14,33 +14,39 @@ if TYPE_CHECKING:
 
 
 class Workload:
-    """One instance drives one run. Override `operations`, and `check` for an invariant of your contract."""
+    """The clients' behaviour in one run. Override `operations`, and override `check` to test your contract's
+    invariants.
+    """
 
     def __init__(self, application: Application, later: Sequence[Application] = ()) -> None:
-        """`later`: what the contracts are by rules 2 and up; by default the same."""
+        """Create a workload. `later` holds the applications for protocol versions 2 and up; by default, the
+        same one.
+        """
         self.application = application
         self.rulebook: Rulebook = dict(enumerate((application, *(later or (application,))), 1))
 
     def operations(self, random: Random, round_: int) -> Sequence[Record]:
-        """One transaction's operations, such as any founding member may send. Draw from `random` only."""
-        raise AssertionError(f"{type(self).__name__} must say what clients submit")
+        """Return the operations of a transaction that any founding member may send. Use only `random` for
+        randomness.
+        """
+        raise AssertionError(f"{type(self).__name__} must override `operations` to say what clients submit")
 
     def begin(self, world: "World") -> None:
-        """All nodes run for the first time."""
+        """Set up the workload. Called once, after all nodes have started."""
 
     def crashed(self, world: "World", index: int) -> None:
-        """A node is gone for a while."""
+        """React to a node's crash."""
 
     def submit(self, world: "World", round_: int) -> None:
-        """Called again and again while the world is unkind; by default a random member submits at its own node."""
+        """Submit one round of transactions while faults are active. By default, a random member submits to its node."""
         world.submit_operations(world.random.choice(world.seated), self.operations(world.random, round_))
 
     def check(self, state: "StateView") -> None:
-        """Asked after every block at every correct node; raise AssertionError if the state is not as it must be."""
+        """Raise AssertionError if the state is invalid. Called after every block on every honest node."""
 
 
 class Registers(Workload):
-    """Members set registers; every ninth transaction is one that the contract refuses."""
+    """The default workload: members set registers, and the contract refuses every ninth transaction."""
 
     def __init__(self) -> None:
         super().__init__(RegisterApplication(), [RegisterApplication(2)])

@@ -1,7 +1,7 @@
-"""A virtual world: one seeded heap of events, no real time, no sockets; the real engine of every node.
+"""The simulated consortium: every node's real engine, driven by one seeded event queue without clocks or sockets.
 
-Every message crosses an unreliable network, every node may crash between any two effects and start again from what its
-stores held, and up to f validators lie. The same seed gives the same run.
+Messages cross an unreliable network, any node may crash between two effects and restart from its stores, and up to f
+validators are Byzantine. The same seed gives the same run.
 """
 
 import hashlib
@@ -36,12 +36,15 @@ from p2pledger.sim.node import SimNode
 from p2pledger.sim.workload import Registers, Workload
 
 SHIFT_MS = 200
-"""How often partitions and clocks may change, and adversaries may speak of their own accord."""
+"""The interval at which partitions and clocks may change, and adversaries may send messages unprompted."""
 
 
 @dataclass
 class World:
-    """A run. Build it, submit, let time pass, read `observer`; `campaign.run_plan` does all of it for a plan."""
+    """A simulation run. Create it, submit transactions, advance time, and inspect its checker, `observer`.
+
+    `campaign.run_plan` does all of this for a plan.
+    """
 
     seed: int
     n: int = 4
@@ -50,23 +53,23 @@ class World:
     amnesiacs: frozenset[int] = frozenset()
     parameters: Parameters = field(default_factory=lambda: Parameters(timeout_ms=300, timeout_cap_ms=2_400))
     workload: Workload = field(default_factory=Registers)
-    """What clients do, by which contracts, and what must be true of the state."""
+    """What the clients submit, the contracts that execute it, and what must be true of the state."""
     links: frozenset[frozenset[int]] | None = None
-    """Pairs that may ever be linked; None = full mesh."""
+    """The pairs of nodes that have a link, or None for a full mesh."""
     log: list[str] | None = None
-    """Give a list to keep every event as a line; the digest `trace` covers the same lines either way."""
+    """A list that collects one line per event, if given. The digest `trace` covers the same lines either way."""
     relays_remembered: int | None = None
-    """So many of each origin, against carrying them in circles; None: hours of votes, as in the product."""
+    """How many relayed messages per origin a node remembers to prevent loops. None means the production default."""
     candidates: int = 0
-    """So many more nodes follow the chain, and may get a seat."""
+    """The number of extra nodes that follow the chain and may become validators."""
     retentions: Mapping[int, Retention] = field(default_factory=dict)
-    """What some nodes keep of old blocks; the others keep all."""
+    """The retention policies, by node. Nodes without one keep all blocks."""
 
     def __post_init__(self) -> None:
         self.application = self.workload.application
         self.chance = Chance(self.seed)
         self.random = self.chance["driver"]
-        """For whoever drives this world."""
+        """The random stream for the workload and for whatever else drives this world."""
         self.consortium = found(self.n, self.parameters, candidates=self.candidates)
         founding = self.consortium.founding
         everybody = range(self.n + self.candidates)
@@ -81,14 +84,14 @@ class World:
         self.network = Network(len(everybody), self.faults, self.chance["network"], self.links)
         self.clients = Clients(self.consortium)
         self._asked: set[tuple[int, TransactionId]] = set()
-        """Which node was handed which transaction, and owes its client an answer."""
+        """The (node, transaction) pairs for which a client is waiting for a receipt."""
         self.now = 0
-        """Milliseconds since the beginning."""
+        """Milliseconds since the start of the run."""
         self.ahead_ms = 0
-        """How much longer it was by everybody's wall clock: time that passed in an instant."""
+        """The time that `pass_time` has added to all wall clocks."""
         self.trace = hashlib.sha256()
         self.messages = 0
-        """Put on the wire so far."""
+        """The number of messages sent so far."""
         self._heap: list[tuple[int, int, SimNode | None, int, EngineEvent | Callable[[], object]]] = []
         self._order = 0
         self.nodes = [SimNode(self, i, self.adversaries.get(i), i in self.amnesiacs) for i in everybody]
@@ -103,7 +106,7 @@ class World:
             self.at(SHIFT_MS, self._shift)
 
     def _draw_machines(self) -> None:
-        """Clocks that differ, and machines that are slow."""
+        """Draw each node's clock skew, and choose the slow nodes."""
         chance, faults = self.chance["machines"], self.faults
         for node in self.nodes:
             node.skew_ms = chance.randint(-faults.skew_ms, faults.skew_ms)
@@ -112,21 +115,21 @@ class World:
 
     @property
     def seated(self) -> list[int]:
-        """The nodes of the newest validators."""
+        """The indices of the nodes in the latest validator set."""
         if not self.candidates:
             return list(range(self.n))
         keys = {seat.key for seat in self.observer.terms.newest.seats}
         return [node.index for node in self.nodes if node.validator in keys]
 
     def is_observer(self, index: int) -> bool:
-        """Whether a node hears no votes, and is served by others; nobody is here."""
+        """Return whether a node is a non-voting observer. None is, unless a subclass overrides this."""
         return False
 
     # Time
 
     @property
     def wall_ms(self) -> int:
-        """What a right clock says."""
+        """The time on an accurate wall clock."""
         return WALL_START_MS + self.now + self.ahead_ms
 
     def at(self, delay: int, what: Callable[[], object]) -> None:
@@ -134,7 +137,7 @@ class World:
         self._push(delay, None, 0, what)
 
     def deliver(self, delay: int, node: SimNode, event: EngineEvent) -> None:
-        """Let a node have an event after `delay` ms, unless it has crashed by then."""
+        """Deliver an event to a node after `delay` ms, unless it crashes first."""
         self._push(delay, node, node.incarnation, event)
 
     def _push(
@@ -144,7 +147,7 @@ class World:
         heapq.heappush(self._heap, (self.now + delay, self._order, node, incarnation, what))
 
     def step(self) -> bool:
-        """The next event; False when nothing will ever happen again."""
+        """Process the next event. Return False if the queue is empty."""
         if not self._heap:
             return False
         at, _, node, incarnation, what = heapq.heappop(self._heap)
@@ -156,50 +159,50 @@ class World:
         return True
 
     def run_until(self, at: int) -> None:
-        """Let the world go on to a moment."""
+        """Process all events up to the time `at`."""
         while self._heap and self._heap[0][0] <= at:
             self.step()
         self.now = max(self.now, at)
 
     def pass_time(self, ms: int) -> None:
-        """Everybody's wall clock goes on by this much, in which nothing happened."""
+        """Advance every wall clock by `ms` without processing any events."""
         self.note(f"{ms} ms pass")
         self.ahead_ms += ms
 
     def note(self, line: str) -> None:
-        """One line of the event log."""
+        """Add a line to the event log and to its digest."""
         text = f"{self.now} {line}"
         self.trace.update(text.encode() + b"\n")
         if self.log is not None:
             self.log.append(text)
 
-    # Lives
+    # Crashes and restarts
 
     def crash(self, index: int) -> None:
-        """Stop a node where it stands."""
+        """Crash a node immediately."""
         self.nodes[index].crash()
 
     def restart(self, index: int) -> None:
-        """Start a crashed node again from its stores; nothing happens to a running one."""
+        """Restart a crashed node from its stores. Do nothing if it is running."""
         node = self.nodes[index]
         if node.engine is None:
             self.note(f"{index} starts")
             node.start()
 
     def neighbours(self, node: SimNode) -> list[SimNode]:
-        """All that run and are linked to a node whenever it runs, too."""
+        """Return the running nodes that have a link to this node."""
         may_link = self.network.may_link
         others = [other for other in self.nodes if other is not node and other.engine is not None]
         return [other for other in others if may_link(node.index, other.index)]
 
     def link_up(self, node: SimNode) -> None:
-        """A node starts."""
+        """Connect a node that has just started to its running peers."""
         for other in self.neighbours(node):
             self.deliver(1, other, LinkUp(node.id))
             self.deliver(1, node, LinkUp(other.id))
 
     def crashed(self, node: SimNode) -> None:
-        """A node is gone: its peers lose the link, and its disk must be sound."""
+        """Report a node's crash to the checker, the workload and its peers."""
         self.note(f"{node.index} crashes")
         self.observer.reached["crash"] += 1
         self.observer.crashed(node.index)
@@ -208,7 +211,7 @@ class World:
             self.deliver(1, other, LinkDown(node.id))
 
     def heal(self) -> None:
-        """From now on the network is good, disks and clocks are sound, and everybody runs."""
+        """End all network, disk and clock faults, and restart every crashed node."""
         self.note("heals")
         self.observer.healed()
         self.network.heal()
@@ -218,7 +221,7 @@ class World:
                 self.restart(node.index)
 
     def _shift(self) -> None:
-        """Partitions and clocks change, liars speak up."""
+        """Change partitions and clocks, and let the adversaries act."""
         for node in self.nodes:
             if node.adversary is not None and node.engine is not None:
                 node.adversary.idle()
@@ -241,7 +244,7 @@ class World:
     # Messages
 
     def send(self, node: SimNode, receiver: NodeId, body: bytes) -> None:
-        """A node's own words, or what its adversary makes of them."""
+        """Send a node's message or, if the node is Byzantine, whatever its adversary substitutes."""
         target = self._by_id[receiver].index
         if node.adversary is None:
             self.carry(node.index, target, body)
@@ -250,7 +253,7 @@ class World:
             self.carry(node.index, target, changed)
 
     def carry(self, source: int, target: int, body: bytes, after: int = 0) -> None:
-        """Put bytes on the wire from one node to another, `after` ms late."""
+        """Put a message on the network, with an extra delay of `after` ms."""
         self.messages += 1
         self.observer.overheard(source, target, body)
         self.note(f"{source}>{target} {body[1]} {hashlib.sha256(body).hexdigest()[:16]}")
@@ -265,28 +268,28 @@ class World:
             self.deliver(after + delay, receiver, FromPeer(self.nodes[source].id, body))
 
     def delivered(self, node: SimNode, sender: NodeId, body: bytes) -> None:
-        """A node is about to handle a message."""
+        """Tell the checker that a node is about to handle a message."""
         self.observer.delivered(self.now, self._by_id[sender].index, node.index, body)
 
     def accused(self, node: SimNode, other: str, reason: str) -> None:
-        """A node complains of another one, named by its id in hex."""
+        """Tell the checker that a node has blamed a peer, given by its id in hex."""
         self.observer.accused(node.index, self._by_id[NodeId(bytes.fromhex(other))].index, reason)
 
     # Clients
 
     def submit(self, index: int, value: bytes = b"x", sender: int | None = None) -> TransactionId | None:
-        """Hand a fresh transaction of the registers to a running node; its id, or None if the node is down."""
+        """Submit a transaction that sets a register. Return its id, or None if the node is down."""
         who = index if sender is None else sender
         return self.submit_operations(index, [Put(b"k%d" % (self.clients.used(who) % 7), value)], who)
 
     def submit_fresh(self, index: int) -> TransactionId | None:
-        """Hand a transaction of the workload's kind to a running node; its id, or None if the node is down."""
+        """Submit a transaction from the workload. Return its id, or None if the node is down."""
         return self.submit_operations(index, self.workload.operations(self.random, 1))
 
     def submit_operations(
         self, index: int, operations: Sequence[Record], sender: int | None = None
     ) -> TransactionId | None:
-        """Sign operations with a member's account key (that of `index` itself) and hand them to a running node."""
+        """Submit operations to node `index`, signed by the member `sender` or by default by the node's own member."""
         return self.submit_signed(
             index, self.consortium.accounts[(index if sender is None else sender) % self.n], operations
         )
@@ -294,9 +297,10 @@ class World:
     def submit_signed(
         self, index: int, key: SigningKey, operations: Sequence[Record], cosigners: Sequence[SigningKey] = ()
     ) -> TransactionId | None:
-        """Sign operations with these keys and hand them to a running node; the transaction's id, None if it is down.
+        """Sign operations with these keys and submit them to a node. Return the transaction's id, or None if it is
+        down.
 
-        With `faults.retries` and `faults.flood` some go to several nodes, and some bring company.
+        With `faults.retries`, the transaction may also go to a second node. With `faults.flood`, fifty more may follow.
         """
         if self.nodes[index].engine is None:
             return None
@@ -316,22 +320,22 @@ class World:
         return transaction.id
 
     def _time_at(self, index: int) -> int:
-        """What a client goes by: its own clock, unless the chain it sees has left that far behind."""
+        """Return the time that a client uses: the wall clock, or the node's block time if that is far ahead."""
         ledger = self.nodes[index].ledger
         last = ledger.block(ledger.tip())
         ahead = 0 if last is None else last.header.time_ms
         return ahead if ahead > self.wall_ms + self.parameters.drift_ms else self.wall_ms
 
     def hand_over(self, index: int, transaction: Transaction) -> None:
-        """A client submits a transaction to a node and waits there for its receipt."""
+        """Submit a signed transaction to a node, for a client that waits there for the receipt."""
         self.observer.submitted(transaction.data)
         self._asked.add((index, transaction.id))
         self.deliver(0, self.nodes[index], Submitted(0, (transaction,)))
 
-    # Watching
+    # Checking
 
     def executed(self, node: SimNode, effect: BlockExecuted) -> None:
-        """A node tells receipts of a durable block; the state of a correct one must be as the workload wants it."""
+        """Report an honest node's executed block to the checker, and run the workload's check on its state."""
         if not node.is_honest or node.engine is None:
             return
         receipts = [encode(executed) for executed in effect.receipts]
@@ -343,16 +347,16 @@ class World:
         self.workload.check(node.engine.executor.state)
 
     def answered(self, node: SimNode, effect: Answer) -> None:
-        """A node takes a submission in, or turns it away."""
+        """Count the submissions that a node has accepted or refused."""
         for refusal in effect.refusals:
             self.observer.reached[f"answer {'OK' if refusal is None else refusal.code.name}"] += 1
 
     def heights(self) -> list[int]:
-        """The committed heights of the honest nodes, from their stores."""
+        """Return the committed height in each honest node's store."""
         return [int(node.ledger.tip()) for node in self.nodes if node.is_honest]
 
     def bound_memory(self) -> None:
-        """Invariant 8: what a replica keeps of others' messages has the bound that P23 names."""
+        """Check that no replica holds more messages from its peers than P23 allows (invariant 8)."""
         for node in self.nodes:
             if node.engine is not None:
                 replica = node.engine.replica
@@ -360,6 +364,6 @@ class World:
 
 
 def _unwrapped(node: SimNode, body: bytes) -> bytes:
-    """A liar lies in what it relays of its own, too; it hands that over directly."""
+    """Strip the relay envelope from a Byzantine node's own message, so that its adversary can tamper with it."""
     message = parse_message(body)
     return message.body if isinstance(message, Relay) and message.origin == node.id else body

@@ -75,7 +75,7 @@ def test_a_draw_of_one_kind_moves_none_of_another() -> None:
         ('{"seed": 1, "liars": {"0": "Judas"}}', "Judas"),
         ('{"seed": 1, "nodes": 99}', "99"),
         ('{"seed": 1, "node": 4}', "'node'"),
-        ("[]", "no scenario"),
+        ("[]", "not a scenario"),
     ],
 )
 def test_a_bad_scenario_is_refused_by_name(text: str, named: str) -> None:

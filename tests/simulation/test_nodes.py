@@ -100,7 +100,7 @@ def test_a_node_that_speaks_before_it_has_written_is_found(monkeypatch: pytest.M
     assert _found(UNQUIET, range(2)) == "nothing"
     monkeypatch.setattr(Driver, "_perform", hasty)
     found = _found(UNQUIET, range(4))
-    assert "was not durable before" in found or "durable is" in found
+    assert "was not durable before" in found or "reported results of block" in found
 
 
 def test_a_journal_that_forgets_is_found(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,4 +1,4 @@
-"""Validators that lie, by name. Each controls a real identity; a world may hold up to f of them."""
+"""The Byzantine behaviours, by name. Each adversary controls a real validator, and a world may have up to f of them."""
 
 from p2pledger.sim.adversaries.base import Adversary, Rewriter
 from p2pledger.sim.adversaries.carriers import BadBatch, Junker, SyncPoisoner

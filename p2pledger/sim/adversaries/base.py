@@ -1,4 +1,4 @@
-"""Where a liar sits: between the real engine of its own identity and the network."""
+"""Base classes for adversaries, which sit between a validator's real engine and the network."""
 
 from typing import TYPE_CHECKING
 
@@ -18,9 +18,10 @@ if TYPE_CHECKING:
 
 
 class Adversary:
-    """Controls one real validator: holds its keys, hears what it hears, and decides what leaves it.
+    """The controller of one validator: it has the keys, sees incoming messages, and decides what is sent.
 
-    This base is honest. A subclass overrides what it lies about; it must draw from `self.chance` only.
+    This base class behaves honestly. A subclass overrides what it wants to tamper with, and must use only `self.chance`
+    for randomness.
     """
 
     world: "World"
@@ -28,17 +29,20 @@ class Adversary:
     chance: "Random"
 
     def join(self, world: "World", node: "SimNode") -> None:
-        """Take over a node, before it starts."""
+        """Take control of a node, before it starts."""
         self.world = world
         self.node = node
         self.chance = world.chance[f"adversary {node.index}"]
 
     def outgoing(self, target: int, body: bytes) -> list[bytes]:
-        """What really goes to `target` instead of `body`."""
+        """Return the messages to send to `target` instead of `body`."""
         return [body]
 
     def hearer(self, source: int, body: bytes) -> "SimNode | None":
-        """Who gets what arrives; None: nobody. A liar pays no attention when others show it what it said itself."""
+        """Return the node that receives an incoming message, or None to drop it.
+
+        By default, the validator's own messages are dropped when peers pass them back.
+        """
         message = parse_message(body)
         if isinstance(message, Relay):
             message = parse_message(message.body)
@@ -46,43 +50,45 @@ class Adversary:
         return None if is_echo else self.node
 
     def begin(self) -> None:
-        """The node runs."""
+        """Act once, after the node has started."""
 
     def idle(self) -> None:
-        """Called every now and then: a chance to speak unasked."""
+        """Act unprompted. Called periodically."""
 
-    # What subclasses need
+    # Helpers for subclasses
 
     def acts(self) -> None:
-        """Count one lie of this kind."""
+        """Count one Byzantine action by this kind of adversary."""
         self.world.observer.reached[f"lie of {type(self).__name__}"] += 1
 
     def own(self, body: bytes) -> Message | None:
-        """The statement of this validator that `body` carries, if it carries one."""
+        """Return the consensus message in `body` if this validator is its author, and otherwise None."""
         message = parse_message(body)
         if isinstance(message, Agreement) and message.signed.message.author == self.node.validator:
             return message.signed.message
         return None
 
     def say(self, message: Message) -> bytes:
-        """A statement in this validator's name, properly signed."""
+        """Sign a consensus message with this validator's key, and return it encoded for the wire."""
         chain = self.world.consortium.founding.chain
         return encode(Agreement(Signed(message, self.node.consensus.sign(statement(chain, message)))))
 
     def others(self) -> list[int]:
-        """Everybody else."""
+        """Return the indices of the other founding nodes."""
         return [index for index in range(self.world.n) if index != self.node.index]
 
 
 class Rewriter(Adversary):
-    """As primary shows everybody another block than its engine built, and builds on what it showed."""
+    """A primary that replaces the blocks its engine builds, shows everybody the same replacement, and
+    builds on that.
+    """
 
     def __init__(self) -> None:
         self._built: dict[BlockHash, Header] = {}
         self._shown: dict[BlockHash, Header] = {}
 
     def spoil(self, header: Header) -> Header:
-        """The block to show instead; by default the same."""
+        """Return the header to propose instead. By default it is unchanged."""
         return header
 
     def outgoing(self, target: int, body: bytes) -> list[bytes]:
@@ -102,7 +108,7 @@ class Rewriter(Adversary):
         return self._shown[header.hash]
 
     def _moved(self, header: Header, built: Header, parent: Header) -> Header:
-        """On another parent than the one it was built on."""
+        """Rebase a header that was built on `built` onto `parent`."""
         interval = self.world.consortium.founding.parameters.checkpoint_interval
         own = header.unsettled - unsettled_after(built, interval)
         return replace(header, parent=parent.hash, unsettled=unsettled_after(parent, interval) + own)

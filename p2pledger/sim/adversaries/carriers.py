@@ -1,4 +1,4 @@
-"""Liars among those who carry: bad batches at their source, forged blocks for those who catch up."""
+"""Adversaries that attack data transfer, with bad transaction batches or forged blocks for nodes that are syncing."""
 
 from msgspec.structs import replace
 
@@ -24,7 +24,7 @@ from p2pledger.sim.consortium import seeded_key
 
 
 class BadBatch(Adversary):
-    """Its batches hold forged transactions, come twice under one number, are cut, or are not signed (T14, T15)."""
+    """An adversary whose batches hold forged transactions, reuse a number, or are unsigned, truncated or oversized."""
 
     def outgoing(self, target: int, body: bytes) -> list[bytes]:
         message = parse_message(body)
@@ -60,13 +60,13 @@ class BadBatch(Adversary):
 
 
 class Junker(Adversary):
-    """Seals as many full batches as it may of transactions whose senders nobody knows (T44).
+    """An adversary that sends as many full batches as it can, of transactions from unknown senders.
 
-    They are properly signed and may be ordered: each costs everybody room in a block, and leads to nothing.
+    They are validly signed and can be ordered, so each one takes up block space without having any effect.
     """
 
     def __init__(self, burst: int = 1) -> None:
-        """`burst`: batches each time that it speaks; of the largest size, so that two fill a block."""
+        """Send `burst` batches at a time. Each has the maximum size, so that two fill a block."""
         self.burst = burst
         self.sealed = 0
 
@@ -91,7 +91,7 @@ class Junker(Adversary):
 
 
 class SyncPoisoner(Adversary):
-    """Answers those who catch up with forged, cut, doubled or reordered blocks, and boasts of heights (T24, T25)."""
+    """An adversary that serves forged, missing, duplicated or reordered blocks, and claims impossible heights."""
 
     def outgoing(self, target: int, body: bytes) -> list[bytes]:
         message = parse_message(body)

@@ -1,4 +1,4 @@
-"""Liars among primaries: what they propose, to whom, and what they say of the view that they begin."""
+"""Adversaries that misbehave as primary, in their proposals or in their NEW-VIEW messages."""
 
 from typing import TYPE_CHECKING
 
@@ -19,7 +19,7 @@ HOUR_MS = 3_600_000
 
 
 class Equivocator(Adversary):
-    """Shows different blocks to different validators, and votes for all that it sees of itself."""
+    """A primary that proposes different blocks to different validators, and votes for both."""
 
     def outgoing(self, target: int, body: bytes) -> list[bytes]:
         said = self.own(body)
@@ -39,7 +39,7 @@ class Equivocator(Adversary):
 
 
 class Deceiver(Rewriter):
-    """Shows everybody the same bad block, and good ones on top of it."""
+    """A primary that proposes the same invalid block to everybody, and builds valid blocks on top of it."""
 
     def spoil(self, header: Header) -> Header:
         if self.chance.random() >= 0.3:
@@ -57,7 +57,7 @@ class Deceiver(Rewriter):
 
 
 class WrongRoot(Rewriter):
-    """Claims other effects or another state than execution gives (P3, P22)."""
+    """A primary that proposes a wrong effects root or state root (P3, P22)."""
 
     def spoil(self, header: Header) -> Header:
         if header.effects_roots and self.chance.random() < 0.5:
@@ -70,7 +70,7 @@ class WrongRoot(Rewriter):
 
 
 class TimeTraveller(Rewriter):
-    """Dates blocks at the end of the world, at its beginning, or not later than their parent (T22)."""
+    """A primary whose block times are an hour early or late, or in the distant past or future."""
 
     def spoil(self, header: Header) -> Header:
         if self.chance.random() >= 0.4:
@@ -81,7 +81,7 @@ class TimeTraveller(Rewriter):
 
 
 class Censor(Rewriter):
-    """Leaves one member's transactions out for as long as it is primary (P24)."""
+    """A primary that leaves out one member's transactions (P24)."""
 
     def spoil(self, header: Header) -> Header:
         engine = self.node.engine
@@ -102,7 +102,9 @@ class Censor(Rewriter):
 
 
 class BadNewView(Adversary):
-    """Begins its views with too few claims, repeated or changed ones, another tip, or twice (P11, P12, P13)."""
+    """A primary whose NEW-VIEW has missing, repeated or altered claims or the wrong tip, or is sent twice
+    (P11 to P13).
+    """
 
     def __init__(self) -> None:
         self._heard: dict[int, dict[bytes, SignedClaim]] = {}

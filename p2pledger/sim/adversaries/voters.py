@@ -1,4 +1,4 @@
-"""Liars among voters: what they say, to whom, how often, how late, and of which view and height."""
+"""Adversaries that misbehave as voters: they withhold, delay, replay or alter their messages."""
 
 from msgspec.structs import replace
 
@@ -23,14 +23,14 @@ REMEMBERED = 500
 
 
 class Silent(Adversary):
-    """Says nothing at all."""
+    """An adversary that sends nothing."""
 
     def outgoing(self, target: int, body: bytes) -> list[bytes]:
         return []
 
 
 class Withholder(Adversary):
-    """Speaks to some, by chance."""
+    """An adversary that drops half of its messages at random."""
 
     def outgoing(self, target: int, body: bytes) -> list[bytes]:
         if self.chance.random() < 0.5:
@@ -40,7 +40,7 @@ class Withholder(Adversary):
 
 
 class SlowLoris(Adversary):
-    """Says everything as late as it can without being taken for dead: just below the timeout."""
+    """An adversary that delays every message until just before the timeout."""
 
     def outgoing(self, target: int, body: bytes) -> list[bytes]:
         self.acts()
@@ -50,7 +50,7 @@ class SlowLoris(Adversary):
 
 
 class Replayer(Adversary):
-    """Keeps what it hears and says, and sends it again when its time is long over."""
+    """An adversary that records the messages it sends and receives, and replays them much later."""
 
     def __init__(self) -> None:
         self._kept: list[bytes] = []
@@ -76,7 +76,7 @@ class Replayer(Adversary):
 
 
 class LiarInViewChange(Adversary):
-    """Claims older locks than it has, none at all, or such as nobody ever certified (P9, P11)."""
+    """An adversary whose VIEW-CHANGE claims no lock, a stale lock, or one that was never certified (P9, P11)."""
 
     def __init__(self) -> None:
         self._locks: list[Certificate] = []
@@ -116,7 +116,7 @@ class LiarInViewChange(Adversary):
 
 
 class FutureSpammer(Adversary):
-    """Properly signed votes, proposals and view changes of heights and views far ahead (T18, P10, P23)."""
+    """An adversary that sends validly signed votes and view changes for heights and views far ahead (P10, P23)."""
 
     def idle(self) -> None:
         engine = self.node.engine
@@ -142,17 +142,17 @@ class FutureSpammer(Adversary):
 
 
 class Twin(Adversary):
-    """Two honest copies of one identity, each talking to a part of the others that keeps changing.
+    """Two honest copies of one validator, each connected to a changing subset of the other nodes.
 
     Source: Bano et al., "Twins: BFT Systems Made Robust", OPODIS 2021.
     """
 
     def __init__(self) -> None:
         self._to_copy: set[int] = set()
-        """Those who hear, and are heard by, the second copy."""
+        """The nodes that are connected to the second copy."""
 
     def begin(self) -> None:
-        """The second copy starts, with a disk of its own."""
+        """Start the second copy, with its own disk."""
         self.copy = SimNode(self.world, self.node.index, _Copy(self), is_amnesiac=False)
         self.copy.start()
         self.idle()
@@ -161,7 +161,7 @@ class Twin(Adversary):
         return [] if target in self._to_copy else [body]
 
     def outgoing_of_copy(self, target: int, body: bytes) -> list[bytes]:
-        """What the second copy says reaches only its own part."""
+        """Let the second copy's messages through only to the nodes that are connected to it."""
         return [body] if target in self._to_copy else []
 
     def hearer(self, source: int, body: bytes) -> SimNode | None:
@@ -175,7 +175,7 @@ class Twin(Adversary):
 
 
 class _Copy(Adversary):
-    """What the second copy of a twin is joined to."""
+    """The adversary attached to a twin's second copy."""
 
     def __init__(self, twin: Twin) -> None:
         self._twin = twin
@@ -185,11 +185,11 @@ class _Copy(Adversary):
 
 
 class Mutator(Adversary):
-    """Small changes of its own valid messages, signed anew: one place more or less, another block, another epoch.
+    """An adversary that slightly alters and re-signs its own messages: another view, height, block or epoch.
 
-    Which kinds of messages of which rounds are changed, and for whom, is drawn once, so that a change is consistent
-    within a round. Source: Winter et al., "Randomized Testing of Byzantine Fault Tolerant Algorithms" (ByzzFuzz),
-    OOPSLA 2023.
+    Whether a message is altered is drawn from a separate random stream for each message kind, view and half of the
+    recipients. Source: Winter et al., "Randomized Testing of Byzantine Fault Tolerant Algorithms" (ByzzFuzz), OOPSLA
+    2023.
     """
 
     def __init__(self) -> None:

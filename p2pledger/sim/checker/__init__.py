@@ -1,52 +1,55 @@
-"""Judges a run from outside, by raw bytes: what crossed the wire, what stores hold, what was answered.
+"""Check a run's invariants from outside, using only the raw bytes on the wire, in the stores and in replies.
 
-It shares no code with the node: it reads, hashes, counts and verifies for itself, from what docs/reference/formats.md
-and docs/protocol.md say. Only the standard library, msgpack and nacl are imported here.
+The checker shares no code with the node. It parses, hashes, counts and verifies on its own, following
+docs/reference/formats.md and docs/protocol.md, and imports only the standard library, msgpack and nacl.
 
-Whoever runs nodes, virtual or real, tells an `Observer` facts in the order in which they happen:
+The harness that runs the nodes, simulated or real, reports each event to an `Observer` in the order in which it
+happens:
 
-- `Observer(genesis, chain, validators, liars)`, once; node i speaks for `validators[i]`, and nothing that `liars` do is
-  judged.
-- `started(node, headers, journal)` before a node starts, with all that is durable; `crashed(node)` when it is gone.
-- `overheard(source, target, body)` when a message is sent, whether it arrives or not; `delivered(at_ms, source, target,
-  body)` when it is about to be handled.
-- `wrote(node, record)`, `stored(node, batch)`, `appended(node, blocks)` when each became durable, in the order of the
-  writes of a turn, before anything of the turn is sent.
-- `executed(node, height, root, receipts)` when receipts are told; `flushed(node, height, root, writes, leaves)` when a
-  state is durable.
-- `submitted(transaction)` and `answered(node, transaction, receipt)` when a client asks and is told.
-- `noted`, `stopped`, `failed`, `remembers`, `healed`, `quiet`, `concluded`: reports, counts and the phases of a run.
+- `Observer(genesis, chain, validators, liars)`, once. Node i has the key `validators[i]`. The nodes in `liars` are
+  Byzantine, and their actions are not checked.
+- `started(node, headers, journal)` before a node starts, with its durable data; `crashed(node)` when it stops.
+- `overheard(source, target, body)` when a message is sent, even if it is then lost; `delivered(at_ms, source, target,
+  body)` just before it is handled.
+- `wrote(node, record)`, `stored(node, batch)` and `appended(node, blocks)` as each write of a turn becomes durable,
+  before the turn's messages are sent.
+- `executed(node, height, root, receipts)` when a node reports receipts; `flushed(node, height, root, writes, leaves)`
+  when a state becomes durable.
+- `submitted(transaction)` and `answered(node, transaction, receipt)` for a client's request and the reply.
+- `noted`, `stopped`, `failed`, `remembers`, `healed`, `quiet` and `concluded` for a node's reports, its memory use, and
+  the phases of the run.
 
-Each raises InvariantBroken, whose text begins with the number of the invariant:
+Each of these can raise InvariantBroken, whose message starts with the number of the invariant:
 
-1. No two correct nodes commit different blocks at a height.
-2. Chains are hash-linked and gapless.
-3. No honest key signs two statements for one place, across crashes.
-4. Nothing is said that is not durable: no honest journal is ever behind what others hold.
-5. Every executed transaction was submitted and executes once.
+1. No two honest nodes commit different blocks at the same height.
+2. Chains are hash-linked and have no gaps.
+3. No honest key signs two different messages for the same step (kind, epoch, view and height), even across crashes.
+4. An honest validator sends only what is durable, so its journal is never behind what its peers hold.
+5. Every executed transaction was submitted, and is executed only once.
 6. Roots are equal at equal heights.
-7. After healing, every correct node's fresh transaction is executed within a bound.
-8. What is kept of others' messages stays within P23's exact bound.
-9. A restarted node's ledger is a prefix of the chain and has lost nothing: no block, no vote above its tip, no answered
-   receipt.
+7. After healing, a new transaction from every honest node is executed within a time bound.
+8. The messages that a node keeps from its peers stay within the exact bound of P23.
+9. A restarted node's ledger is a prefix of the chain. It has lost no block, no vote above its tip, and no receipt that
+   it gave to a client.
 
-I-1 to I-10, with a dash, are about shares of keys and stand in docs/records.md. Beyond them:
+I-1 to I-10, with a dash, concern key shares and are defined in docs/records.md. The other numbers are:
 
-- I3: a committed block, or a descendant, has q verified COMMITs of one view that were sent before, and a certificate.
-- I6: heights, block times, views and every Status of a node only grow, across restarts; nothing is told above what is
-  durable.
-- I7: what was answered stands once in the chain and, in the end, at every honest node.
-- I8: equal receipts and effects at equal heights; headers list what was executed; roots are computed anew from the
-  whole state.
-- I11: who was shown two proposals or votes for an open place keeps evidence; all evidence proves what it says.
-- I12: nobody fails, stops, or sends what cannot be read.
-- I13: in a healed world at most (f + 2) views for each height; no more messages in a quiet span than in the one before.
-- P20: nothing new is signed before q - 1 have answered.
+- I3: a committed block, or a descendant, has a certificate and a quorum of valid COMMITs from one view on the wire.
+- I6: a node's heights, block times, views and Status messages never go backwards, even across restarts, and it reports
+  nothing beyond what is durable.
+- I7: a transaction whose receipt a client received is in the chain exactly once, and reaches every honest node.
+- I8: receipts and effects are equal at equal heights, headers list what was executed, and state roots match a
+  recomputation from the whole state.
+- I11: a node that receives two conflicting proposals or votes for an undecided step keeps evidence, and all evidence is
+  valid.
+- I12: no honest node raises an error, halts, or sends a malformed message.
+- I13: after healing, each height takes at most f + 2 views, and idle traffic does not grow.
+- P20: after a start, a node signs nothing new until q - 1 peers have replied.
 
-After healing, a fresh transaction must be executed within `(f + 2) × (timeout cap + 6 × longest delay)` plus two
-capped retransmissions; `violations.py` has the formulas. With more than f liars nothing can prevent a fork, but
-`culprits()` names the validators whose own signatures convict them: of two statements for one place, of a VIEW-CHANGE
-that claims less than an earlier COMMIT of theirs (P9), or of a PREPARE that no NEW-VIEW of its view allows (P13).
+After healing, a new transaction must be executed within `(f + 2) × (timeout cap + 6 × longest delay)` plus two capped
+retransmission intervals; `violations.py` has the formulas. With more than f Byzantine validators nothing can prevent a
+fork, but `culprits()` names those whose own signatures prove misbehaviour: two messages for one step, a VIEW-CHANGE
+that claims less than their earlier COMMIT (P9), or a PREPARE that no NEW-VIEW of its view allows (P13).
 """
 
 from p2pledger.sim.checker.checker import Observer

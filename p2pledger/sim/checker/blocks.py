@@ -1,4 +1,6 @@
-"""What stands in a genesis, a header, a transaction and a receipt, read from raw bytes; see reader.py."""
+"""The checker's own parsers for a genesis, a header, a transaction and a receipt. reader.py explains why it
+has them.
+"""
 
 from dataclasses import dataclass
 from hashlib import sha256
@@ -24,7 +26,7 @@ from p2pledger.sim.checker.encoding import (
 
 @dataclass(frozen=True, slots=True)
 class Seat:
-    """A validator: its consensus key, the node that speaks for it, its organisation."""
+    """A validator: its consensus key, node key and organisation."""
 
     key: bytes
     node: bytes
@@ -33,14 +35,14 @@ class Seat:
 
 @dataclass(frozen=True, slots=True)
 class Founding:
-    """What a signed genesis says."""
+    """The contents of a signed genesis."""
 
     chain: bytes
     rules: int
     seats: tuple[Seat, ...]
-    """By key: a seat's number is its place."""
+    """The validators, sorted by key. Certificates refer to them by index."""
     accounts: frozenset[bytes]
-    """Of the members, and of the nodes that speak for validators (P14)."""
+    """The account keys of the members and of the validators' nodes (P14)."""
     nodes: frozenset[bytes]
     window: int
     timeout_cap_ms: int
@@ -62,12 +64,12 @@ class Founding:
         return quorum(len(self.seats))
 
     def primary(self, epoch: int, view: int) -> bytes:
-        """The seats take turns."""
+        """Return the key of a view's primary. The validators take turns."""
         return self.seats[(epoch + view) % len(self.seats)].key
 
 
 def read_founding(data: bytes) -> Founding:
-    """A signed genesis: every founding member's signature must hold."""
+    """Parse a signed genesis, and verify every founding member's signature."""
     genesis, signatures = array(unpack(data), 2)
     version, _, created_ms, parameters, cards = array(genesis, 5)
     cards = [array(card, 8) for card in listed(cards)]
@@ -108,7 +110,7 @@ def read_founding(data: bytes) -> Founding:
 
 @dataclass(frozen=True, slots=True)
 class Header:
-    """A block but for its bodies."""
+    """A block header."""
 
     hash: bytes
     rules: int
@@ -119,7 +121,7 @@ class Header:
     time_ms: int
     validators_hash: bytes
     next_charter: bytes | None
-    """Of an epoch's last block."""
+    """The hash of the next epoch configuration, set only in an epoch's last block."""
     parameters_hash: bytes
     batches: tuple[bytes, ...]
     transaction_root: bytes
@@ -130,13 +132,13 @@ class Header:
 
 
 def header_of(value: Any) -> Header:
-    """A header from the array of its fields."""
+    """Build a header from its decoded array of fields."""
     version, chain, epoch, height, parent, time_ms, validators, following, parameters, batches, root, *rest = array(
         value, 15
     )
     unsettled, executed, effects, states = rest
     if version not in (1, 2):
-        raise Unreadable(f"header of version {version!r:.20}")
+        raise Unreadable(f"unknown header version {version!r:.20}")
     return Header(
         tagged_hash(b"p2pl/block/1", pack(value)),
         version,
@@ -158,13 +160,13 @@ def header_of(value: Any) -> Header:
 
 
 def read_header(data: bytes) -> Header:
-    """A header from its canonical bytes."""
+    """Parse a header from its canonical bytes."""
     return header_of(unpack(data))
 
 
 @dataclass(frozen=True, slots=True)
 class Transaction:
-    """A transaction as it stands in a batch."""
+    """A transaction, as stored in a batch."""
 
     id: bytes
     chain: bytes
@@ -176,7 +178,7 @@ class Transaction:
     operations: bytes
 
     def is_signed(self, rules: int) -> bool:
-        """Whether the sender and every cosigner signed the body, by the rules with the number that its block has."""
+        """Return whether the sender and all cosigners signed the body, under the protocol version `rules`."""
         return len(self.signers) == len(self.signatures) and all(
             holds(signer, self.body, signature) or (rules > 1 and holds_eightfold(signer, self.body, signature))
             for signer, signature in zip(self.signers, self.signatures, strict=True)
@@ -184,11 +186,11 @@ class Transaction:
 
 
 def read_transaction(data: bytes) -> Transaction:
-    """`[signatures, body, operations]`; the body names the hash of the operations."""
+    """Parse a transaction, `[signatures, body, operations]`. The body must contain the hash of the operations."""
     signatures, body, operations = array(unpack(data), 3)
     tag, chain, sender, nonce, _, cosigners, operations_hash = array(unpack(body), 7)
     if tag != "p2pl/tx/1" or sha256(operations).digest() != operations_hash:
-        raise Unreadable(f"no transaction: tag {tag!r:.20}")
+        raise Unreadable(f"not a transaction: wrong tag or operations hash (the tag is {tag!r:.20})")
     return Transaction(
         sha256(body).digest(),
         sized(chain),
@@ -202,7 +204,7 @@ def read_transaction(data: bytes) -> Transaction:
 
 
 def read_batch(data: bytes) -> list[Transaction]:
-    """The transactions of a batch."""
+    """Parse a batch and return its transactions."""
     origin, sequence, transactions, signature = array(unpack(data), 4)
     sized(origin), number(sequence), sized(signature, 64)
     return [read_transaction(each) for each in listed(transactions)]
@@ -219,14 +221,14 @@ class Receipt:
     leaf: bytes
     """Its leaf in the effects tree of its height."""
     events: tuple[bytes, ...]
-    """What it reports, each event as encoded."""
+    """Its events, each still encoded."""
 
 
 def read_receipt(data: bytes) -> Receipt:
-    """An executed transaction, `[receipt, events]`; the receipt names the hash of the events."""
+    """Parse an executed transaction, `[receipt, events]`. The receipt must contain the hash of the events."""
     receipt, events = array(unpack(data), 2)
     height, index, transaction, code, events_hash = array(receipt, 5)
     if sha256(pack(events)).digest() != events_hash:
-        raise Unreadable(f"a receipt at {height}/{index} names another hash of its events")
+        raise Unreadable(f"the receipt at {height}/{index} has the wrong hash of its events")
     place = number(height), number(index)
     return Receipt(*place, sized(transaction), number(code), leaf(b"r" + pack(receipt)), listed(events))

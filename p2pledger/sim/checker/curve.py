@@ -1,6 +1,6 @@
-"""Shares, capsules and seals, worked out anew for the observer from docs/records.md; see reader.py.
+"""The checker's own implementation of key shares, capsules and sealed boxes, written from docs/records.md.
 
-Secrets are Python integers here: nobody measures how long an observer takes.
+Secrets are plain Python integers, because timing side channels do not matter in a checker.
 """
 
 from collections.abc import Mapping
@@ -21,14 +21,14 @@ from p2pledger.sim.checker.encoding import Unreadable, array, pack, sized, unpac
 
 FIELD = 2**255 - 19
 ORDER = 2**252 + 27742317777372353535851937790883648493
-"""Of the group that B generates."""
+"""The order of the group that the base point B generates."""
 NOTHING = bytes([1]) + bytes(31)
 Label = tuple[str, bytes, bytes, bytes, bytes, int, int]
 """(purpose, chain, custodian, pid, batch, index, key epoch)."""
 
 
 def _wide(purpose: bytes, data: bytes, key: bytes) -> bytes:
-    """BLAKE2b-512 with a purpose."""
+    """Return a keyed BLAKE2b-512 hash with a purpose tag."""
     return blake2b(bytes([len(purpose)]) + purpose + data, digest_size=64, key=key).digest()
 
 
@@ -40,7 +40,7 @@ def _decrypt(key: bytes, data: bytes, context: bytes) -> bytes | None:
 
 
 def unseal(secret: bytes, sealed: bytes, context: bytes) -> bytes | None:
-    """What was sealed to the X25519 key with this secret in this context, or None."""
+    """Decrypt a sealed box with an X25519 secret key and a context. Return None if that fails."""
     public, ephemeral = crypto_scalarmult_base(secret), sealed[:32]
     try:
         shared = crypto_scalarmult(secret, ephemeral)
@@ -50,46 +50,49 @@ def unseal(secret: bytes, sealed: bytes, context: bytes) -> bytes | None:
 
 
 def share_context(label: Label, capsule: bytes, access: tuple[bytes, bytes], index: int, share_epoch: int) -> bytes:
-    """What holder `index` binds its share to; `access` is (access id, the reader's key)."""
+    """Return the context to which holder `index` binds its share. `access` is (access id, the reader's key)."""
     return pack((label, sha256(capsule).digest(), access, index, share_epoch))
 
 
 def image_in(share: bytes) -> bytes:
-    """D_j of an unsealed share; raises Unreadable."""
+    """Return the point D_j in a decrypted share. Raises Unreadable."""
     image, proof = array(unpack(share), 2)
     array(proof, 2)
     return sized(image)
 
 
 def parts_of(capsule: bytes) -> tuple[Any, ...]:
-    """(U, Ū, e, z, wrapped); raises Unreadable."""
+    """Return a capsule's fields: (U, Ū, e, z, wrapped key). Raises Unreadable."""
     return array(unpack(capsule), 5)
 
 
 def times(scalar: int, point: bytes) -> bytes:
-    """scalar · point."""
+    """Return scalar · point."""
     return bytes(crypto_scalarmult_ed25519_noclamp((scalar % ORDER).to_bytes(32, "little"), point))
 
 
 def plus(point: bytes, other: bytes) -> bytes:
-    """point + other."""
+    """Return point + other."""
     return bytes(crypto_core_ed25519_add(point, other))
 
 
 def base_times(scalar: int) -> bytes:
-    """scalar · B."""
+    """Return scalar · B."""
     return bytes(crypto_scalarmult_ed25519_base_noclamp((scalar % ORDER).to_bytes(32, "little")))
 
 
 def eightfold(point: bytes) -> bytes:
-    """8 · point."""
+    """Return 8 · point."""
     for _ in range(3):
         point = plus(point, point)
     return point
 
 
 def holds_eightfold(key: bytes, message: bytes, signature: bytes) -> bool:
-    """Whether 8·S·B = 8·R + h·8·A, with R and A as they should be: how transactions are signed under rules 2."""
+    """Verify a signature with the cofactored equation 8·S·B = 8·R + h·8·A, as protocol version 2 does for transactions.
+
+    R and A must be canonical and not of small order.
+    """
     r, s = signature[:32], int.from_bytes(signature[32:], "little")
     if s >= ORDER or any(int.from_bytes(point, "little") % 2**255 >= FIELD for point in (r, key)):
         return False
@@ -103,7 +106,7 @@ def holds_eightfold(key: bytes, message: bytes, signature: bytes) -> bool:
 
 
 def coefficients(indices: tuple[int, ...]) -> dict[int, int]:
-    """Lagrange's λ_i at 0."""
+    """Return the Lagrange coefficients λ_i at 0."""
     found = {}
     for index in indices:
         top = bottom = 1
@@ -115,13 +118,13 @@ def coefficients(indices: tuple[int, ...]) -> dict[int, int]:
 
 
 def interpolated(shares: Mapping[int, bytes]) -> int:
-    """p(0), if these are shares of p and enough of them."""
+    """Interpolate p(0) from shares of the polynomial p. The result is right only if there are enough shares."""
     weights = coefficients(tuple(shares))
     return sum(weights[index] * int.from_bytes(share, "little") for index, share in shares.items()) % ORDER
 
 
 def combined(images: Mapping[int, bytes]) -> bytes:
-    """Σ λ_j · D_j."""
+    """Return Σ λ_j · D_j."""
     weights = coefficients(tuple(images))
     first, *rest = (times(weights[index], image) for index, image in images.items())
     for point in rest:
@@ -130,7 +133,7 @@ def combined(images: Mapping[int, bytes]) -> bytes:
 
 
 def content_of(capsule: bytes, label: Label, secret: bytes) -> bytes | None:
-    """The content key that x·U opens, or None."""
+    """Decrypt a capsule's content key with the point x·U. Return None if that fails."""
     try:
         wrapped = parts_of(capsule)[4]
     except Unreadable:
@@ -139,5 +142,5 @@ def content_of(capsule: bytes, label: Label, secret: bytes) -> bytes | None:
 
 
 def unwrapped(secret: bytes, label: Label, wrapped: bytes, context: bytes) -> bytes | None:
-    """The content key that a secret opens in its context, or None."""
+    """Decrypt a wrapped content key with a secret and a context. Return None if that fails."""
     return _decrypt(_wide(b"p2pl/capsule-key/1", pack(label), secret)[:32], wrapped, context)

@@ -1,8 +1,9 @@
-"""Whether shares of one-time secrets left as they may (I-1, I-3), judged from outside.
+"""Check the release of shares of one-time secrets (invariants I-1 and I-3).
 
-A writer deals a secret of its own to the validators of a table. Until t of them have said on the chain that their
-shares of a record are good, none of them lets any go: a reader could collect shares that open nothing. It keeps its own
-account of deposit keys, tables and what was said, checks shares against the capsule's commitments, and tries to open.
+A writer deals shares of its own secret to the validators in a table of deposit keys. No validator may release its share
+of a record until t of them have confirmed on the chain that their shares are valid; otherwise a reader could collect
+shares that decrypt nothing. This module tracks deposit keys, tables and confirmations independently, verifies shares
+against the capsule's commitments, and tries to decrypt with them.
 """
 
 from collections import defaultdict
@@ -16,28 +17,28 @@ from p2pledger.sim.checker.encoding import Unreadable, array, listed, pack, unpa
 from p2pledger.sim.checker.violations import InvariantBroken
 
 KEY, SAID = 46, 47
-"""Numbers of the operations that matter; the event of a new table has that of the key."""
+"""The tags of the operations that announce a deposit key and confirm shares."""
 
 Place = tuple[int, int]
-"""(height, number in the block)."""
+"""(height, index in the block)."""
 
 
 class DepositBook:
-    """All tables of deposit keys of one run."""
+    """The tables of deposit keys in one run, and the validators' confirmations."""
 
     def __init__(self, seats: Mapping[bytes, bytes], threshold: int) -> None:
-        """`seats`: node key to validator."""
+        """Create an empty book. `seats` maps node keys to validator keys."""
         self._seats = dict(seats)
         self._threshold = threshold
         self._announced: list[tuple[Place, bytes]] = []
-        """Each place at which a validator has announced a key, the validator."""
+        """The position and validator of each key announcement."""
         self._tables: dict[int, Place] = {}
         self._said: dict[tuple[bytes, bytes], list[tuple[int, int, tuple[int, ...]]]] = defaultdict(list)
-        """By batch and validator: (height, table, records)."""
+        """The confirmations by batch and validator: (height, table, record indices)."""
         self._spoiled: dict[tuple[bytes, int], frozenset[bytes]] = {}
 
     def take(self, operation: tuple[Any, ...], transaction: Transaction, receipt: Receipt) -> None:
-        """One operation that was executed well; heights may come out of order."""
+        """Record a successful operation. Heights may arrive out of order."""
         validator = self._seats.get(transaction.sender)
         match operation:
             case (tag, _) if tag == KEY and validator is not None:
@@ -49,22 +50,22 @@ class DepositBook:
                 pass
 
     def table_made(self, number: int, receipt: Receipt) -> None:
-        """The chain has told of a table."""
+        """Record that the chain has created a table."""
         self._tables[number] = (receipt.height, receipt.index)
 
     def knows_spoiled(self, ref: tuple[bytes, int], victims: frozenset[bytes]) -> None:
-        """A writer has dealt to these validators what is no share of this record."""
+        """Record that a writer has dealt invalid shares of a record to these validators."""
         self._spoiled[ref] = victims
 
     def members(self, table: int) -> list[bytes]:
-        """The validators that stand in a table, in the order of their shares."""
+        """Return the validators in a table, in the order of their shares."""
         made = self._tables.get(table)
         if made is None:
             return []
         return sorted({validator for place, validator in self._announced if place <= made})
 
     def judge(self, who: str, ref: tuple[bytes, int], table: int, height: int) -> None:
-        """A share of a record leaves at this height. Raises InvariantBroken (I-1) before t have found theirs good."""
+        """Check that t validators had confirmed their shares when one was released. Raises InvariantBroken (I-1)."""
         good = [
             validator
             for validator in self.members(table)
@@ -74,36 +75,38 @@ class DepositBook:
             )
         ]
         if len(good) < self._threshold:
-            raise InvariantBroken(f"I-1: {who} though {len(good)} validators have seen that their shares are good")
+            raise InvariantBroken(
+                f"I-1: {who}, but only {len(good)} validators had confirmed their shares; {self._threshold} must"
+            )
 
     def concluded(self, liars: frozenset[bytes]) -> None:
-        """Raises InvariantBroken (I-1) where somebody honest has vouched for a share that it has not got."""
+        """Check that no honest validator confirmed an invalid share. Raises InvariantBroken (I-1)."""
         for (batch_id, index), victims in self._spoiled.items():
             for validator in victims - liars:
                 if any(index in indices for _, _, indices in self._said[batch_id, validator]):
-                    raise InvariantBroken(f"I-1: validator {validator.hex()[:8]} vouches for a share that does not fit")
+                    raise InvariantBroken(f"I-1: validator {validator.hex()[:8]} confirmed an invalid share")
 
     def index_of(self, validator: bytes, table: int) -> int:
-        """Which share of a table is this validator's; raises Unreadable where none is."""
+        """Return the index of a validator's share in a table. Raises Unreadable if it is not in the table."""
         members = self.members(table)
         if validator not in members:
-            raise Unreadable(f"a share of somebody who is not in table {table}")
+            raise Unreadable(f"the share is from a validator that is not in table {table}")
         return members.index(validator) + 1
 
     def share_in(self, opened: bytes | None, capsule: bytes, index: int) -> bytes:
-        """p(index), which a holder sealed; raises Unreadable unless it is on the capsule's polynomial."""
+        """Return the decrypted share p(index). Raises Unreadable unless it lies on the capsule's polynomial."""
         _, commitments, _, _ = array(unpack(capsule), 4)
         value, power = bytes(listed(commitments)[0]), 1
         for commitment in listed(commitments)[1:]:
             power *= index
             value = curve.plus(value, curve.times(power, commitment))
         if opened is None or len(opened) != 32 or curve.base_times(int.from_bytes(opened, "little")) != value:
-            raise Unreadable(f"no share of holder {index}")
+            raise Unreadable(f"not a valid share for holder {index}")
         return opened
 
 
 def content_of(capsule: bytes, label: Label, shares: Mapping[int, bytes]) -> bytes | None:
-    """The content key that these shares open, or None."""
+    """Decrypt a capsule's content key with these shares. Return None if that fails."""
     table, _, _, wrapped = array(unpack(capsule), 4)
     secret = curve.interpolated(shares).to_bytes(32, "little")
     return curve.unwrapped(secret, label, wrapped, pack((label, table)))

@@ -1,4 +1,4 @@
-"""MessagePack, hashes, Merkle trees and quorums, written anew for the observer from the documents; see reader.py."""
+"""The checker's own canonical MessagePack, hashes, Merkle trees and quorum sizes, written from the documentation."""
 
 from collections.abc import Sequence
 from hashlib import sha256
@@ -13,36 +13,36 @@ NOTHING = sha256(b"").digest()
 
 
 class Unreadable(ValueError):
-    """Bytes that are not what the documents describe."""
+    """The bytes do not have the documented format."""
 
 
 _packer = msgpack.Packer()
 
 
 def pack(value: Any) -> bytes:
-    """The one spelling of a value."""
+    """Return the canonical encoding of a value."""
     packed: bytes = _packer.pack(value)
     return packed
 
 
 def unpack(data: bytes) -> Any:
-    """The value of canonical bytes, arrays as tuples."""
+    """Decode canonical bytes, with arrays as tuples. Raises Unreadable."""
     try:
         value = msgpack.unpackb(data, use_list=False, object_hook=_refuse_map)
         again = pack(value)
     except (ValueError, TypeError, OverflowError, RecursionError, msgpack.UnpackException) as error:
-        raise Unreadable(f"{len(data)} bytes are no MessagePack: {error}") from error
+        raise Unreadable(f"{len(data)} bytes are not valid MessagePack: {error}") from error
     if again != data:
-        raise Unreadable(f"{len(data)} bytes are not in their canonical spelling")
+        raise Unreadable(f"{len(data)} bytes are not canonically encoded")
     return value
 
 
 def _refuse_map(entries: Any) -> Any:
-    raise Unreadable(f"a map of {len(entries)}: every record is an array")
+    raise Unreadable(f"found a map with {len(entries)} entries, but every record must be an array")
 
 
 def unframed(stream: bytes) -> list[tuple[int, bytes]]:
-    """(tag, body) of each frame in a stream that ends with a whole one."""
+    """Split a stream of complete frames into (tag, body) pairs."""
     frames = []
     at = 0
     while at < len(stream):
@@ -56,30 +56,30 @@ def unframed(stream: bytes) -> list[tuple[int, bytes]]:
 
 
 def array(value: Any, size: int) -> tuple[Any, ...]:
-    """`value`, if it is an array of that many."""
+    """Return `value` if it is an array of this size. Raises Unreadable otherwise."""
     if type(value) is not tuple or len(value) != size:
-        raise Unreadable(f"no array of {size}: {value!r:.80}")
+        raise Unreadable(f"not an array of {size} items: {value!r:.80}")
     return value
 
 
 def listed(value: Any) -> tuple[Any, ...]:
-    """`value`, if it is an array."""
+    """Return `value` if it is an array. Raises Unreadable otherwise."""
     if type(value) is not tuple:
-        raise Unreadable(f"no array: {value!r:.80}")
+        raise Unreadable(f"not an array: {value!r:.80}")
     return value
 
 
 def number(value: Any) -> int:
-    """`value`, if it is a number of 63 bits."""
+    """Return `value` if it is an unsigned 63-bit integer. Raises Unreadable otherwise."""
     if type(value) is not int or not 0 <= value < 2**63:
-        raise Unreadable(f"no number: {value!r:.80}")
+        raise Unreadable(f"not an unsigned 63-bit integer: {value!r:.80}")
     return value
 
 
 def sized(value: Any, size: int = 32) -> bytes:
-    """`value`, if it is that many bytes."""
+    """Return `value` if it is a byte string of this size. Raises Unreadable otherwise."""
     if type(value) is not bytes or len(value) != size:
-        raise Unreadable(f"no {size} bytes: {value!r:.80}")
+        raise Unreadable(f"not a string of {size} bytes: {value!r:.80}")
     return value
 
 
@@ -87,12 +87,12 @@ def sized(value: Any, size: int = 32) -> bytes:
 
 
 def tagged_hash(purpose: bytes, data: bytes) -> bytes:
-    """SHA-256(length of purpose ‖ purpose ‖ data)."""
+    """Return SHA-256(length of purpose ‖ purpose ‖ data)."""
     return sha256(bytes([len(purpose)]) + purpose + data).digest()
 
 
 def holds(key: bytes, message: bytes, signature: bytes) -> bool:
-    """Whether the Ed25519 signature of `key` over `message` is good."""
+    """Return whether `signature` is a valid Ed25519 signature of `message` by `key`."""
     try:
         crypto_sign_open(signature + message, key)
     except (BadSignatureError, ValueError):
@@ -101,7 +101,7 @@ def holds(key: bytes, message: bytes, signature: bytes) -> bool:
 
 
 def merkle_root(leaves: Sequence[bytes]) -> bytes:
-    """RFC 9162, 2.1.1, over leaf hashes: split at the largest power of two below their number."""
+    """Return the Merkle root of these leaf hashes, as in RFC 9162, section 2.1.1."""
     if not leaves:
         return NOTHING
     if len(leaves) == 1:
@@ -111,12 +111,12 @@ def merkle_root(leaves: Sequence[bytes]) -> bytes:
 
 
 def leaf(entry: bytes) -> bytes:
-    """SHA-256(0x00 ‖ entry)."""
+    """Return the leaf hash SHA-256(0x00 ‖ entry)."""
     return sha256(b"\x00" + entry).digest()
 
 
 def _levels() -> list[bytes]:
-    """The hash of a subtree of empty buckets, by its height."""
+    """Return the hashes of subtrees of empty buckets, by height."""
     empty = [NOTHING]
     for _ in range(6):
         empty.append(sha256(b"\x01" + 8 * empty[-1]).digest())
@@ -127,7 +127,7 @@ _EMPTY = _levels()
 
 
 def state_root(state: dict[bytes, bytes]) -> bytes:
-    """The root of the authenticated tree over a whole state, worked out from nothing (docs/reference/formats.md)."""
+    """Compute the Merkle root of a whole state from scratch (docs/reference/formats.md)."""
     buckets: dict[int, list[bytes]] = {}
     for key, value in state.items():
         key_hash = tagged_hash(b"p2pl/state-key/1", key)
@@ -143,10 +143,10 @@ def state_root(state: dict[bytes, bytes]) -> bytes:
 
 
 def faults(n: int) -> int:
-    """f: fewer than a third of n."""
+    """Return f, the largest number below a third of n."""
     return max(0, -(-n // 3) - 1)
 
 
 def quorum(n: int) -> int:
-    """The smallest q of which any two sets among n share more than f members."""
+    """Return the smallest q such that any two sets of q out of n validators have more than f in common."""
     return next(q for q in range(1, n + 1) if 2 * q - n > faults(n))

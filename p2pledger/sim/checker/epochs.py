@@ -1,4 +1,4 @@
-"""Who votes, and by which parameters, in each epoch of a run: from the charters that nodes keep (P17, P18)."""
+"""Track each epoch's validators and parameters, from the epoch configurations that nodes store (P17, P18)."""
 
 from dataclasses import dataclass, replace
 from hashlib import sha256
@@ -10,53 +10,53 @@ from p2pledger.sim.checker.encoding import Unreadable, array, listed, number, pa
 
 @dataclass(frozen=True, slots=True)
 class Charter:
-    """What the last block of an epoch says of the next one."""
+    """An epoch's configuration, as announced by the last block of the previous epoch."""
 
     epoch: int
     first: int
     founding: Founding
-    """The genesis, with the seats and parameters of this epoch in the place of the first ones."""
+    """The genesis, with this epoch's validators and parameters substituted."""
 
 
 class Terms:
-    """Those of one chain, as far as they are known."""
+    """The epoch configurations of one chain that are known so far."""
 
     def __init__(self, founding: Founding, candidates: frozenset[bytes] = frozenset()) -> None:
-        """`candidates`: consensus keys that may get a seat later."""
+        """Start with epoch 0. `candidates` are the consensus keys that may become validators later."""
         self._known = [Charter(0, 1, founding)]
         self.keys = candidates.union(seat.key for seat in founding.seats)
-        """Of everybody who may ever vote."""
+        """The consensus keys of all current and potential validators."""
         self.nodes = set(founding.nodes)
-        """That ever spoke for a seat."""
+        """The node keys of all past and current validators."""
 
     @property
     def newest(self) -> Founding:
-        """What holds in the newest epoch."""
+        """The configuration of the latest epoch."""
         return self._known[-1].founding
 
     @property
     def newest_epoch(self) -> int:
-        """Its number."""
+        """The number of the latest epoch."""
         return self._known[-1].epoch
 
     def of(self, epoch: int) -> Founding | None:
-        """What holds in an epoch; None for one that is not known."""
+        """Return an epoch's configuration, or None if it is not known."""
         return self._known[epoch].founding if 0 <= epoch < len(self._known) else None
 
     def known(self, epoch: int) -> Founding:
-        """The same, for an epoch that must be known."""
+        """Return the configuration of an epoch that must be known."""
         return self._known[epoch].founding
 
     def epoch_at(self, height: int) -> int:
-        """The epoch of a height, as far as is known."""
+        """Return the latest known epoch that begins at or below this height."""
         return next(term.epoch for term in reversed(self._known) if term.first <= height)
 
     def learn(self, data: bytes, last: Header) -> Charter:
-        """The charter with these bytes, which this block must name; raises Unreadable."""
+        """Parse and record an epoch configuration. Raises Unreadable unless the block `last` commits to it."""
         rules, number_, first, validators, parameters = array(unpack(data), 5)
         epoch = number(number_)
         if tagged_hash(b"p2pl/charter/1", data) != last.next_charter or number(first) != last.height + 1:
-            raise Unreadable(f"block {last.height} does not name this charter")
+            raise Unreadable(f"block {last.height} does not commit to this epoch configuration")
         if epoch < len(self._known):
             return self._known[epoch]
         seats = tuple(sorted((_seat(one) for one in listed(validators)), key=lambda seat: seat.key))

@@ -1,4 +1,4 @@
-"""The chain and what each honest node holds of it: one block per height, hash-linked, proven, never shrinking."""
+"""Check the honest nodes' ledgers: one block per height, hash-linked, certified, and never shrinking."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -15,11 +15,11 @@ _Place = tuple[int, int, int, int]
 
 @dataclass(slots=True)
 class Life:
-    """What is known of one honest node, over all its incarnations."""
+    """What the checker knows about one honest node, across all its restarts."""
 
     index: int
     key: bytes
-    """Of its validator."""
+    """Its validator's consensus key."""
     node: bytes
     tip: int = 0
     tip_hash: bytes = b""
@@ -27,35 +27,35 @@ class Life:
     view: tuple[int, int] = (0, 0)
     """(epoch, view) of its newest ViewRecord."""
     entered_by: bytes = b""
-    """The signature of the NEW-VIEW in that record: it may be said again, also by its author."""
+    """The signature of the NEW-VIEW in that record, which even its author may send again."""
     told: tuple[int, int, int] = (0, 0, 0)
     """(epoch, view, committed height) of its last Status."""
     executed: int = 0
     evidence: set[bytes] = field(default_factory=set)
-    """Those against whom it holds two statements."""
+    """The validators against which it holds evidence of equivocation."""
     state: dict[bytes, bytes] = field(default_factory=dict)
     """Its state store, rebuilt from what was flushed."""
     was_put_back: bool = False
-    """Its disk was renewed or put back to an older copy at least once."""
+    """Whether its disk has ever been emptied or restored from a backup."""
     forgotten: set[_Place] | None = field(default_factory=set)
-    """What it journalled and an older copy does not hold; None until that copy's journal is seen."""
+    """The steps that it journalled but the backup lacks. None until the backup's journal has been seen."""
     quiet_up_to: tuple[int, int] = (-1, -1)
-    """(epoch, view) of the latest of that which the copy's tip and view had not settled: it is silent up to there."""
+    """The latest (epoch, view) among the forgotten steps that are still undecided. It must not vote up to there."""
 
-    # Of this incarnation
+    # Since its last start
     is_up: bool = False
     is_waiting: bool = False
-    """P20: it has not heard from q - 1 others yet and may sign nothing."""
+    """Whether it is still waiting for q - 1 peers to reply, and so may not sign (P20)."""
     serial: int | None = None
-    """Of its Inquiry."""
+    """The serial number of its Inquiry."""
     answered: set[bytes] = field(default_factory=set)
     shown: dict[tuple[bytes, _Place], bytes] = field(default_factory=dict)
-    """Signed bytes that liars have shown it, by author and place."""
+    """The signed bytes that it has received from Byzantine validators, by author and step."""
     owes_evidence: dict[bytes, int] = field(default_factory=dict)
-    """By author: until when it must have journalled what it was shown."""
+    """For each equivocating validator, the deadline by which this node must have journalled the evidence."""
 
     def copied(self) -> "Life":
-        """As it is now, whatever happens to the node; nothing of the incarnation."""
+        """Return an independent copy, without the state that a restart resets."""
         kept = replace(self, evidence=set(self.evidence), state=dict(self.state), is_up=False, is_waiting=False)
         return replace(kept, forgotten=set(), serial=None, answered=set(), shown={}, owes_evidence={})
 
@@ -66,14 +66,14 @@ class Chain:
     def __init__(self, terms: Terms, speech: Speech) -> None:
         self._founding = terms.newest
         self._terms = terms
-        self._speech = speech
+        self._statements = speech
         self.headers: list[Header | None] = [None]
-        """Nobody executes block 0."""
+        """The headers by height. Block 0 is None, because it is never executed."""
         self.hashes = [self._founding.block]
         self._read: dict[bytes, Header] = {}
 
     def read(self, data: bytes) -> Header:
-        """A header; the same bytes come from every node."""
+        """Parse a header, with a cache because every node reports the same bytes."""
         header = self._read.get(data)
         if header is None:
             if len(self._read) > 1_000:
@@ -82,20 +82,28 @@ class Chain:
         return header
 
     def header(self, height: int) -> Header:
-        """The committed header at a height above 0."""
+        """Return the committed header at a height above 0."""
         header = self.headers[height]
         assert header is not None
         return header
 
     def append(self, life: Life, header: Header) -> bool:
-        """A node appended a block; whether it is the first to do so. Raises InvariantBroken (1, 2, I6)."""
+        """Check a block that a node appended, and return whether it is new. Raises InvariantBroken (1, 2, I6)."""
         if header.height != life.tip + 1:
-            raise InvariantBroken(f"2, I6: node {life.index} appends block {header.height} to block {life.tip}")
+            raise InvariantBroken(
+                f"2, I6: node {life.index} appended block {header.height} directly after block {life.tip}"
+            )
         parent = life.tip_hash or self._founding.block
         if header.parent != parent:
-            raise InvariantBroken(f"2: block {header.height} of node {life.index} does not hang on the one before")
+            raise InvariantBroken(
+                f"2: block {header.height} of node {life.index} has parent {header.parent.hex()[:8]}, but the "
+                f"previous block is {parent.hex()[:8]}"
+            )
         if header.time_ms <= max(life.time_ms, self._founding.time_ms if life.tip == 0 else 0):
-            raise InvariantBroken(f"I6: the time of block {header.height} of node {life.index} does not grow")
+            raise InvariantBroken(
+                f"I6: the time of block {header.height} of node {life.index}, {header.time_ms}, is not later than "
+                "its parent's"
+            )
         is_first = header.height == len(self.hashes)
         if is_first:
             self._check_header(header)
@@ -110,55 +118,72 @@ class Chain:
         return is_first
 
     def _blame(self) -> str:
-        culprits = self._speech.culprits()
+        culprits = self._statements.culprits()
         return f"{len(culprits)} convicted by their signatures: " + "; ".join(sorted(culprits.values()))
 
     def _check_header(self, header: Header) -> None:
         epoch = self._terms.epoch_at(header.height)
         founding = self._terms.known(epoch)
         if (header.chain, header.epoch, header.rules) != (founding.chain, epoch, founding.rules):
-            raise InvariantBroken(f"2: block {header.height} is of another chain, epoch or rules")
+            raise InvariantBroken(
+                f"2: block {header.height} has the wrong chain id, epoch or protocol version: it has epoch "
+                f"{header.epoch} and version {header.rules}, expected {epoch} and {founding.rules}"
+            )
         if (header.validators_hash, header.parameters_hash) != (founding.validators_hash, founding.parameters_hash):
-            raise InvariantBroken(f"2: block {header.height} names other validators or parameters")
+            raise InvariantBroken(
+                f"2: block {header.height} names other validators or parameters than epoch {epoch} has"
+            )
         before = self.headers[-1]
         executed = 0 if before is None else before.executed_height
         if not executed <= header.executed_height < header.height:
-            raise InvariantBroken(f"I6: block {header.height} goes from executed height {executed} to another")
+            raise InvariantBroken(
+                f"I6: block {header.height} has executed height {header.executed_height}; expected {executed} to "
+                f"{header.height - 1}"
+            )
         if len(header.effects_roots) != header.executed_height - executed:
-            raise InvariantBroken(f"6, I8: block {header.height} does not list one effects root for each height")
+            raise InvariantBroken(
+                f"6, I8: block {header.height} lists {len(header.effects_roots)} effects roots for "
+                f"{header.executed_height - executed} newly executed heights"
+            )
 
     def check_certificate(self, certificate: Certificate, header: Header) -> None:
-        """The certificate that was stored with a block proves it. Raises InvariantBroken (I3)."""
+        """Check that the certificate stored with a block proves it. Raises InvariantBroken (I3)."""
         seats = certificate.seats
         if (certificate.kind, certificate.height, certificate.block) != (COMMIT, header.height, header.hash):
-            raise InvariantBroken(f"I3: the certificate of block {header.height} is for something else")
+            raise InvariantBroken(f"I3: the certificate of block {header.height} is not a COMMIT certificate for it")
         if len(seats) != self._terms.known(header.epoch).q or any(a >= b for a, b in pairwise(seats)):
-            raise InvariantBroken(f"I3: the certificate of block {header.height} is of seats {seats}")
-        if not all(self._speech.is_signed(vote) for vote in certificate.votes):
-            raise InvariantBroken(f"I3: a signature in the certificate of block {header.height} does not hold")
+            raise InvariantBroken(
+                f"I3: the certificate of block {header.height} has signers {seats}, not exactly a quorum in "
+                "ascending order"
+            )
+        if not all(self._statements.is_signed(vote) for vote in certificate.votes):
+            raise InvariantBroken(f"I3: a signature in the certificate of block {header.height} is invalid")
 
     def check_proven(self, life: Life) -> None:
-        """What was appended last was committed by q seats that were heard. Raises InvariantBroken (I3)."""
-        if not self._speech.is_proven(life.tip_hash, life.key):
-            raise InvariantBroken(f"I3: node {life.index} committed block {life.tip} without a quorum on the wire")
+        """Check that a quorum sent COMMITs for the node's latest block. Raises InvariantBroken (I3)."""
+        if not self._statements.is_proven(life.tip_hash, life.key):
+            raise InvariantBroken(f"I3: node {life.index} committed block {life.tip} before a quorum had sent COMMITs")
 
     def check_kept(self, life: Life, held: Sequence[bytes]) -> list[Header]:
-        """What a restarted node's ledger holds beyond what it held; all that it held must be there (9, I5)."""
+        """Check that a restarted node still has all its blocks (9, I5), and return any additional headers."""
         if len(held) < life.tip:
             raise InvariantBroken(
-                f"9, I5: the ledger of node {life.index} ends at block {len(held)} and had block {life.tip}"
+                f"9, I5: the ledger of node {life.index} ends at block {len(held)} after a restart, but had "
+                f"block {life.tip} before"
             )
         headers = [self.read(each) for each in held]
         for height, header in enumerate(headers[: life.tip], 1):
             if header.hash != self.hashes[height]:
-                raise InvariantBroken(f"9: the ledger of restarted node {life.index} has another block {height}")
+                raise InvariantBroken(
+                    f"9: the ledger of restarted node {life.index} has a different block at height {height}"
+                )
         return headers[life.tip :]
 
 
 def lost_votes(life: Life, before: Mapping[_Place, bytes], now: Mapping[_Place, bytes]) -> list[_Place]:
-    """Which places of a journal are gone that neither the tip nor a later view has settled (P19).
+    """Return the steps missing from a journal that neither the tip nor a later view has made obsolete (P19).
 
-    An older copy of a home has lost what came after it; from then on the same holds again.
+    Steps that were lost by restoring a backup are excused, but later losses are not.
     """
     lost = [
         place

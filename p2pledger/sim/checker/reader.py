@@ -1,7 +1,7 @@
-"""The observer's own reader of messages, statements and journal records, from raw bytes.
+"""The checker's own parser for messages, signed statements and journal records.
 
-Written from docs/reference/formats.md and docs/protocol.md, not from the node's code, and importing none of it: where
-the two disagree about a byte, one of them or the documents are wrong. Raises Unreadable for everything else.
+It is written from docs/reference/formats.md and docs/protocol.md and imports none of the node's code, so any
+disagreement reveals a mistake in the node, the checker or the documentation. Malformed input raises Unreadable.
 """
 
 from dataclasses import dataclass
@@ -13,13 +13,13 @@ from p2pledger.sim.checker.encoding import Unreadable, array, listed, number, pa
 from p2pledger.sim.checker.epochs import Terms
 
 PRE_PREPARE, PREPARE, COMMIT, VIEW_CHANGE, NEW_VIEW = 1, 2, 3, 4, 5
-"""Kinds of statements: their numbers on the wire."""
+"""The wire tags of the kinds of statement."""
 AGREEMENT, CERTIFIED, STATUS, INQUIRY, INQUIRY_ANSWER, HEADER_REPLY, RANGE_REPLY, RELAY = 1, 2, 3, 4, 5, 10, 12, 14
-"""Kinds of messages that say something about statements, blocks or where somebody stands."""
+"""The wire tags of the messages that carry statements, blocks or a node's status."""
 EVIDENCE_OPERATION = 100
-"""The number of the operation by which a validator's node shows a contradiction (P14)."""
+"""The tag of the operation with which a validator's node submits evidence of equivocation (P14)."""
 OTHER_DUTIES = frozenset((*range(40, 48), 103))
-"""The numbers of what else such nodes send by themselves: key ceremonies, reports of released shares, readiness."""
+"""The tags of the other operations that nodes send on their own: key generation, release reports and readiness."""
 VIEW_RECORD, VOTE_RECORD, LOCK_RECORD, BLOCK_RECORD, HALT_RECORD, EVIDENCE_RECORD, FORK_RECORD = range(1, 8)
 """Kinds of journal records."""
 
@@ -36,30 +36,31 @@ _BLOCK_KINDS = {"pre-prepare": PRE_PREPARE, **_CERTIFICATE_KINDS}
 
 @dataclass(frozen=True, slots=True)
 class Statement:
-    """Something that a validator signed, or is said to have signed."""
+    """A consensus message that a validator signed, or is claimed to have signed."""
 
     kind: int
     epoch: int
     view: int
     height: int
-    """0 for a VIEW-CHANGE or NEW-VIEW: there is one for each view."""
+    """The height, or 0 for a VIEW-CHANGE or NEW-VIEW, of which there is one per view."""
     author: bytes
     signed: bytes
-    """The bytes under the signature."""
+    """The bytes that the signature covers."""
     signature: bytes
     block: tuple[int, int, bytes] | None
-    """(view, height, hash) of the block it is about: its own for a proposal or vote, the claim of a VIEW-CHANGE, the
-    highest claim of a NEW-VIEW."""
+    """The (view, height, hash) of the block that a proposal or vote is for, that a VIEW-CHANGE claims, or that is the
+    highest claim in a NEW-VIEW.
+    """
 
     @property
     def place(self) -> tuple[int, int, int, int]:
-        """An honest author signs at most one statement for each."""
+        """The protocol step: (kind, epoch, view, height). An honest validator signs at most one statement per step."""
         return (self.kind, self.epoch, self.view, self.height)
 
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """Signatures of several seats under one statement."""
+    """Several validators' signatures on the same vote."""
 
     kind: int
     view: int
@@ -71,45 +72,45 @@ class Certificate:
 
 @dataclass(frozen=True, slots=True)
 class Heard:
-    """What one message says that matters to the observer."""
+    """The parts of a message that the checker needs."""
 
     kind: int
     statements: tuple[Statement, ...] = ()
-    """All signatures in it, certificates and quoted claims included."""
+    """All signed statements in the message, including those in certificates and quoted claims."""
     own: Statement | None = None
-    """The statement of an Agreement: what its sender says, or repeats."""
+    """The main statement of an Agreement message, which the sender wrote or is repeating."""
     headers: tuple[Header, ...] = ()
     standing: tuple[int, int, int] | None = None
-    """(epoch, view, committed height) of a Status; the view before the one that it waits for, where it waits."""
+    """The (epoch, view, committed height) of a Status. During a view change, this is the view being left."""
     serial: int | None = None
-    """Of an Inquiry or its answer."""
+    """The serial number of an Inquiry or its answer."""
     origin: bytes | None = None
     """The node that a relayed message comes from."""
     is_readable: bool = True
-    """False: what an honest node would not have written."""
+    """False if the message is malformed."""
 
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """What one journal record says."""
+    """The contents of a journal record."""
 
     kind: int
     statements: tuple[Statement, ...] = ()
-    """The NEW-VIEW of a ViewRecord, the vote of a VoteRecord (not signed yet), the two sides of an EvidenceRecord."""
+    """The NEW-VIEW of a ViewRecord, the unsigned vote of a VoteRecord, or the two messages of an EvidenceRecord."""
     view: tuple[int, int] | None = None
     """(epoch, view) of a ViewRecord."""
 
 
 def _kind(value: Any) -> int:
-    """The number that stands first where several kinds of records may stand."""
+    """Return the tag at the start of a tagged record."""
     kind = listed(value)[0] if value else None
     if type(kind) is not int:
-        raise Unreadable(f"no record with a kind: {value!r:.80}")
+        raise Unreadable(f"not a tagged record: {value!r:.80}")
     return kind
 
 
 class Reader:
-    """Reads messages and journal records of one chain."""
+    """A parser for the messages and journal records of one chain."""
 
     def __init__(self, terms: Terms) -> None:
         self._terms = terms
@@ -125,7 +126,7 @@ class Reader:
         return Statement(kind, epoch, view, height, author, signed, signature, block)
 
     def _said(self, value: Any, signature: bytes, seen: list[Statement], headers: list[Header]) -> Statement:
-        """A statement; what travels beside it is added to `seen` and `headers`."""
+        """Parse a statement, and add the statements and headers that accompany it to `seen` and `headers`."""
         kind = _kind(value)
         match kind:
             case 1:
@@ -145,7 +146,7 @@ class Reader:
             case 5:
                 return self._new_view(value, signature, seen, headers)
             case _:
-                raise Unreadable(f"no statement of kind {kind}")
+                raise Unreadable(f"unknown kind of statement: {kind}")
 
     def _vote(
         self, kind: int, epoch: Any, view: Any, height: Any, block: Any, author: Any, signature: bytes
@@ -183,11 +184,11 @@ class Reader:
         named, epoch, view, height, block, votes = array(value, 6)
         kind = _CERTIFICATE_KINDS.get(named)
         if kind is None:
-            raise Unreadable(f"certificate of kind {named!r:.20}")
+            raise Unreadable(f"unknown kind of certificate: {named!r:.20}")
         seats = tuple(number(array(vote, 2)[0]) for vote in listed(votes))
         term = self._terms.of(number(epoch))
         if term is None or any(seat >= len(term.seats) for seat in seats):
-            raise Unreadable(f"certificate with seats {seats}")
+            raise Unreadable(f"a certificate has an unknown epoch or signer: epoch {epoch}, signers {seats}")
         read = tuple(
             self._vote(kind, epoch, view, height, block, term.seats[seat].key, sized(vote[1], 64))
             for seat, vote in zip(seats, votes, strict=True)
@@ -199,7 +200,7 @@ class Reader:
         return certificate
 
     def read_certificate(self, data: bytes) -> Certificate:
-        """A certificate from its canonical bytes; whether its signatures hold is another question."""
+        """Parse a certificate from its canonical bytes, without verifying its signatures."""
         return self._certificate(unpack(data))
 
     def _signed(self, value: Any, seen: list[Statement], headers: list[Header]) -> Statement:
@@ -209,7 +210,7 @@ class Reader:
         return said
 
     def read_message(self, body: bytes) -> Heard:
-        """What a message says; one that cannot be read says nothing and is marked so."""
+        """Parse a message. A malformed one gives an empty result whose `is_readable` is False."""
         try:
             return self._message(unpack(body))
         except Unreadable:
@@ -227,7 +228,7 @@ class Reader:
                 return Heard(kind, self._certificate(array(value, 2)[1]).votes)
             case 3:
                 _, epoch, view, is_active, committed = array(value, 5)
-                left = number(view) - (not is_active and view > 0)  # a wish for the next view binds nobody (P10b)
+                left = number(view) - (not is_active and view > 0)  # asking for the next view is not binding (P10b)
                 return Heard(kind, standing=(number(epoch), left, number(committed)))
             case 4:
                 return Heard(kind, serial=number(array(value, 2)[1]))
@@ -248,10 +249,10 @@ class Reader:
             case _ if 1 <= kind <= 17:
                 return Heard(kind)
             case _:
-                raise Unreadable(f"no message of kind {kind}")
+                raise Unreadable(f"unknown kind of message: {kind}")
 
     def _relayed(self, value: tuple[Any, ...]) -> Heard:
-        """Whoever carries a message on answers for the wrapping only."""
+        """Parse a relayed message. The relaying node is responsible only for the envelope."""
         _, origin, _, _, body, _ = value
         try:
             inner = self._message(unpack(body))
@@ -268,9 +269,9 @@ class Reader:
         )
 
     def read_evidence(self, operations: bytes) -> list[tuple[Statement, Statement]]:
-        """The pairs of statements that the operations of a validator's node consist of (P14).
+        """Return the pairs of conflicting statements in a validator node's operations (P14).
 
-        Beside them there are other duties, which are none of the agreement's business.
+        The node's other duties have nothing to do with consensus, and are skipped.
         """
         pairs = []
         for operation in listed(unpack(operations)):
@@ -278,18 +279,18 @@ class Reader:
                 continue
             tag, author, first, first_signature, second, second_signature = array(operation, 6)
             if tag != EVIDENCE_OPERATION:
-                raise Unreadable(f"operation {tag!r:.20} of a validator's node")
+                raise Unreadable(f"unexpected operation {tag!r:.20} from a validator's node")
             pairs.append((self._bare(first, author, first_signature), self._bare(second, author, second_signature)))
         return pairs
 
     def _bare(self, value: Any, author: Any, signature: Any) -> Statement:
-        """A statement without what travelled beside it, as evidence on the chain holds it."""
+        """Parse a statement in the compact form that on-chain evidence uses."""
         signature = sized(signature, 64)
         match _kind(value):
             case 1:
                 _, named, epoch, view, height, block = array(value, 6)
                 if named not in _BLOCK_KINDS:
-                    raise Unreadable(f"statement of kind {named!r:.20}")
+                    raise Unreadable(f"unknown kind of statement: {named!r:.20}")
                 return self._vote(_BLOCK_KINDS[named], epoch, view, height, block, author, signature)
             case 2:
                 _, epoch, view, claim = array(value, 4)
@@ -299,10 +300,10 @@ class Reader:
                 place = (NEW_VIEW, number(epoch), number(view), 0)
                 return self._statement(place, (view, sized(claims_hash), author), sized(author), signature, None)
             case kind:
-                raise Unreadable(f"no bare statement of kind {kind}")
+                raise Unreadable(f"unknown kind of statement in evidence: {kind}")
 
     def read_record(self, data: bytes) -> Record:
-        """What a journal record says; those about blocks, locks and halts are not judged, nor read."""
+        """Parse a journal record. For block, lock, halt and fork records, which are not checked, read only the kind."""
         if data[1] in (LOCK_RECORD, BLOCK_RECORD, HALT_RECORD, FORK_RECORD):
             return Record(data[1])
         value = unpack(data)
@@ -320,4 +321,4 @@ class Reader:
                 _, first, second = array(value, 3)
                 return Record(kind, (self._signed(first, [], headers), self._signed(second, [], headers)))
             case _:
-                raise Unreadable(f"no journal record of kind {kind}")
+                raise Unreadable(f"unknown kind of journal record: {kind}")

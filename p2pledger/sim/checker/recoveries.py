@@ -1,7 +1,9 @@
-"""Whether keys of patients were replaced and frozen as guardians may (F-23, F-24, F-25), judged from outside.
+"""Check that patients' keys are replaced and frozen only as their guardians are entitled to.
 
-From blocks and receipts it keeps its own account of guardians, recoveries, vetoes and freezes, checks every approval
-that counted, and says whose key counted at a height. It is asked about heights up to which it knows all blocks.
+This module tracks guardians, recoveries, vetoes and freezes independently from blocks and receipts, verifies every
+approval that counted, and knows which key was valid at each height. Ask it only about heights up to which it has seen
+all blocks. Its violations are numbered F-23 (approvals and delay), F-24 (veto) and F-25 (freezes, and overriding
+vetoes).
 """
 
 from collections import Counter, defaultdict
@@ -14,15 +16,15 @@ from p2pledger.sim.checker.encoding import holds, pack, tagged_hash
 from p2pledger.sim.checker.violations import InvariantBroken
 
 NAME, START, VETO, FINAL, FREEZE, THAW = range(50, 56)
-"""Numbers of the operations that matter."""
+"""The tags of the operations that are tracked."""
 REFUSALS = {START: "RecoveryStart", VETO: "RecoveryVeto", FINAL: "RecoveryFinalize", FREEZE: "Freeze"}
-"""Of which refusals are counted, for campaigns."""
+"""The operations whose refusals are counted for coverage."""
 COMMIT = b"p2pl/guardian/1"
 APPROVAL = b"\x18p2pl/guardian-approval/1"
-"""What guardians' approvals begin with, its length first."""
+"""The length-prefixed purpose tag of a guardian's approval."""
 
 Place = tuple[int, int]
-"""(height, number in the block)."""
+"""(height, index in the block)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +43,7 @@ class _Recovery:
     key: bytes
     box: bytes
     approvers: frozenset[bytes]
-    """Commitments to those whose signatures hold."""
+    """The commitments to the guardians whose signatures are valid."""
     is_beyond_veto: bool
 
 
@@ -50,11 +52,11 @@ class _Patient:
     named: list[_Guardians] = field(default_factory=list)
     keys: list[tuple[Place, bytes]] = field(default_factory=list)
     freezes: list[tuple[Place, int]] = field(default_factory=list)
-    """(where, until); until 0: ended."""
+    """(position, end time) of each freeze. An end time of 0 lifts the freeze."""
 
 
 class Recoveries:
-    """The judge of all guardians of one run."""
+    """The checker for all wallet recoveries and freezes in one run."""
 
     def __init__(self, chain: bytes, reached: Counter[str]) -> None:
         self._chain = chain
@@ -67,7 +69,7 @@ class Recoveries:
     # From the chain
 
     def take(self, operation: tuple[Any, ...], transaction: Transaction, receipt: Receipt) -> None:
-        """One operation and what it came to; heights may come out of order."""
+        """Record an operation and its result. Heights may arrive out of order."""
         place = (receipt.height, receipt.index)
         if receipt.code:
             if operation[0] in REFUSALS:
@@ -94,7 +96,7 @@ class Recoveries:
                 pass
 
     def registered(self, did: bytes, key: bytes, receipt: Receipt) -> None:
-        """Somebody was entered with this key."""
+        """Record that an identity was registered with this key."""
         self._patients[did].keys.append(((receipt.height, receipt.index), key))
 
     def _approvers(self, pid: bytes, said: bytes, approvals: tuple[Any, ...]) -> frozenset[bytes]:
@@ -108,23 +110,26 @@ class Recoveries:
     def _check_approved(self, pid: bytes, place: Place, approvers: frozenset[bytes]) -> None:
         for named in self._patients[pid].named:
             if named.place <= place and len(approvers & set(named.commits)) < named.threshold:
-                raise InvariantBroken(f"F-25: {len(approvers)} guardians freeze a patient at {place}")
+                raise InvariantBroken(
+                    f"F-25: a patient was frozen at {place} with {len(approvers)} approvals; {named.threshold} of "
+                    "the named guardians must approve"
+                )
 
-    # What holds at a height
+    # The state at a height
 
     def began(self, recovery: bytes) -> int | None:
-        """The height at which a recovery of this id was started."""
+        """Return the height at which a recovery started, or None if it is unknown."""
         found = self._recoveries.get(recovery)
         return None if found is None else found.place[0]
 
     def is_known(self, pid: bytes, key: bytes) -> bool:
-        """Whether this is or was a patient's key."""
+        """Return whether this key is, was or was proposed as the patient's."""
         return any(key == other for _, other in self._patients[pid].keys) or any(
             each.pid == pid and each.key == key for each in self._recoveries.values()
         )
 
     def key_at(self, pid: bytes, height: int) -> bytes | None:
-        """Whose signature is the patient's."""
+        """Return the patient's valid key at a height."""
         keys = [*self._patients[pid].keys]
         for recovery, place in self._finals.items():
             started = self._recoveries[recovery]
@@ -134,57 +139,61 @@ class Recoveries:
         return counted[-1] if counted else None
 
     def is_frozen(self, pid: bytes, height: int, time_ms: int) -> bool:
-        """Whether guardians have frozen the patient; a key that they replaced meanwhile is thawed."""
+        """Return whether guardians have frozen the patient's key. A completed recovery lifts the freeze."""
         thaws = [(place, 0) for recovery, place in self._finals.items() if self._recoveries[recovery].pid == pid]
         before = [until for place, until in sorted([*self._patients[pid].freezes, *thaws]) if place[0] <= height]
         return bool(before) and time_ms < before[-1]
 
-    # Judging
+    # Checks
 
     def judge_owner(self, who: str, pid: bytes, key: bytes, height: int, time_ms: int) -> None:
-        """A share leaves for a patient that reads its own. Raises InvariantBroken (F-23, F-25)."""
+        """Check a share released to a patient who is reading their own records. Raises InvariantBroken (F-23, F-25)."""
         if self.key_at(pid, height) != key:
-            raise InvariantBroken(f"F-23: {who} to a key that was replaced")
+            raise InvariantBroken(f"F-23: {who}, but the patient's key had been replaced")
         if self.is_frozen(pid, height, time_ms):
-            raise InvariantBroken(f"F-25: {who} to a frozen patient")
+            raise InvariantBroken(f"F-25: {who}, but the patient's key was frozen")
 
     def judge_recovered(self, who: str, recovery: bytes, height: int, times: Mapping[int, int]) -> tuple[bytes, bytes]:
-        """(box key, hash of the capsule) of a recovery whose share leaves. Raises InvariantBroken (F-23 to F-25)."""
+        """Check a share released for a recovery, and return (box key, capsule hash). Raises InvariantBroken."""
         found, final = self._recoveries[recovery], self._finals.get(recovery)
         if final is None or final[0] > height:
-            raise InvariantBroken(f"F-24: {who} before the recovery is final")
+            raise InvariantBroken(f"F-24: {who}, but the recovery was not final")
         capsule = self._judge_final(recovery, times)
         self.judge_owner(who, found.pid, found.key, height, times[height])
         return found.box, capsule
 
     def _judge_final(self, recovery: bytes, times: Mapping[int, int]) -> bytes:
-        """The new key came to be by enough guardians, after the delay, unvetoed and not replaced."""
+        """Check that a recovery had enough approvals, waited for the delay, and was neither vetoed nor superseded."""
         found, final = self._recoveries[recovery], self._finals[recovery]
-        who = f"recovery {recovery.hex()[:8]} is final at {final[0]}"
+        who = f"recovery {recovery.hex()[:8]} became final at height {final[0]}"
         patient = self._patients[found.pid]
         named = min((each for each in patient.named), key=lambda each: each.place, default=None)
         if named is None or named.place > found.place:
-            raise InvariantBroken(f"F-23: {who} of a patient without guardians")
+            raise InvariantBroken(f"F-23: {who}, but the patient had no guardians")
         needed = min(named.threshold + found.is_beyond_veto, len(named.commits))
         if len(found.approvers & set(named.commits)) < needed:
-            raise InvariantBroken(f"F-23: {who} by {len(found.approvers)} guardians of {needed}")
+            raise InvariantBroken(
+                f"F-23: {who} with {len(found.approvers)} approvals; {needed} named guardians must approve"
+            )
         if times[final[0]] < times[found.place[0]] + named.delay_ms:
-            raise InvariantBroken(f"F-23: {who} after {times[final[0]] - times[found.place[0]]} ms")
+            raise InvariantBroken(
+                f"F-23: {who} after only {times[final[0]] - times[found.place[0]]} ms of its {named.delay_ms} ms delay"
+            )
         others = [each for each in self._recoveries.values() if each.pid == found.pid]
         if any(found.place < each.place < final for each in others):
-            raise InvariantBroken(f"F-23: {who} though another one took its place")
+            raise InvariantBroken(f"F-23: {who}, although a later recovery had superseded it")
         vetoed = self._vetoes.get(recovery)
         if vetoed is not None and vetoed < final:
-            raise InvariantBroken(f"F-24: {who} though it was vetoed at {vetoed[0]}")
+            raise InvariantBroken(f"F-24: {who}, although it was vetoed at height {vetoed[0]}")
         if found.is_beyond_veto:
             mine = {each: place for each, place in self._vetoes.items() if self._recoveries[each].pid == found.pid}
             vetoes = sum(place < found.place for place in mine.values())
             if vetoes < 2:
-                raise InvariantBroken(f"F-25: {who} beyond veto, after {vetoes} vetoes")
+                raise InvariantBroken(f"F-25: {who} with the veto overridden after only {vetoes} vetoes; that takes 2")
         return named.capsule or b""
 
     def concluded(self, times: Mapping[int, int]) -> None:
-        """The run is over: every recovery that was finished was finished rightly."""
+        """Check, at the end of the run, that every completed recovery was legitimate."""
         for recovery, final in self._finals.items():
             if final[0] in times and self._recoveries[recovery].place[0] in times:
                 self._judge_final(recovery, times)

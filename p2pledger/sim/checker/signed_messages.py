@@ -1,7 +1,7 @@
-"""What validators signed: nothing twice, nothing before it was durable, and who is to blame where it was otherwise.
+"""Check that honest validators never equivocate or send what is not durable, and identify validators that misbehave.
 
-Statements are kept for ever, over all incarnations of a node. Signatures are verified where something hangs on them
-(a contradiction, a quorum, a word that was not durable), each once.
+Statements are kept for the whole run, across restarts. A signature is verified once, and only when it matters: for an
+equivocation, a quorum, or a statement that was not durable.
 """
 
 from collections.abc import Iterator, Mapping
@@ -18,40 +18,40 @@ _NAMES = ("", "PRE-PREPARE", "PREPARE", "COMMIT", "VIEW-CHANGE", "NEW-VIEW")
 
 
 def named(said: Statement) -> str:
-    """For messages of people: what was said where."""
+    """Describe a statement for an error message: its kind, author, view and height."""
     where = f"view {said.view}" + (f" height {said.height}" if said.kind <= COMMIT else "")
     return f"{_NAMES[said.kind]} of {said.author.hex()[:8]} for {where}"
 
 
 class Speech:
-    """All statements heard, and all that honest validators made durable."""
+    """All statements seen on the wire, and all that honest validators have made durable."""
 
     def __init__(self, terms: Terms, liars: frozenset[bytes]) -> None:
         self._terms = terms
         self._liars = liars
         self._heard: set[tuple[bytes, bytes]] = set()
-        """(signed bytes, signature): the bytes name the author."""
+        """(signed bytes, signature) of each statement seen. The signed bytes include the author."""
         self._verdicts: dict[tuple[bytes, bytes], bool] = {}
         self._first: dict[_Key, Statement] = {}
         self._durable: dict[bytes, dict[tuple[int, int, int, int], bytes]] = {key: {} for key in terms.keys}
         """Signed bytes by author and place."""
         self._left: dict[bytes, tuple[int, int]] = {}
-        """By author the latest (epoch, view) for which it has journalled a VIEW-CHANGE."""
+        """For each author, the latest (epoch, view) for which it has journalled a VIEW-CHANGE."""
         self._votes: dict[tuple[int, int, int, int, bytes], dict[bytes, Statement]] = {}
         """By (kind, epoch, view, height, block hash), then by author."""
         self._commits: dict[bytes, dict[tuple[int, int, int, int, bytes], None]] = {}
-        """For each block the keys of `_votes` under which COMMITs for it are."""
+        """For each block, the keys in `_votes` that hold COMMITs for it."""
         self._children: dict[bytes, dict[bytes, None]] = {}
         self._proven: set[bytes] = set()
         self._new_views: dict[tuple[int, int], list[Statement]] = {}
-        """All that were heard, by (epoch, view): of a liar there may be several."""
+        """All NEW-VIEWs seen, by (epoch, view). A Byzantine primary may send several."""
         self.contradictions: dict[bytes, tuple[Statement, Statement]] = {}
-        """The first two statements of an author that exclude each other."""
+        """The first two conflicting statements of each author that has equivocated."""
 
-    # Hearing
+    # The wire
 
     def hear(self, said: Statement) -> bool:
-        """A statement crossed the wire; whether it was new. Raises InvariantBroken (I4 and 4)."""
+        """Check a statement seen on the wire, and return whether it is new. Raises InvariantBroken (I4 and 4)."""
         key = (said.signed, said.signature)
         if key in self._heard:
             return False
@@ -60,7 +60,7 @@ class Speech:
             return False
         self._compare(said)
         if said.author not in self._liars and not self.is_durable(said) and self.is_signed(said):
-            raise InvariantBroken(f"4: {named(said)} is on the wire and was not durable before")
+            raise InvariantBroken(f"4: {named(said)} was sent, but was not durable before that")
         term = self._terms.of(said.epoch)
         if term is None or all(said.author != seat.key for seat in term.seats):
             return True
@@ -71,15 +71,15 @@ class Speech:
         return True
 
     def was_heard(self, said: Statement) -> bool:
-        """Whether this very signature crossed the wire before."""
+        """Return whether this exact statement and signature have been on the wire before."""
         return (said.signed, said.signature) in self._heard
 
     def learn(self, header: Header) -> None:
-        """A header crossed the wire: whoever commits a block commits its ancestors."""
+        """Record a header's parent, because committing a block also commits its ancestors."""
         self._children.setdefault(header.parent, {})[header.hash] = None
 
     def is_signed(self, said: Statement) -> bool:
-        """Whether its author really signed it."""
+        """Return whether a statement's signature is valid."""
         key = (said.signed, said.signature)
         verdict = self._verdicts.get(key)
         if verdict is None:
@@ -95,7 +95,7 @@ class Speech:
             self._first[key] = said
         elif first.signed != said.signed and self.is_signed(said):
             if said.author not in self._liars:
-                raise InvariantBroken(f"3, I4: an honest validator signed two statements: {named(said)}")
+                raise InvariantBroken(f"3, I4: an honest validator signed two conflicting messages: {named(said)}")
             self.contradictions.setdefault(said.author, (first, said))
 
     def _count(self, said: Statement) -> None:
@@ -109,37 +109,38 @@ class Speech:
             self._commits.setdefault(said.block[2], {})[key] = None
 
     def votes_for(self, said: Statement) -> int:
-        """How many seats are said to have cast this vote: nobody can hold more."""
+        """Return how many validators appear to have cast this vote, which bounds what any node can hold."""
         assert said.block is not None
         return len(self._votes.get((said.kind, said.epoch, said.view, *said.block[1:]), ()))
 
     # Journals
 
     def is_durable(self, said: Statement) -> bool:
-        """Whether an honest author has journalled it."""
+        """Return whether the statement's honest author has journalled it."""
         return self._durable[said.author].get(said.place) == said.signed
 
     def record(self, said: Statement) -> None:
-        """An honest validator journalled a statement: what it may say from now on, and nothing else there."""
+        """Check a statement that an honest validator has journalled. It may send no other for that step."""
         durable, moment = self._durable[said.author], (said.epoch, said.view)
         left = self._left.get(said.author, (0, 0))
         if said.kind <= COMMIT and said.place not in durable and moment < left:
-            raise InvariantBroken(f"P9: an honest validator votes in a view that it has left: {named(said)}")
+            raise InvariantBroken(f"P9: an honest validator voted in a view that it had left: {named(said)}")
         if durable.setdefault(said.place, said.signed) != said.signed:
-            raise InvariantBroken(f"3, I4: an honest journal holds two statements: {named(said)}")
+            raise InvariantBroken(f"3, I4: an honest journal holds two conflicting messages: {named(said)}")
         if said.kind == VIEW_CHANGE:
             self._left[said.author] = max(left, moment)
 
     def journal_of(self, author: bytes) -> Mapping[tuple[int, int, int, int], bytes]:
-        """Everything that an author has ever journalled: signed bytes by place."""
+        """Return the signed bytes of everything that a validator has ever journalled, by step."""
         return self._durable[author]
 
     # Quorums
 
     def is_proven(self, block: bytes, by: bytes) -> bool:
-        """I3: whether q seats were heard to COMMIT this block, or a descendant of it, in one view.
+        """Return whether a quorum sent COMMITs for this block, or for a descendant, in one view (I3).
 
-        The own COMMIT of whoever commits counts from its journal: it may crash between committing and speaking.
+        The COMMIT of the committing validator `by` counts once it is journalled, because it may crash before sending
+        it.
         """
         queue = [block]
         while queue:
@@ -161,11 +162,11 @@ class Speech:
         return len(voters) + 1 >= quorum and by not in voters and self._has_journalled(some, by)
 
     def _has_journalled(self, like: Statement, by: bytes) -> bool:
-        """Whether `by` made the same vote durable: the signed bytes end with their author."""
+        """Return whether `by` has journalled the same vote. A vote's signed bytes end with its author."""
         return self._durable[by].get(like.place) == like.signed[:-32] + by
 
     def _is_alone(self, block: bytes, by: bytes) -> bool:
-        """A consortium of one speaks to nobody."""
+        """Return whether `by` is the only validator and has journalled its COMMIT, which it has nobody to send to."""
         return self._terms.newest.q == 1 and any(
             place[0] == COMMIT and block in signed for place, signed in self._durable[by].items()
         )
@@ -173,13 +174,13 @@ class Speech:
     # Blame
 
     def culprits(self) -> dict[bytes, str]:
-        """The validators whose own signatures convict them, each with what it did.
+        """Return the validators whose own signatures prove misbehaviour, and what each did.
 
-        Three things no honest validator ever signs: two statements for one place; a VIEW-CHANGE that claims less than
-        a COMMIT of its author in an earlier view (P9); a PREPARE that no NEW-VIEW of its view allows (P13). Where two
-        blocks were committed at one height, at least f + 1 validators did one of them, and all of them were heard.
+        An honest validator never signs two statements for one step, a VIEW-CHANGE that claims less than its own COMMIT
+        in an earlier view (P9), or a PREPARE that no NEW-VIEW of its view allows (P13). If two blocks were committed at
+        one height, at least f + 1 validators did one of these things, and their messages were all on the wire.
         """
-        guilty = {author: f"said two things: {named(pair[0])}" for author, pair in self.contradictions.items()}
+        guilty = {author: f"equivocated: {named(pair[0])}" for author, pair in self.contradictions.items()}
         for said, what in (*self._lowered_claims(), *self._strays()):
             if said.author not in guilty and self.is_signed(said):
                 guilty[said.author] = f"{what}: {named(said)}"
@@ -214,7 +215,7 @@ class Speech:
 
 
 def _allows(entry: Statement, vote: Statement) -> bool:
-    """P13: nothing below the tip of a NEW-VIEW is prepared in its view, and at its height only the tip."""
+    """Return whether a NEW-VIEW allows a PREPARE: it must be for the NEW-VIEW's tip or a greater height (P13)."""
     assert vote.block is not None
     if entry.block is None:
         return True

@@ -1,39 +1,39 @@
-"""What is raised when a run showed what must never be, and the bounds that a run is held to."""
+"""The exception for a violated invariant, and the time and memory bounds that a run must keep."""
 
 VIEWS_KEPT = 8
-"""Views above and below its own for which a replica keeps votes (P23)."""
+"""The number of views above and below its own for which a replica keeps votes (P23)."""
 VOTES_AGAIN_MS = 30_000
-"""I9: as long after a mishap a correct validator that runs and is linked votes on new heights again."""
+"""How soon after a machine fault an honest, running and connected validator must vote on new heights again (I9)."""
 
 
 class InvariantBroken(AssertionError):
-    """The run showed what must never be; the text begins with the number of the invariant."""
+    """A run violated an invariant. The message starts with its number; `p2pledger.sim.checker` has the list."""
 
 
 def liveness_bound_ms(f: int, timeout_ms: int, delay_max_ms: int, slack_ms: int = 0) -> int:
-    """I9: within this after healing every correct node executes a fresh transaction.
+    """Return the time after healing within which every honest node must execute a new transaction (I9).
 
-    (f + 2) views at most are needed, each of which may wait for its whole timeout and for six messages in a row.
-    `timeout_ms` is the longest that any node has backed off to when the network heals, since that one must run out
-    first; `slack_ms` what the harness adds itself (messages under way from before, nodes that have just started).
+    At most f + 2 views are needed, each of which may take a full timeout plus six message delays. `timeout_ms` is the
+    longest timeout of any node at the moment of healing, because that one must expire first. `slack_ms` covers the
+    harness's own delays, such as messages still in flight and nodes that have just started.
     """
     return (f + 2) * (timeout_ms + 6 * delay_max_ms) + slack_ms
 
 
 def statements_kept_max(n: int, window: int) -> int:
-    """I10, P23: how many statements of others a replica may hold.
+    """Return the maximum number of peers' statements that a replica may hold (I10, P23).
 
-    Two PREPAREs and two COMMITs of each author for each height of the window and each view kept, one PRE-PREPARE for
-    each height and each view from the current one, and one VIEW-CHANGE of each.
+    That is two PREPAREs and two COMMITs per author, height in the window and view kept; one PRE-PREPARE per height and
+    view from the current one on; and one VIEW-CHANGE per author.
     """
     views = 2 * VIEWS_KEPT + 1
     return 2 * 2 * n * window * views + window * (VIEWS_KEPT + 1) + n
 
 
 def views_bound(f: int, heights: int) -> int:
-    """I13: views that may be entered while a healed network commits this many heights.
+    """Return the maximum number of views that a healed network may take to commit this many heights (I13).
 
-    At most f + 1 primaries in a row are faulty, so f + 2 views for each height, and as many for the one under way and
-    for those that nodes had asked for when the network healed.
+    At most f + 1 consecutive primaries fail, which gives f + 2 views per height. The same again is allowed for the
+    height in progress, and for the view changes that nodes had already requested when the network healed.
     """
     return (f + 2) * (heights + 2)

@@ -1,4 +1,4 @@
-"""The agreement alone: real replicas in a seeded heap of events, several times as fast as whole nodes."""
+"""Simulate consensus alone: real replicas on a seeded event queue, several times faster than whole nodes."""
 
 from p2pledger.moved import names_of
 from p2pledger.sim.core.campaign import CoreResult, draw, recovery_bound_ms, run_seed

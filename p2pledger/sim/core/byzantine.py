@@ -1,4 +1,4 @@
-"""What lying validators of the core simulation do: each changes what leaves its host, and signs with its own key."""
+"""Byzantine behaviours for the core simulation. Each alters a host's outgoing messages and signs with its own key."""
 
 from collections.abc import Iterator
 from random import Random
@@ -24,52 +24,52 @@ from p2pledger.sim.core.host import Host, Wire, block_on
 
 
 class Accomplice(Protocol):
-    """What a liar needs of the world."""
+    """What a Byzantine behaviour needs from the simulation."""
 
     random: Random
     now: int
 
     def sign_as(self, host: Host, message: Message) -> Signed:
-        """Anything at all, under the liar's own key."""
+        """Sign any message with the host's own key."""
 
     def know(self, header: Header) -> Header:
-        """A block that was built; others may learn of it from now on."""
+        """Register a new block, so that other hosts can fetch it."""
 
 
 class Misdeed(Protocol):
-    """Sits between a lying host and the network."""
+    """A Byzantine behaviour, which sits between a host and the network."""
 
     def outgoing(self, world: Accomplice, host: Host, wire: Wire) -> list[Wire]:
-        """What really goes to one receiver instead of `wire`."""
+        """Return the messages to send to one receiver instead of `wire`."""
 
 
 class SilentHost:
-    """Says nothing at all."""
+    """A host that sends nothing."""
 
     def outgoing(self, world: Accomplice, host: Host, wire: Wire) -> list[Wire]:
         return []
 
 
 class WithholdingHost:
-    """Speaks to some, by chance."""
+    """A host that drops half of its messages at random."""
 
     def outgoing(self, world: Accomplice, host: Host, wire: Wire) -> list[Wire]:
         return [wire] if world.random.random() < 0.5 else []
 
 
 class TwinHost:
-    """One of two copies of the honest code under one key; that is the whole misdeed."""
+    """One of two honest replicas that share a key. It alters nothing."""
 
     def outgoing(self, world: Accomplice, host: Host, wire: Wire) -> list[Wire]:
         return [wire]
 
 
 class DeceivingHost(TwinHost):
-    """Builds bad blocks and finds them good (the world asks by type)."""
+    """A host that builds invalid blocks and accepts them. The simulation recognises it by its type."""
 
 
 class EquivocatingHost:
-    """As primary shows different blocks to different validators, and votes for both."""
+    """A primary that proposes different blocks to different validators, and votes for both."""
 
     def outgoing(self, world: Accomplice, host: Host, wire: Wire) -> list[Wire]:
         said = wire.message if isinstance(wire, Signed) else None
@@ -89,7 +89,7 @@ class EquivocatingHost:
 
 
 class Undercutter:
-    """Enters a new view as its primary, and then proposes other blocks below and beside the tip (P13)."""
+    """A primary that starts a new view and then proposes conflicting blocks at and below the view's tip (P13)."""
 
     def __init__(self) -> None:
         self._shown: dict[View, list[Wire]] = {}
@@ -101,7 +101,7 @@ class Undercutter:
         return [wire, *self.lies(world, host, said)]
 
     def lies(self, world: Accomplice, host: Host, said: NewView) -> list[Wire]:
-        """The blocks and votes, the same for everybody."""
+        """Return the conflicting proposals and votes, which are the same for every receiver."""
         if said.view not in self._shown:
             tip = host.replica.committed if said.tip is None else said.tip.height
             self._shown[said.view] = list(self._undercut(world, host, said.view, tip))
@@ -118,7 +118,7 @@ class Undercutter:
 
 
 class Forger:
-    """Passes on what others did not sign, and claims what no certificate proves. Nobody may believe any of it."""
+    """A host that forges other validators' messages and claims, all of which must be rejected."""
 
     def __init__(self) -> None:
         self._undercutter = Undercutter()
@@ -137,12 +137,12 @@ class Forger:
                 *self._undercutter.lies(world, host, message),
             ]
         if isinstance(message, Commit) and message.author == host.id:
-            return [wire, self._of_one_voice(world, host, message)]
+            return [wire, self._single_signer_certificate(world, host, message)]
         forged = self._forged(world, host, wire)
         return [wire] if forged is None else [forged, wire] if world.random.random() < 0.5 else [wire, forged]
 
-    def _of_one_voice(self, world: Accomplice, host: Host, said: Commit) -> Certificate:
-        """A commit certificate of a block that nobody else ever saw: one's own vote, q times."""
+    def _single_signer_certificate(self, world: Accomplice, host: Host, said: Commit) -> Certificate:
+        """Forge a commit certificate for an unseen block, by repeating the host's own vote q times."""
         header = world.know(block_on(host.replica.window.committed, world.now, b"forged"))
         host.held.add(header.hash)
         vote = world.sign_as(host, replace(said, height=header.height, block_hash=header.hash))
@@ -173,7 +173,7 @@ class Forger:
         forged = world.random.choice(
             [
                 tuple(replace(quoted, claim=None) for quoted in claims),  # not what they signed
-                (plain[0],) * len(claims),  # one voice counted often
+                (plain[0],) * len(claims),  # one claim repeated
                 tuple(plain),  # too few
                 claims[:-1],
             ]

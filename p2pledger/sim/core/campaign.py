@@ -1,7 +1,6 @@
-"""The agreement core alone through faults and back, at several times the speed of whole nodes.
+"""Run the core simulation for a seed: inject faults, heal, and check that consensus makes progress.
 
-Each seed draws a world of real replicas (`core.world`), lets it suffer, heals it, and demands progress. `run_seed` is a
-pure function of its arguments: a campaign is a range of seeds, and can be split and resumed at any seed.
+`run_seed` is a pure function of its arguments, so a range of seeds can be split or resumed at any seed.
 
     p2pledger sim run --layer core --seeds 1000 --nodes 4
     p2pledger sim replay 17 --layer core
@@ -21,43 +20,43 @@ from p2pledger.sim.core.world import Core, CoreFaults
 from p2pledger.sim.faults import AIMS
 
 HEIGHTS = 30
-"""Committed heights after which a world is healed, if it gets there at all before FAULTY_MS."""
+"""The world heals when it reaches this height, or after FAULTY_MS if that comes first."""
 FAULTY_MS = 20_000
 
 
 @dataclass(slots=True)
 class CoreResult:
-    """What one seed showed."""
+    """The outcome of one seed."""
 
     seed: int
     heights: list[int]
     """Committed heights of the honest validators."""
     messages: int
-    """Handed to a link whose receiver ran, as `world` counts them."""
+    """The number of messages sent to running validators."""
     simulated_ms: int
     delivered: int
-    """Those that were not lost."""
+    """The number of messages that arrived."""
     recovery_ms: int
-    """Virtual time from healing until every honest validator had committed two fresh heights."""
+    """The virtual time from healing until every honest validator had committed two new heights."""
     trace: str
-    """Digest of every delivery in order and of the chain: the same for the same seed, on every machine."""
+    """A digest of all deliveries, in order, and of the chain. A seed gives the same digest on every machine."""
     reached: Counter[str] = field(default_factory=Counter)
 
 
 def recovery_bound_ms(n: int, parameters: Parameters) -> int:
-    """How long a healed world may take until everybody commits afresh, with timeouts that had grown to their cap.
+    """Return how long a healed world may take to commit again, if every timeout has reached its cap.
 
-    Whatever was under way ends within one capped timeout: crashed validators start and are answered, repetitions bring
-    certificates, NEW-VIEWs and VIEW-CHANGEs to those behind. Then at most f faulty primaries rule in turn, and one
-    honest validator's view change may be overtaken by another's; each of these f + 2 views costs a timeout and, for
-    what it said before the healing, a repetition.
+    Whatever was in progress ends within one capped timeout: crashed validators restart and get their replies, and
+    retransmissions bring certificates, NEW-VIEWs and VIEW-CHANGEs to those that are behind. After that, up to f faulty
+    primaries may follow each other, and one honest validator's view change may be overtaken by another's. Each of these
+    f + 2 views costs one timeout, plus one retransmission of what was sent before the healing.
     """
     f = (n - 1) // 3
     return parameters.timeout_cap_ms * (1 + 2 * (f + 2))
 
 
 def draw_faults(chance: random.Random) -> CoreFaults:
-    """Each kind is on or off by chance, at some intensity (swarm testing)."""
+    """Switch each kind of fault on or off at random, with a random intensity (swarm testing)."""
     pick = chance.random
     return CoreFaults(
         loss=pick() * 0.25 if pick() < 0.5 else 0.0,
@@ -80,7 +79,7 @@ def draw_faults(chance: random.Random) -> CoreFaults:
 
 
 def draw(seed: int, n: int, is_really_signed: bool = False) -> Core:
-    """The world of a seed."""
+    """Create the world for a seed."""
     chance = random.Random(f"draw core {seed} {n}")
     faults = draw_faults(chance)
     liars: dict[int, str] = {}
@@ -97,12 +96,12 @@ def draw(seed: int, n: int, is_really_signed: bool = False) -> Core:
 
 
 def run_seed(seed: int, n: int, heights: int = HEIGHTS, is_really_signed: bool = False) -> CoreResult:
-    """One world through faults and healing. Raises InvariantBroken with the line that replays it."""
+    """Run one seed through faults and healing. Raises InvariantBroken, with the command that replays the failure."""
     return run_world("core", lambda: draw(seed, n, is_really_signed), seed, n, heights)
 
 
 def run_world(layer: str, make: Callable[[], Core], seed: int, n: int, heights: int = HEIGHTS) -> CoreResult:
-    """As `run_seed`, for worlds of any layer that is made of replicas alone."""
+    """Run the world that `make` creates, like `run_seed`. This serves every layer that consists of replicas only."""
     try:
         core = make()
         recovery_ms = _run(core, heights)
@@ -135,7 +134,8 @@ def _run(core: Core, heights: int) -> int:
     while min(core.tips()) < fresh:  # invariant 7
         if core.now >= limit:
             raise InvariantBroken(
-                f"7: heights {core.tips()} {core.now - healed_at} ms after healing, {fresh} is due at all"
+                f"7: not every honest validator had reached height {fresh} by {core.now - healed_at} ms after "
+                f"healing; heights {core.tips()}"
             )
         core.run_until(core.now + 50)
     core.bound_memory()

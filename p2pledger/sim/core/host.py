@@ -1,8 +1,8 @@
-"""One real replica over a real (memory) journal, with everything around it made trivial: bodies, clocks, links.
+"""Run one real replica on an in-memory journal, with trivial stand-ins for block bodies, clocks and links.
 
-A `Host` performs effects as a node's driver does: the writes of a turn first and durably, then the rest in order;
-between any two the surroundings may crash it. What crosses the network are the immutable messages themselves; each
-goes once through the real verification, whose verdict does not depend on who asks.
+A `Host` performs effects in the same order as a node's driver: first a turn's writes, durably, and then the rest. The
+simulation may crash it between any two. Messages travel as immutable objects. Each goes through the real verification
+only once, because the result is the same for every receiver.
 """
 
 from collections.abc import Iterable
@@ -32,32 +32,32 @@ from p2pledger.sim.core.signatures import Signatures
 from p2pledger.storage.memory import MemoryLedgerStore
 
 TURN_EVENTS_MAX = 1_000
-"""Events that may follow from one within a turn; more would be a turn that never ends."""
+"""The maximum number of events in one turn. More than this indicates an endless loop."""
 STATUS_MS = 20
-"""Statuses of one validator are answered at most this often (P23), as the engine does."""
+"""The minimum interval between replies to one validator's Status messages, as in the engine (P23)."""
 
 
 @dataclass(frozen=True, slots=True)
 class HostInquiry:
-    """P20: what do you hold that I signed? Answers name the serial."""
+    """A starting host's request for the messages of its own that its peers hold (P20). Replies repeat the serial."""
 
     serial: int
 
 
 @dataclass(frozen=True, slots=True)
 class HostAnswer:
-    """What somebody holds."""
+    """The reply to a `HostInquiry`."""
 
     serial: int
     own: tuple[Signed, ...]
 
 
 Wire: TypeAlias = Signed | Certificate | do.SendStatus | HostInquiry | HostAnswer
-"""What one host hands to another."""
+"""Any message between hosts."""
 
 
 def block_on(parent: Header, now: int, salt: bytes) -> Header:
-    """An empty shell of a block: unlike all others with another parent, moment or salt (of at most 32 bytes)."""
+    """Return an empty block that is unique to its parent, time and salt. The salt has at most 32 bytes."""
     return replace(
         parent,
         height=Height(parent.height + 1),
@@ -68,7 +68,7 @@ def block_on(parent: Header, now: int, salt: bytes) -> Header:
 
 
 class Door:
-    """What every message passes: the real verification, each object once. Keeps what it has judged."""
+    """The real verification of messages and certificates, with the result cached for each object."""
 
     def __init__(self, founding: Founding, signatures: Signatures) -> None:
         self.signatures = signatures
@@ -78,7 +78,7 @@ class Door:
         self._certificates: dict[int, tuple[Certificate, bool]] = {}
 
     def received(self, signed: Signed) -> on.Received | None:
-        """The event that this message is; None if it does not verify."""
+        """Return the event for a received message, or None if it fails verification."""
         judged = self._verdicts.get(id(signed))
         if judged is None:
             try:
@@ -90,11 +90,11 @@ class Door:
         return judged[1]
 
     def verified(self, signed: Signed) -> on.Verified:
-        """As the real door says it; raises InvalidInput."""
+        """Verify a message as a real node does. Raises InvalidInput."""
         return verify_message(signed, self._charters, self.signatures.verify)
 
     def is_good(self, certificate: Certificate) -> bool:
-        """Whether a commit certificate verifies, as the engine asks before it tells the replica."""
+        """Return whether a commit certificate is valid. The engine makes this check before it tells the replica."""
         judged = self._certificates.get(id(certificate))
         if judged is None:
             founding = self._founding
@@ -108,42 +108,42 @@ class Door:
 
 
 class HostSurroundings(Protocol):
-    """What a host lives in."""
+    """The simulated environment in which a host runs."""
 
     now: int
     judge: Witness
     door: Door
 
     def signing(self, host: "Host") -> None:
-        """A vote is about to be signed: may raise to crash the host here."""
+        """Note that the host is about to sign a vote. May raise to crash the host."""
 
     def writing(self, host: "Host", writes: list[LedgerWrite]) -> None:
-        """These are about to become durable: may raise to crash the host here, or make the write fail."""
+        """Note that the host is about to write. May raise to crash the host, or make the write fail."""
 
     def broadcast(self, host: "Host", wire: Wire) -> None:
-        """Hand a message to the links to all others."""
+        """Send a message to all other hosts."""
 
     def send(self, host: "Host", to: ValidatorId, wire: Wire) -> None:
-        """Hand a message to the link to one validator."""
+        """Send a message to one validator."""
 
     def set_timer(self, host: "Host", timer: do.SetTimer) -> None:
-        """Fire it in due time, unless the host crashes."""
+        """Schedule a timer, which fires unless the host crashes first."""
 
     def build(self, host: "Host", order: do.BuildProposal) -> None:
-        """Tell the host a ProposalBuilt once there is something to propose."""
+        """Send the host a ProposalBuilt event once there is something to propose."""
 
     def obtain(self, host: "Host", block_hash: BlockHash, answer: on.Event) -> bool:
-        """Whether the host has this block at once; else tell it `answer` later, if anybody within reach holds it."""
+        """Return whether the host gets a block immediately. If not, send it `answer` later if a peer has the block."""
 
     def sync(self, host: "Host", certificate: Certificate) -> None:
-        """Let the host catch up from somebody within reach."""
+        """Let the host catch up from a reachable peer."""
 
     def wrote(self, host: "Host", writes: list[LedgerWrite]) -> None:
-        """These are durable now: may raise to crash the host here."""
+        """Note that the writes are durable. May raise to crash the host."""
 
 
 class Host:
-    """One validator, or one of two copies of a lying one; its store survives it, its replica does not."""
+    """One validator, or one copy of a twinned validator. Its store survives a crash; its replica does not."""
 
     def __init__(self, index: int, seat: int, founding: Founding, surroundings: HostSurroundings) -> None:
         self.index = index
@@ -155,29 +155,29 @@ class Host:
         self.is_running = False
         self.store = MemoryLedgerStore(founding.chain, founding.header.hash)
         self.held: set[BlockHash] = set()
-        """Blocks whose bodies are at hand."""
+        """The blocks whose bodies this host has."""
         self.timers: dict[str, int] = {}
-        """The generation of each timer that was asked for last."""
+        """The latest generation requested for each timer."""
         self.order: do.BuildProposal | None = None
-        """A proposal that waits for something to propose."""
+        """A request to build a proposal, waiting until there is work."""
         self._around = surroundings
         self.settled = Height(0)
-        """Another copy of this validator has come so far (P25)."""
+        """The height that another copy of this validator has reached (P25)."""
         self._journalled: dict[tuple[int, int, int, int], Message] = {}
-        """Every statement that ever became durable here: kept apart from the store, which prunes."""
+        """Every message ever journalled here. It is kept separately because the store prunes its journal."""
         self._evidence: set[ValidatorId] = set()
         self._asked_at: dict[ValidatorId, int] = {}
         self.replica = Replica(first_charter(founding), self.id)
 
     @property
     def is_superseded(self) -> bool:
-        """Whether another copy speaks for this validator."""
+        """Whether another copy of this validator has become the active one."""
         return False
 
-    # Life
+    # Starting and stopping
 
     def start(self) -> None:
-        """Take up the journal and begin; the first effects ask the others (P20)."""
+        """Restore the replica from its journal and start it. It begins by querying its peers (P20)."""
         self.incarnation += 1
         self.is_running = True
         self.timers, self.order = {}, None
@@ -194,28 +194,28 @@ class Host:
         self.perform([], self.replica.start())
 
     def kept(self, journalled: list[BlockHash]) -> set[BlockHash]:
-        """Of which open blocks the store has the bodies: of all that it has journalled (P16b)."""
+        """Return the uncommitted blocks whose bodies the store has, which is all journalled ones (P16b)."""
         return {*journalled}
 
     def stop(self) -> None:
-        """Die: only what the store was given remains."""
+        """Crash the host. Only its store survives."""
         self.incarnation += 1
         self.is_running = False
         self.store = self.store.reopened()
 
     def empty_disk(self) -> None:
-        """All that it ever wrote is gone."""
+        """Erase everything that the host has written."""
         self.store = MemoryLedgerStore(self.founding.chain, self.founding.header.hash)
         self._journalled.clear()
 
     def ledger(self) -> list[BlockHash]:
-        """The hashes of the committed blocks, height 1 first."""
+        """Return the hashes of the committed blocks, starting at height 1."""
         return [self.store.committed_hash(Height(height)) for height in range(1, self.store.tip() + 1)]
 
-    # What arrives
+    # Incoming events
 
     def receive(self, author: ValidatorId, wire: Wire) -> None:
-        """A message came through the network from `author`."""
+        """Handle a message from `author`."""
         match wire:
             case Signed():
                 if self.replica.wants_message(wire):
@@ -239,16 +239,16 @@ class Host:
                 assert_never(wire)
 
     def turn(self, event: on.Event) -> None:
-        """Tell the replica, and perform what it asks for and what follows from that."""
+        """Pass an event to the replica, and perform the resulting effects."""
         effects = self.replica.handle(event)
         if effects:
             self.perform([], effects)
 
     def perform(self, events: list[on.Event], effects: list[do.Effect]) -> None:
-        """Effects, then the events that they led to, until there are none."""
+        """Perform effects, and handle the events that result from them, until none is left."""
         self._perform(effects, events)
-        for following in events:  # grows while it is walked
-            assert len(events) < TURN_EVENTS_MAX, "a turn that never ends"
+        for following in events:  # the list grows during the loop
+            assert len(events) < TURN_EVENTS_MAX, "the replica keeps producing events within one turn"
             self._perform(self.replica.handle(following), events)
 
     # Effects
@@ -300,7 +300,7 @@ class Host:
                     self._around.judge.reached["rollback seen"] += 1
                     if self.is_honest and not self.is_superseded:
                         raise InvariantBroken(
-                            "4: others hold a statement of an honest validator that its journal does not know"
+                            "4: others hold a message signed by an honest validator that is missing from its journal"
                         )
                 case do.Halt():
                     if self.is_honest:
@@ -322,7 +322,7 @@ class Host:
         return writes
 
     def write(self, writes: list[LedgerWrite]) -> None:
-        """All of it durably, and shown to the judge."""
+        """Apply the writes durably, and report appended blocks to the checker."""
         self._around.writing(self, writes)
         self.store.apply(writes)
         for write in writes:
@@ -338,15 +338,19 @@ class Host:
             self._around.judge.committed(record.header, record.certificate is not None)
 
     def say(self, message: Message) -> list[on.Event]:
-        """Sign what is durable, let the judge hear it, hand it to the network, and hear it oneself."""
+        """Sign a journalled message, report it to the checker, broadcast it, and return it as the host's own event."""
         self._around.signing(self)
         said = statement(self.founding.chain, message)
         if self.is_honest:
             if not self.replica.may_sign:
-                raise InvariantBroken(f"P20: validator {self.seat} signs while it must be silent")
+                raise InvariantBroken(
+                    f"P20: validator {self.seat} signed {slot(message)} while it was not allowed to sign"
+                )
             durable = self._journalled.get(slot(message))
             if durable is not message and (durable is None or statement(self.founding.chain, durable) != said):
-                raise InvariantBroken(f"4: validator {self.seat} says what it has not journalled: {slot(message)}")
+                raise InvariantBroken(
+                    f"4: validator {self.seat} signed a message that it had not journalled: {slot(message)}"
+                )
         signed = Signed(message, self._around.door.signatures.sign(self.seat, said))
         self._around.judge.said(message, said)
         self._around.broadcast(self, signed)

@@ -1,7 +1,7 @@
-"""Who signs for the validators of a virtual world: really, or by a table that nobody can forge.
+"""Signature schemes for simulated validators: real Ed25519, or a faster lookup table.
 
-Only simulated worlds may be given the table. It keeps exactly what the protocol relies on: a statement counts as
-signed by a key if and only if the owner of that key signed exactly these bytes.
+The table is for simulations only. It has exactly the property that the protocol relies on: a signature is valid if and
+only if the key's owner signed exactly these bytes.
 """
 
 from collections.abc import Sequence
@@ -14,41 +14,41 @@ from p2pledger.primitives.ids import Signature
 
 
 class Signatures(Protocol):
-    """Signs for a seat; verifies as `crypto.verify` does."""
+    """A signature scheme that signs by validator index and verifies like `crypto.verify`."""
 
     def sign(self, seat: int, message: bytes) -> Signature:
-        """The 64-byte signature of the validator in that seat; equal for equal input."""
+        """Return the deterministic 64-byte signature of the validator with this index."""
 
     def verify(self, public: bytes, message: bytes, signature: bytes) -> bool:
-        """Whether the owner of `public` signed exactly `message`."""
+        """Return whether the owner of `public` signed exactly `message`."""
 
 
 class Ed25519:
-    """The real scheme, at some 20 times the price."""
+    """Real Ed25519 signatures, which cost about 20 times as much as the table."""
 
     def __init__(self, keys: Sequence[SigningKey]) -> None:
-        """`keys` in the order of the seats."""
+        """Use these keys, given in validator order."""
         self._keys = keys
 
     def sign(self, seat: int, message: bytes) -> Signature:
-        """By libsodium."""
+        """Sign with libsodium."""
         return self._keys[seat].sign(message)
 
     def verify(self, public: bytes, message: bytes, signature: bytes) -> bool:
-        """By libsodium."""
+        """Verify with libsodium."""
         return crypto.verify(public, message, signature)
 
 
 class Oracle:
-    """A table of what was signed: unforgeable because nothing else is ever accepted."""
+    """A table of everything that was signed. It cannot be forged, because only its entries are accepted."""
 
     def __init__(self, keys: Sequence[SigningKey]) -> None:
-        """`keys` in the order of the seats; only their public halves are used."""
+        """Use these keys, given in validator order. Only their public halves are needed."""
         self._publics = [key.public for key in keys]
         self._signed: dict[tuple[bytes, bytes], Signature] = {}
 
     def sign(self, seat: int, message: bytes) -> Signature:
-        """A digest of key and message, entered into the table."""
+        """Add a digest of the key and message to the table, and return it as the signature."""
         key = (self._publics[seat], message)
         signature = self._signed.get(key)
         if signature is None:
@@ -56,5 +56,5 @@ class Oracle:
         return signature
 
     def verify(self, public: bytes, message: bytes, signature: bytes) -> bool:
-        """Whether it stands in the table; computing the digest oneself does not put it there."""
+        """Return whether the signature is in the table. Computing the right digest is not enough."""
         return self._signed.get((public, message)) == signature

@@ -1,7 +1,7 @@
-"""Validators that have a spare: two copies of a node with one key, and a notary that both ask (P25).
+"""Simulate validators with a standby node: two copies that share one key and one double-sign guard (P25).
 
-Copies are cut off from each other, crash, are put back to older backups, and take over whenever they like: who speaks
-must never depend on clocks. Only the notary keeps a key from contradicting itself, and each key counts as honest.
+The copies are cut off from each other, crash, are restored from backups, and take over at arbitrary times, because
+safety must not depend on clocks. Only the guard prevents equivocation, and the checker treats each such key as honest.
 
     p2pledger sim run --layer spares --seeds 1000
 """
@@ -25,14 +25,14 @@ from p2pledger.sim.core.world import Core, CoreFaults
 from p2pledger.storage.memory import MemoryLedgerStore
 
 ASK_MS = 100
-"""As often a copy that stands by asks whether it may speak."""
+"""The interval at which a standby copy checks whether it may take over."""
 
 
 class SparedSurroundings(HostSurroundings, Protocol):
-    """What a copy lives in."""
+    """The simulated environment of a host that has a standby."""
 
     def stop_here(self) -> NoReturn:
-        """Whoever is under way ends, and starts again one day."""
+        """Crash the host that is currently running. It restarts later."""
 
 
 class SpareHost(Host):
@@ -46,7 +46,7 @@ class SpareHost(Host):
         self.backup: MemoryLedgerStore = self.store.copied()
         self._spared = surroundings
         self._lacks: set[BlockHash] = set()
-        """Open blocks in the journal whose bodies only the other copy has."""
+        """The uncommitted blocks in the journal whose bodies only the other copy has."""
         self._news = JournalNews(Bytes16(bytes(16)), self.store)
 
     @property
@@ -58,7 +58,7 @@ class SpareHost(Host):
         return self.notary.speaker != self.life
 
     def speak(self, life: Bytes16) -> None:
-        """Start with all that the key has said, whoever said it."""
+        """Become the active copy, and start with the guard's journal of everything that either copy has signed."""
         self._news = JournalNews(life, self.store)
         journal = self.notary.entrust(life)
         if journal is not None:
@@ -82,7 +82,7 @@ class SpareHost(Host):
         self._lacks.difference_update(record.header.hash for record in records if isinstance(record, BlockRecord))
 
     def say(self, message: Message) -> list[on.Event]:
-        """Only what the notary has heard, and lets it say."""
+        """Pass a message to the double-sign guard, and send it only if the guard allows it."""
         said = self._news.about(0, [message])
         try:
             self.notary.take(said.life, said.settled, said.certificate, said.records)
@@ -95,10 +95,10 @@ class SpareHost(Host):
 
 
 class SparedWorld(Core):
-    """Some honest validators have a spare, or all of them.
+    """A core simulation in which some or all honest validators have a standby.
 
-    Blocks may lie only with copies that stand by, so copies that take over count among the f that may fail. Where more
-    than that have a spare, nobody may contradict itself, and that is all.
+    A block's body may exist only on an inactive copy, so a validator that fails over counts among the f faulty ones. If
+    that makes more than f, only safety is checked, not progress.
     """
 
     def __init__(
@@ -109,7 +109,7 @@ class SparedWorld(Core):
         self.must_recover = len(spared) + len(liars) <= (n - 1) // 3
 
     def make_hosts(self, liars: Mapping[int, str]) -> list[Host]:
-        """One for each seat, and then the second copies."""
+        """Create a host for each validator, followed by the second copies."""
         ids = [member.id for member in self.founding.validators.members]
         notaries = {seat: Notary(self.founding.chain, ids[seat]) for seat in sorted(self._spared)}
         hosts = super().make_hosts(liars)
@@ -137,7 +137,7 @@ class SparedWorld(Core):
         return any(map(self._speaks, copies))
 
     def tips(self) -> list[int]:
-        """Of each honest validator the copy that speaks counts."""
+        """Return the committed height of each honest validator's active copy, or 0 if it has none."""
         speaking = {host.seat: int(host.store.tip()) for host in self.hosts if host.is_honest and self._speaks(host)}
         return [speaking.get(seat, 0) for seat in sorted({host.seat for host in self.hosts if host.is_honest})]
 
@@ -157,7 +157,7 @@ class SparedWorld(Core):
 
 
 def draw(seed: int, n: int) -> SparedWorld:
-    """The world of a seed."""
+    """Create the world for a seed."""
     chance = random.Random(f"draw spares {seed} {n}")
     faults: CoreFaults = draw_faults(chance)
     seats, f = chance.sample(range(n), n), (n - 1) // 3
@@ -175,5 +175,5 @@ def draw(seed: int, n: int) -> SparedWorld:
 
 
 def run_seed(seed: int, n: int, heights: int = HEIGHTS) -> CoreResult:
-    """One world through faults and healing. Raises InvariantBroken with the line that replays it."""
+    """Run one seed through faults and healing. Raises InvariantBroken, with the command that replays the failure."""
     return run_world("spares", lambda: draw(seed, n), seed, n, heights)

@@ -1,9 +1,9 @@
-"""A virtual world of replicas alone: one seeded heap of events, and everything outside of the agreement made trivial.
+"""A simulated world of replicas only, on one seeded event queue, with everything outside consensus made trivial.
 
-Blocks are empty shells in a shared library, to be had from those who hold them; messages travel as the immutable
-objects they are; signatures are those of an `Oracle` unless told otherwise. What can go wrong is what can go wrong in
-`world`, and more: tails of delay, links cut in one direction, and validators that are cut off exactly when they lock,
-vote, commit or enter a view. The campaign over such worlds is `core`.
+Blocks are empty, and can be fetched from any host that holds them. Messages travel as immutable objects, and signatures
+come from an `Oracle` by default. The faults are like those of `p2pledger.sim.world`, including long delays, one-way
+partitions, and isolation at the moment when a validator locks, votes, commits or enters a view. `campaign.py` runs
+these worlds.
 """
 
 import heapq
@@ -33,39 +33,39 @@ SYNC_BLOCKS_MAX = 64
 BUILD_MS = 10
 """The longest a primary takes to build a block."""
 DELAY_TAIL_MS = 5_000
-"""No message travels for longer than this beyond its usual delay."""
+"""The maximum extra delay of a message."""
 HEALED_DELAY_MS = 20
 
 
 @dataclass(frozen=True, slots=True)
 class CoreFaults:
-    """How unkind the world is until it heals. Probabilities are for each message or event; times are milliseconds."""
+    """The faults to inject until the world heals. Probabilities are per message or event; times are in milliseconds."""
 
     loss: float = 0.0
     duplicate: float = 0.0
     delay_ms: int = 20
     tail: float = 0.0
-    """Share of messages whose delay has a Pareto tail, from 100 ms up to DELAY_TAIL_MS."""
+    """The fraction of messages with a Pareto-distributed extra delay, from 100 ms up to DELAY_TAIL_MS."""
     bodies_late: float = 0.0
-    """Share of blocks whose bodies are not at hand when the block is first heard of."""
+    """The fraction of blocks whose bodies arrive after the header."""
     crash: float = 0.0
-    """At each effect boundary."""
+    """The probability of a crash between any two effects."""
     crash_at: str = ""
-    """A kind of write (`Prepare`, `LockRecord`, `AppendBlock`, …) at whose turns crashes aim."""
+    """A kind of write (`Prepare`, `LockRecord`, …) in whose turns the probability of a crash is `crash_aimed`."""
     crash_aimed: float = 0.0
     disk: float = 0.0
-    """For each write: it fails, the node stops, and starts again from what was durable."""
+    """The probability that a write fails, after which the node restarts from its durable data."""
     partition: float = 0.0
-    """Whenever `partition_ms` have passed: links are cut anew, in a third of the cases in one direction only."""
+    """The probability of a new partition every `partition_ms`. A third of the partitions are one-way."""
     partition_ms: int = 200
     isolate_at: str = ""
-    """A kind of write after which its author is cut off at once, before anything of that turn is sent."""
+    """A kind of write after which the node is cut off with probability `isolate`, before it sends anything."""
     isolate: float = 0.0
     isolate_ms: int = 1_000
     idle: float = 0.0
-    """Every 500 ms: work runs out, or comes again."""
+    """The probability, every 500 ms, that work runs out or resumes."""
     unfair: float = 0.0
-    """Every 500 ms: somebody suspects its primary (P24)."""
+    """The probability, every 500 ms, that a validator suspects its primary of censorship (P24)."""
 
 
 class _Crash(Exception):
@@ -81,7 +81,7 @@ def _found(n: int, parameters: Parameters) -> Consortium:
 
 
 class Core:
-    """One world. Build it, `run_until` and `heal` it, read `judge`."""
+    """A core simulation run. Create it, call `run_until` and `heal`, and inspect its checker, `judge`."""
 
     def __init__(
         self,
@@ -92,7 +92,7 @@ class Core:
         parameters: Parameters,
         is_really_signed: bool = False,
     ) -> None:
-        """`liars`: seat to misdeed, or to `amnesiac` for one that loses its disk with every crash."""
+        """Create a world. `liars` maps a validator's index to a name in MISDEEDS, or to `amnesiac` for disk loss."""
         consortium = _found(n, parameters)
         founding = consortium.founding
         members = founding.validators.members
@@ -100,12 +100,12 @@ class Core:
         keys = [by_id[member.id] for member in members]
         self.n = n
         self.must_recover = True
-        """Whether no more went wrong than n validators bear, so that a healed world makes progress."""
+        """Whether the faults are within what n validators tolerate, so that progress is required after healing."""
         self.faults = faults
         self.random = random.Random(f"core {seed}")
         self.now = 0
         self.sent = 0
-        """Messages handed to a link of a running validator."""
+        """The number of messages sent to running validators."""
         self.delivered = 0
         """Messages that reached a running validator."""
         self.trace = 0
@@ -115,7 +115,7 @@ class Core:
         )
         self.door = Door(founding, Ed25519(keys) if is_really_signed else Oracle(keys))
         self._amnesiacs = {seat for seat, kind in liars.items() if kind == "amnesiac"}
-        self._misdeeds: dict[int, Misdeed] = {}
+        self._behaviours: dict[int, Misdeed] = {}
         self._cut: set[tuple[int, int]] = set()
         self._isolated: dict[int, tuple[int, str]] = {}
         self._aimed: set[int] = set()
@@ -128,7 +128,7 @@ class Core:
             host.is_honest = host.seat not in liars
             kind = liars.get(host.seat, "")
             if kind in MISDEEDS:
-                self._misdeeds[host.index] = MISDEEDS[kind]()
+                self._behaviours[host.index] = MISDEEDS[kind]()
         self._copies: dict[ValidatorId, list[Host]] = {}
         for host in self.hosts:
             self._copies.setdefault(host.id, []).append(host)
@@ -138,7 +138,7 @@ class Core:
         self._later(500, self._vary_work, self.hosts[0], None)
 
     def make_hosts(self, liars: Mapping[int, str]) -> list[Host]:
-        """One for each seat, and then the second copies."""
+        """Create a host for each validator, followed by the twins' second copies."""
         twins = [seat for seat, kind in sorted(liars.items()) if kind == "twin"]
         return [Host(index, seat, self.founding, self) for index, seat in enumerate([*range(self.n), *twins])]
 
@@ -149,12 +149,12 @@ class Core:
         heapq.heappush(self._heap, (self.now + delay, self._order, act, host, host.incarnation, a, b))
 
     def _later(self, delay: int, act: Action, host: Host, a: Any) -> None:
-        """Something that does not depend on whether a validator runs."""
+        """Schedule an action that happens even if the host has crashed."""
         self._order += 1
         heapq.heappush(self._heap, (self.now + delay, self._order, act, host, -1, a, None))
 
     def run_until(self, at: int, heights: int = 1 << 62) -> None:
-        """Let the world go on to a moment, or until that many heights are committed."""
+        """Process events until the time `at`, or until the chain reaches `heights`."""
         heap, pop, judge = self._heap, heapq.heappop, self.judge
         while heap and heap[0][0] <= at and judge.height < heights:
             self.now, _, act, host, incarnation, a, b = pop(heap)
@@ -206,7 +206,7 @@ class Core:
             raise _Crash
 
     def stop_here(self) -> NoReturn:
-        """Whoever is under way crashes."""
+        """Crash the host that is currently running."""
         raise _Crash
 
     def signing(self, host: Host) -> None:
@@ -242,7 +242,7 @@ class Core:
     # The network
 
     def broadcast(self, host: Host, wire: Wire) -> None:
-        misdeed = self._misdeeds.get(host.index)
+        misdeed = self._behaviours.get(host.index)
         crash = self.faults.crash or self.faults.crash_aimed
         for target in self.hosts:
             if target is host:
@@ -256,7 +256,7 @@ class Core:
                     self._carry(host, target, shown)
 
     def send(self, host: Host, to: ValidatorId, wire: Wire) -> None:
-        misdeed = self._misdeeds.get(host.index)
+        misdeed = self._behaviours.get(host.index)
         for target in self._copies[to]:
             for shown in [wire] if misdeed is None else misdeed.outgoing(self, host, wire):
                 self._carry(host, target, shown)
@@ -283,7 +283,7 @@ class Core:
         heapq.heappush(self._heap, (self.now + delay, order, self._deliver, target, target.incarnation, source, wire))
 
     def _is_echo(self, source: Host, target: Host, wire: Wire) -> bool:
-        """A liar pays no attention when others show it what it, or its twin, said."""
+        """Return whether this is a Byzantine host's own message or its twin's, which it ignores."""
         if source.seat == target.seat:
             return True
         return isinstance(wire, Signed) and wire.message.author == target.id
@@ -308,7 +308,7 @@ class Core:
         host.receive(source.id, wire)
 
     def _shift(self, host: Host, a: Any, b: Any) -> None:
-        """Cut links anew, or join them."""
+        """End the current partition, and perhaps start a new one."""
         if self._healed:
             return
         chance = self.random.random
@@ -323,7 +323,7 @@ class Core:
             self.judge.reached["partition"] += 1
         self._later(self.faults.partition_ms, self._shift, host, None)
 
-    # What lies outside of the agreement
+    # Stand-ins for everything outside consensus
 
     def set_timer(self, host: Host, timer: do.SetTimer) -> None:
         self._at(timer.delay_ms, self._fire, host, timer)
@@ -341,7 +341,7 @@ class Core:
 
     def _built(self, host: Host, order: do.BuildProposal, b: Any) -> None:
         header = self.know(block_on(order.parent, self.now, b"%d %d" % (host.index, self._order)))
-        if isinstance(self._misdeeds.get(host.index), DeceivingHost) and self.random.random() < 0.4:
+        if isinstance(self._behaviours.get(host.index), DeceivingHost) and self.random.random() < 0.4:
             self.judge.bad.add(header.hash)
             self.judge.reached["bad block"] += 1
         host.held.add(header.hash)
@@ -384,7 +384,7 @@ class Core:
         self._at(1 + int(self.random.random() * 2 * self.faults.delay_ms), self._synced, host, certificate)
 
     def _synced(self, host: Host, certificate: Certificate, b: Any) -> None:
-        """P21: blocks up to one with its own certificate, from somebody within reach, through the apply path."""
+        """Sync blocks from a reachable peer, up to one that has its own certificate (P21)."""
         start = host.store.tip() + 1
         peers = [
             other
@@ -402,7 +402,7 @@ class Core:
             return
         last = records[-1]
         assert last.certificate is not None
-        assert self.door.is_good(last.certificate), "what a ledger holds is certified"
+        assert self.door.is_good(last.certificate), "a ledger holds an invalid certificate"
         self.judge.reached["blocks synced"] += 1
         host.write([AppendBlock(record) for record in records])
         host.turn(on.CaughtUp(last.header, last.certificate))
@@ -435,24 +435,24 @@ class Core:
     # The end
 
     def heal(self) -> None:
-        """From now on the network is good, everybody runs, and there is work."""
+        """End all faults, and make sure that there is work to propose."""
         self._healed = True
         self._cut, self._isolated = set(), {}
         self._set_work(True)
 
     def tips(self) -> list[int]:
-        """The committed heights of the honest validators, from their stores."""
+        """Return the committed height in each honest validator's store."""
         return [int(host.store.tip()) for host in self.hosts if host.is_honest]
 
     def bound_memory(self) -> None:
-        """Invariant 8 for every honest replica."""
+        """Check that no honest replica holds more messages than P23 allows (invariant 8)."""
         for host in self.hosts:
             if host.is_honest:
                 self.judge.is_bounded(len(host.replica.ballots) + len(host.replica.view_changes))
 
 
 def _kind_of(write: LedgerWrite) -> str:
-    """What a write is about: the message of a vote, else the kind of record."""
+    """Return a write's kind: the message type for a vote, and otherwise the record type."""
     if isinstance(write, PutJournal):
         record = write.record
         return type(record.message if isinstance(record, VoteRecord) else record).__name__

@@ -1,8 +1,8 @@
-"""Whole nodes: the real tasks of every node in one trio run, over virtual time, memory links and real LMDB.
+"""Simulate whole nodes: every node's real tasks in one trio run, with virtual time, in-memory links and real LMDB.
 
-Simulated engines cannot show a statement that leaves before its write has ended, or a task that dies alone. TLS,
-threads and power loss are left to tests with real processes. The price is trio's private scheduler flag
-(`determinism.py`).
+This finds bugs that simulated engines cannot show, such as a message sent before its write has finished, or a task that
+dies unnoticed. TLS, threads and power loss are left to the tests with real processes. It depends on a private flag of
+trio's scheduler (see `determinism.py`).
 """
 
 from p2pledger.moved import names_of

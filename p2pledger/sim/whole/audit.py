@@ -1,4 +1,4 @@
-"""The last look at a run of whole nodes: what was promised to clients is what every store holds."""
+"""The final checks of a whole-node run: every store must hold what clients were told."""
 
 import hashlib
 from collections import Counter
@@ -19,18 +19,18 @@ from p2pledger.state import tree
 
 
 def same_receipts(nodes: Sequence[MemberNode], acknowledged: Mapping[tuple[AccountKey, Nonce], Executed]) -> None:
-    """Every node knows every acknowledged receipt as the client got it (9)."""
+    """Check that every node has each acknowledged receipt exactly as the client received it (invariant 9)."""
     for node in nodes:
         executor = node.engine.executor
         for (account, nonce), executed in acknowledged.items():
             number = keys.account_number(account, executor.state)
             found = None if number is None else executor.receipt(number, nonce)
             if found != executed:
-                raise InvariantBroken(f"9: the acknowledged receipt of nonce {nonce} is {found} at a node")
+                raise InvariantBroken(f"9: a client received {executed} for nonce {nonce}, but a node has {found}")
 
 
 def same_states(nodes: Sequence[MemberNode]) -> None:
-    """Stores at one height hold the same keys and values under the same root (6)."""
+    """Check that stores at the same height have the same keys, values and root (invariant 6)."""
     found: dict[Height, tuple[bytes, bytes]] = {}
     for node in nodes:
         snapshot = node.driver.state.snapshot()
@@ -38,13 +38,15 @@ def same_states(nodes: Sequence[MemberNode]) -> None:
             content = hashlib.sha256(b"".join(sha256(key) + sha256(value) for key, value in snapshot.scan(b"")))
             state = (tree.root(snapshot.tree), content.digest())
             if found.setdefault(snapshot.height, state) != state:
-                raise InvariantBroken(f"6: two states at height {snapshot.height}")
+                raise InvariantBroken(f"6: two nodes have different states at height {snapshot.height}")
         finally:
             snapshot.close()
 
 
 def audit_stores(homes: Sequence[Home], testimony: Testimony) -> list[int]:
-    """The tips of the stopped nodes' stores, opened once more: one chain, each acknowledged transaction in it once."""
+    """Reopen the stopped nodes' stores, check that each has every acknowledged transaction, and return
+    their heights.
+    """
     promised = {executed.receipt.transaction for executed in testimony.acknowledged.values()}
     highest = max((executed.receipt.height for executed in testimony.acknowledged.values()), default=Height(0))
     tips = []
@@ -61,9 +63,11 @@ def audit_stores(homes: Sequence[Home], testimony: Testimony) -> list[int]:
                         raise InvariantBroken(f"9: block {height} is stored without the body {batch.hex()}")
                     found.update(parse(data).id for data in parse_batch(body).transactions)
         if tip < highest:
-            raise InvariantBroken(f"9: a store ends at {tip}, a client holds a receipt of {highest}")
+            raise InvariantBroken(
+                f"9: a store ends at height {tip}, but a client holds a receipt from height {highest}"
+            )
         missing = [transaction for transaction in promised if not found[transaction]]
         if missing:
-            raise InvariantBroken(f"9: {len(missing)} acknowledged transactions are in no stored block")
+            raise InvariantBroken(f"9: {len(missing)} acknowledged transactions are missing from a node's blocks")
         tips.append(int(tip))
     return tips

@@ -1,12 +1,13 @@
-"""Makes a trio program depend on nothing but its seed. The only module that knows trio's private hooks.
+"""Run a trio program deterministically from a seed. This is the only module that uses trio's private hooks.
 
-Trio runs the tasks of a batch in random order, and says itself that its deterministic mode is private: a flag
-(`_ALLOW_DETERMINISTIC_SCHEDULING`, set for Hypothesis) that sorts every batch before it is shuffled, and the generator
-that shuffles (`_r`), which nobody seeds. Both are checked before the first run by a small program whose order
-must follow the seed; a trio that has changed them fails here, with its version, and not as a seed that no longer
-replays.
+Trio runs each batch of ready tasks in random order. Its private deterministic mode consists of a flag
+(`_ALLOW_DETERMINISTIC_SCHEDULING`, meant for Hypothesis) that sorts a batch before shuffling it, and the unseeded
+generator that shuffles (`_r`). Before the first run, a small program checks that task order follows the seed. A trio
+release that changes these hooks therefore fails here with a clear message, instead of producing seeds that do not
+replay.
 
-What runs here may use no threads and no real sockets: while a thread works every task is blocked, and the clock jumps.
+The program must not use threads or real sockets: while it waits for one, all tasks are blocked and the virtual clock
+jumps ahead.
 """
 
 import gc
@@ -26,13 +27,13 @@ GENERATOR = "_r"
 
 
 class NotDeterministic(AssertionError):
-    """Trio does not do as this module expects: nothing found with it would replay."""
+    """Trio's scheduler does not behave as this module expects, so failures could not be replayed."""
 
 
 def run(seed: int, main: Callable[[], Awaitable[T]]) -> T:
-    """`trio.run(main)` under a virtual clock that starts at 0 and jumps when nothing is left to do; what it returns.
+    """Run `main` with a virtual clock that starts at 0 and jumps ahead when all tasks are idle. Return its result.
 
-    The same seed gives the same order of tasks in every process. Raises NotDeterministic, and what `main` raises.
+    The same seed gives the same task order in every process. Raises NotDeterministic, or whatever `main` raises.
     """
     _check_trio()
     return _run(seed, main)
@@ -42,7 +43,7 @@ def _run(seed: int, main: Callable[[], Awaitable[T]]) -> T:
     allowed, state, collects = getattr(hooks, FLAG), hooks._r.getstate(), gc.isenabled()
     setattr(hooks, FLAG, True)
     hooks._r.seed(seed)
-    gc.disable()  # a collection may finish a generator, and comes at another place in every process
+    gc.disable()  # a collection can finalise a generator, and happens at a different point in each process
     try:
         return trio.run(main, clock=MockClock(rate=0.0, autojump_threshold=0.0))
     finally:
@@ -54,7 +55,7 @@ def _run(seed: int, main: Callable[[], Awaitable[T]]) -> T:
 
 @cache
 def _check_trio() -> None:
-    """The order of twelve racing tasks follows the seed, and only the seed; virtual time passes at once."""
+    """Check that the order of twelve racing tasks depends on the seed and on nothing else."""
     missing = [name for name in (FLAG, GENERATOR) if not hasattr(hooks, name)]
     if missing or not isinstance(hooks._r, Random):
         raise NotDeterministic(f"trio {trio.__version__} has no {' and no '.join(missing) or 'Random _r'} any more")

@@ -1,8 +1,8 @@
-"""One simulated machine: a home on a real disk, a real node over real LMDB, and what can go wrong with them.
+"""A simulated machine: a real node with real LMDB stores, which can be killed or suffer disk faults.
 
-A machine keeps its node running: when it is killed, or its disk fails, it waits and starts it again from the disk.
-A kill takes effect at one instant: from then on nothing leaves the machine and nothing reaches its disk, while the
-cancelled tasks unwind. LMDB is then closed, which writes nothing; what was committed is what SIGKILL would have left.
+When the node is killed or its disk fails, the machine waits and restarts it from the disk. A kill takes effect
+instantly: while the cancelled tasks unwind, nothing more is sent or written. Closing LMDB writes nothing, so the disk
+holds exactly what SIGKILL would have left.
 """
 
 import shutil
@@ -37,35 +37,35 @@ from p2pledger.sim.whole.trace import Testimony, kind_of
 
 @dataclass(frozen=True, slots=True)
 class Hazards:
-    """What may befall a machine until the world heals. Chances are per durable write."""
+    """The faults that can hit a machine until the world heals. Probabilities are per durable write."""
 
     aim: str = ""
-    """A kind of journal record: kills aim at the writes that hold one, and at the sends that follow."""
+    """A kind of journal record. Writes that contain one, and the sends after them, are the targets of `kill_aimed`."""
     kill_aimed: float = 0.0
     disk_fails: float = 0.0
     disk_s: float = 0.004
-    """A durable write takes up to so long."""
+    """The maximum duration of a durable write."""
     loses_disk: bool = False
-    """Whether a kill also empties the disk; such a machine counts among the f faulty ones."""
+    """Whether a kill may also empty the disk. Such a machine counts among the f faulty ones."""
     down_s: tuple[float, float] = (0.05, 2.0)
 
 
 CALM = Hazards()
 SMALLEST_FRAME = 6
-"""Bytes; so many messages one read may bring when the inbox was just below its mark."""
+"""The size of the smallest frame in bytes, which bounds how many messages one read can add to the inbox."""
 
 
 RUNNING: ContextVar[int | None] = ContextVar("running", default=None)
-"""The node to which the task that runs belongs: how its log lines are told from the others'."""
+"""The node that the current task belongs to, used to attribute log events."""
 
 
 def name_of(index: int) -> str:
-    """Of the machine of a node."""
+    """Return the host name of a node's machine."""
     return f"node-{index}"
 
 
 class Machine:
-    """A computer with a node of the consortium on it."""
+    """A simulated computer that runs one node."""
 
     def __init__(self, home: Home, index: int, network: MemoryNetwork, testimony: Testimony, chance: Random) -> None:
         self.home = home
@@ -74,9 +74,9 @@ class Machine:
         self.hazards = CALM
         self.wall_offset_ms = 0
         self.node: MemberNode | None = None
-        """While it runs."""
+        """The node, or None while it is down."""
         self.is_dead = False
-        """The process was killed and is still unwinding."""
+        """Whether the node has been killed. Its tasks may still be unwinding."""
         self._network = network
         self._testimony = testimony
         self._chance = chance
@@ -106,7 +106,7 @@ class Machine:
             await trio.lowlevel.checkpoint()
 
     def apply(self, store: LedgerStore, writes: Sequence[LedgerWrite]) -> None:
-        """A durable write of the node's ledger store; it may fail, and the machine may die before or after it."""
+        """Write to the node's ledger store. The write may fail, and the node may be killed before or after it."""
         if self.is_dead or self._has_failed:
             raise StoreError(f"{self.name} takes no more writes")
         hazards, roll = self.hazards, self._chance.random
@@ -125,20 +125,20 @@ class Machine:
             self.kill("after a write")
 
     def _fail(self, how: str) -> None:
-        """The node must stop itself, and whatever it still says meanwhile is judged like everything else."""
+        """Fail a write. The node must then stop itself, and whatever it still sends is checked as usual."""
         self._has_failed = True
         self._testimony.observer.reached[f"failed write, {how}"] += 1
         raise StoreError(f"a write of {self.name} failed: {how}")
 
     def about_to_say(self) -> None:
-        """A statement of this machine's validator went out: one of several sends of a turn that may be aimed at."""
+        """Perhaps kill the node between two sends, if the turn is a target. Called after each message to a peer."""
         if self._aimed_at and self._chance.random() < self.hazards.kill_aimed:
             self.kill("between sends")
 
-    # A life after the other
+    # Kills and restarts
 
     def kill(self, why: str) -> None:
-        """End the process where it stands; no await of it goes on."""
+        """Kill the node immediately, so that none of its tasks continues."""
         if self.node is None or self.is_dead:
             return
         self.is_dead = True
@@ -151,14 +151,14 @@ class Machine:
         self._scope.cancel()
 
     async def keep_alive(self) -> None:
-        """Start the node again whenever it has ended. Raises InvariantBroken if it ends of itself."""
+        """Run the node, and restart it whenever it is killed. Raises InvariantBroken if it exits on its own."""
         RUNNING.set(self.index)
         while True:
-            await self._live()
+            await self._run_node()
             self._testimony.observer.reached["restart"] += 1
             await trio.sleep(self._chance.uniform(*self.hazards.down_s))
 
-    async def _live(self) -> None:
+    async def _run_node(self) -> None:
         has_lost = self.hazards.loses_disk and self._chance.random() < 0.5 and self.home.data.exists()
         if has_lost:
             self._lose_disk()
@@ -183,10 +183,10 @@ class Machine:
                 self._network.unplug(self.name)
                 node.engine.executor.close()
         if not (self.is_dead or self._has_failed):
-            raise InvariantBroken(f"I12: the tasks of {self.name} ended, and nobody had killed it")
+            raise InvariantBroken(f"I12: {self.name} exited although it was not killed")
 
     def _listen_in(self, driver: Driver) -> None:
-        """Hear what the driver hands over: messages to its engine, executed blocks to the client port."""
+        """Hook into the driver, to see the messages for its engine and the executed blocks for its client port."""
         post, on_executed = driver.post, driver.on_executed
 
         def posted(event: EngineEvent) -> None:
@@ -205,24 +205,28 @@ class Machine:
         self._testimony.observer.delivered(now_ms, self._seats[event.node], self.index, event.body)
 
     def flushed(self, flush: StateFlush) -> None:
-        """The state store has made this durable."""
+        """Report a durable state flush to the checker."""
         if not self.is_dead:
             self._testimony.flushed(self.index, flush)
 
     def _lose_disk(self) -> None:
-        """Everything but the keys and the sign floor is gone; without the operator's word the node must not start."""
+        """Delete all but the keys and sign floor, and check that the node refuses to start without the operator's
+        consent.
+        """
         shutil.rmtree(self.home.data)
         self._testimony.observer.reached["disk lost"] += 1
         try:
             with opened_stores(self.home):
-                raise InvariantBroken(f"P19: {self.name} would sign with an empty journal")
+                raise InvariantBroken(
+                    f"P19: {self.name} opened an empty journal after losing its disk, and could double-sign"
+                )
         except ConfigError:
             shutil.rmtree(self.home.data)
 
-    # Watching
+    # Checking
 
     def look(self) -> None:
-        """The queues and the memory of the node are within their bounds (8)."""
+        """Check that the node's queues and memory are within their bounds (invariant 8)."""
         if self.node is None or self.is_dead:
             return
         node, n = self.node, len(self.home.founding.genesis.cards)
@@ -237,13 +241,13 @@ class Machine:
         }
         for what, (found, most) in bounds.items():
             if found > most:
-                raise InvariantBroken(f"8: {found} {what} at {self.name}, the bound is {most}")
+                raise InvariantBroken(f"8: {self.name} holds {found} {what}; the limit is {most}")
         replica = node.engine.replica
         self._testimony.observer.remembers(self.index, len(replica.ballots) + len(replica.view_changes))
 
 
 class _WatchedState:
-    """The LMDB state store, with the machine between it and the node."""
+    """A wrapper of the LMDB state store that reports flushes to the machine."""
 
     def __init__(self, store: StateStore, machine: Machine) -> None:
         self._store = store
@@ -270,7 +274,7 @@ class _WatchedState:
 
 
 class _WatchedLedger:
-    """The LMDB store, with the machine between it and the node."""
+    """A wrapper of the LMDB ledger store that routes writes through the machine."""
 
     def __init__(self, store: LedgerStore, machine: Machine) -> None:
         self._store = store

@@ -1,11 +1,11 @@
-"""A network in memory for whole nodes: connections with latency, windows, stalls, resets and partitions.
+"""An in-memory network for whole nodes, with latency, flow control, stalls, resets and partitions.
 
-It promises what TCP promises and no more. A direction of a connection delivers its bytes in order, in pieces of any
-size; a partition holds them back until it ends; a reset loses what is under way; nobody is told of a dead host behind
-a partition. TLS is left out: this network knows whose the two ends are, and says so. Everything random about it comes
-from one generator, and everybody who asks for random bytes gets them from there.
+It guarantees only what TCP does. Each direction of a connection delivers its bytes in order, in pieces of any size. A
+partition holds them back until it ends, a reset loses what is in flight, and a host that dies behind a partition goes
+unnoticed. There is no TLS: each end simply states its key. One generator supplies all randomness, including the random
+bytes that nodes ask for.
 
-Whatever is sent passes the `tap` first, frame by frame, as a listener on the wire would see it.
+Every frame that is sent is first shown to the `tap`, as an eavesdropper would see it.
 """
 
 import heapq
@@ -23,14 +23,15 @@ from p2pledger.primitives.errors import InvalidInput, PeerFault
 from p2pledger.primitives.ids import NodeId
 
 WINDOW_BYTES = 256 * 1024
-"""Bytes under way in one direction at which a sender has to wait, as for a TCP window."""
+"""The number of bytes in flight in one direction at which the sender blocks, like a TCP window."""
 TICK_S = 0.002
-"""Everything arrives on a tick. What arrives on the same one is taken in random order, so no order is lost by it, and
-tasks wake up once for many messages."""
+"""Arrival times are rounded up to this tick, so that tasks wake once for many messages. Arrivals within a tick are
+handled in random order, so no ordering is ruled out.
+"""
 PIECES = 0.02
-"""Share of writes that arrive in two pieces."""
+"""The fraction of writes that arrive in two pieces."""
 CARD_BYTES = 33
-"""What an end says first in place of a TLS handshake: one byte for the protocol, then its key."""
+"""The size of the greeting that replaces the TLS handshake: one byte for the protocol, and then the key."""
 PEER, CLIENT = b"P", b"C"
 NOBODY = NodeId(bytes(32))
 
@@ -39,16 +40,16 @@ Tap = Callable[[str, str, int, bytes], None]
 
 
 class MemoryNetwork:
-    """Hosts by name, what stands between them, and all their connections."""
+    """A network of named hosts, with their connections and the faults between them."""
 
     def __init__(self, chance: Random, tap: Tap) -> None:
         self.chance = chance
         self.tap = tap
         self.delay_s: tuple[float, float] = (0.001, 0.01)
         self.slowness: dict[str, float] = {}
-        """Factor on the latency of whatever a host sends."""
+        """For each slow host, the factor by which its outgoing latency is multiplied."""
         self.blocked: set[tuple[str, str]] = set()
-        """(source, target) between which nothing passes."""
+        """The (source, target) pairs that are currently blocked."""
         self.frames = 0
         self._listeners: dict[tuple[str, int], MemoryListener] = {}
         self._streams: dict[MemoryStream, None] = {}
@@ -58,7 +59,7 @@ class MemoryNetwork:
         self._earlier = trio.lowlevel.ParkingLot()
 
     async def deliver(self) -> None:
-        """The courier: wakes the reader of a connection when something arrives there; until cancelled."""
+        """Wake the reader of each connection when data arrives. Runs until cancelled."""
         while True:
             now = trio.current_time()
             while self._arrivals and self._arrivals[0][0] <= now:
@@ -68,38 +69,38 @@ class MemoryNetwork:
                 await self._earlier.park()
 
     def arrives(self, at: float, pipe: "Pipe") -> None:
-        """Wake the reader of `pipe` at a moment to come."""
+        """Schedule a wake-up of the reader of `pipe`."""
         self._order += 1
         heapq.heappush(self._arrivals, (at, self._order, pipe))
         if at < self._next_s:
             self._next_s = at
             self._earlier.unpark()
 
-    # What a schedule does
+    # Fault injection
 
     def block(self, ways: Iterable[tuple[str, str]]) -> None:
-        """Hold back everything on exactly these ways from now on; other ways are open."""
+        """Block exactly these (source, target) pairs, and unblock all others."""
         self.blocked = set(ways)
         for stream in self._streams:
             stream.inward.wake()
 
     def reset(self, stream: "MemoryStream") -> None:
-        """Break a connection at both ends: what is under way is lost, but for what arrives before the news."""
+        """Reset a connection at both ends. Some of the data in flight may still arrive first."""
         for end in (stream, stream.other):
             end.inward.lose(self.chance)
 
     def unplug(self, host: str) -> None:
-        """The host's process is gone at this instant: nothing more leaves it, its connections break."""
+        """Disconnect a host whose process has died: close its listeners and break its connections."""
         for address in [address for address in self._listeners if address[0] == host]:
             del self._listeners[address]
         for stream in [stream for stream in self._streams if stream.host == host]:
             stream.die()
 
     def connections(self) -> list["MemoryStream"]:
-        """The dialing ends of all that stand, in the order in which they were made."""
+        """Return the dialling end of every open connection, oldest first."""
         return [stream for stream in self._streams if stream.is_dialer]
 
-    # What transports do
+    # For transports
 
     def listen(self, host: str, port: int) -> "MemoryListener":
         if (host, port) in self._listeners:
@@ -109,7 +110,7 @@ class MemoryNetwork:
         return listener
 
     async def connect(self, source: str, target: str, port: int) -> "MemoryStream":
-        """One way there and one back; behind a partition there is no answer, only the caller's patience."""
+        """Connect after one round trip. Across a partition, wait until the caller gives up."""
         await trio.sleep(self.latency(source, target) + self.latency(target, source))
         if (source, target) in self.blocked or (target, source) in self.blocked:
             await trio.sleep_forever()
@@ -132,7 +133,7 @@ class MemoryNetwork:
 
 
 class Pipe:
-    """One direction of a connection: what is under way, and when each piece arrives."""
+    """One direction of a connection: the data in flight, and when each piece arrives."""
 
     __slots__ = ("_network", "_skip", "_unparsed", "arrived", "changed", "is_lost", "reader_is_gone", "room", "route",
                  "size", "under_way")  # fmt: skip
@@ -140,7 +141,7 @@ class Pipe:
     def __init__(self, network: MemoryNetwork, source: str, target: str) -> None:
         self.route = (source, target)
         self.under_way: deque[tuple[float, bytes]] = deque()
-        """(moment of arrival, bytes); empty bytes are the end of the stream."""
+        """(arrival time, bytes) of each piece. Empty bytes mark the end of the stream."""
         self.arrived = b""
         self.size = 0
         self.is_lost = False
@@ -156,7 +157,7 @@ class Pipe:
         return self.route in self._network.blocked
 
     def put(self, data: bytes) -> None:
-        """Send bytes on their way, none of them before what was sent earlier; empty for the end of the stream."""
+        """Send bytes, to arrive after everything sent earlier. Empty bytes end the stream."""
         network = self._network
         if data and network.chance.random() < PIECES and len(data) > 1:
             cut = network.chance.randrange(1, len(data))
@@ -173,7 +174,7 @@ class Pipe:
         self._network.arrives(at, self)
 
     def listen_in(self, data: bytes) -> None:
-        """Tell the tap of every frame that `data` completes."""
+        """Show the tap every frame that `data` completes."""
         if self._skip:
             skipped = min(self._skip, len(data))
             self._skip -= skipped
@@ -192,7 +193,7 @@ class Pipe:
         self._unparsed = data[start:]
 
     async def take(self, most: int) -> bytes:
-        """Bytes that have arrived, at least one, waiting for them; empty at the end of the stream."""
+        """Wait for data and return up to `most` bytes, or empty bytes at the end of the stream."""
         while True:
             if self.is_lost:
                 raise trio.BrokenResourceError("connection reset by the other side")
@@ -219,7 +220,7 @@ class Pipe:
         self.arrived = pieces[0] if len(pieces) == 1 else b"".join(pieces)
 
     def lose(self, chance: Random) -> None:
-        """The reader finds the connection broken: now, or after some more of what was under way."""
+        """Break the connection for the reader, either immediately or after some of the data in flight."""
         if chance.random() < 0.5:
             self.is_lost = True
             self.wake()
@@ -254,7 +255,7 @@ class MemoryStream(trio.abc.Stream):
         await self._wait_for_room()
         sent = bytes(data)
         self.outward.put(sent)
-        self.outward.listen_in(sent)  # after it is on its way, for who listens may kill this host for it
+        self.outward.listen_in(sent)  # after sending, because the tap may kill this host
 
     async def wait_send_all_might_not_block(self) -> None:
         await trio.lowlevel.checkpoint()
@@ -279,13 +280,13 @@ class MemoryStream(trio.abc.Stream):
         await trio.lowlevel.checkpoint()
 
     def close(self) -> None:
-        """End it in order: what was written still arrives."""
+        """Close the stream cleanly. Everything written still arrives."""
         if not self._is_closed:
             self.outward.put(b"")
             self._leave()
 
     def die(self) -> None:
-        """End it as a dead process does: some of what was written still arrives."""
+        """Close the stream as a dying process would. Only some of what was written may arrive."""
         if not self._is_closed:
             self.outward.lose(self._network.chance)
             self._leave()
@@ -299,7 +300,7 @@ class MemoryStream(trio.abc.Stream):
 
 
 class MemoryListener(trio.abc.Listener[trio.abc.Stream]):
-    """Where connections to one address arrive."""
+    """A listener for the connections to one address."""
 
     def __init__(self, on_close: Callable[[], object]) -> None:
         self._on_close = on_close
@@ -321,7 +322,7 @@ class MemoryListener(trio.abc.Listener[trio.abc.Stream]):
 
 
 class MemoryTransport:
-    """A host's access to the network. It shows the key `own`; a client has none."""
+    """A host's access to the in-memory network. A node presents the key `own`; a client has none."""
 
     def __init__(self, network: MemoryNetwork, host: str, own: NodeId = NOBODY) -> None:
         self._network = network
@@ -360,13 +361,13 @@ class MemoryTransport:
 
 
 class _Introductions:
-    """Nodes that tell each other who they are, and are believed: nobody lies at this seam."""
+    """A replacement for TLS in which nodes state their keys and are trusted. Impersonation is not simulated."""
 
     def __init__(self, own: NodeId) -> None:
         self._own = own
 
     def trust(self, members: Iterable[bytes]) -> None:
-        """Certificates are TLS's business."""
+        """Do nothing: certificates matter only with TLS."""
 
     def accept(self, stream: trio.abc.Stream, is_expected: IsExpected) -> Secured[NodeId]:
         return _introduction(stream, PEER, self._own, is_expected)
@@ -379,7 +380,7 @@ def _introduction(stream: trio.abc.Stream, protocol: bytes, own: NodeId, is_expe
     async def shake() -> NodeId:
         shown = await _introduce(stream, protocol, own)
         if not is_expected(shown):
-            raise PeerFault(shown, f"is not who was expected: its key is {shown.hex()}")
+            raise PeerFault(shown, f"presented an unexpected key: {shown.hex()}")
         return shown
 
     return Secured(stream, shake)

@@ -1,8 +1,8 @@
-"""Whole nodes in one trio run: the real driver, verifier, links, client port and LMDB, over virtual time and memory.
+"""Run a consortium of whole nodes, each with the real driver, verifier, links, client port and LMDB stores.
 
-The world of `sim/world.py` drives engines; this one runs the tasks around them, where a cancellation, a full queue or
-an await in the wrong place can do harm. Real clients submit over the memory network and believe only proven receipts.
-What may go wrong is drawn from the seed; then everything heals, and every node must serve its client again.
+`sim/world.py` drives only engines. This module runs the tasks around them, where a cancellation, a full queue or a
+misplaced await can do harm. Real clients submit over the in-memory network and accept only verified receipts. The
+faults are drawn from the seed. After healing, every node must serve its client again.
 
 `p2pledger sim replay S --layer node --nodes N` replays one seed.
 """
@@ -45,44 +45,44 @@ PEER_PORT, CLIENT_PORT = 7420, 7421
 LOOK_EVERY_S = 0.25
 HEALED_DELAY_S = (0.001, 0.02)
 IDLE_S = 5
-"""Without a frame for so long a node gives a link up."""
+"""The time without any frame after which a node drops a link."""
 LINKS_S = IDLE_S + LinkSettings().backoff_s_max + CALM.down_s[1]
-"""How long after healing two nodes may still be without a link: one starts, the other gives up and dials again."""
+"""How long two nodes may remain unconnected after healing: one restarts, and the other times out and redials."""
 KEPT_LOG_EVENTS = frozenset({"node_stopped_itself", "contract_failed", "request_failed"})
-"""What no run of honest nodes may log."""
+"""The log events that must never occur in a run of honest nodes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Trouble:
-    """How unkind the world is until it heals. Chances are per second; times in seconds."""
+    """The faults to inject until the world heals. Probabilities are per second, and times are in seconds."""
 
     lasts_s: float = 4.0
     delay_s: tuple[float, float] = (0.001, 0.01)
     resets: float = 0.0
-    """Of some connection."""
+    """The probability that a connection is reset."""
     stalls: float = 0.0
-    """Of one direction between two machines, for up to a second and a half."""
+    """The probability that one direction between two machines stalls, for up to 1.5 seconds."""
     partitions: float = 0.0
-    """Of a split into two groups; half of them in one direction only."""
+    """The probability that a partition into two groups starts or ends. Half of the partitions are one-way."""
     kills: float = 0.0
     slow: float = 1.0
-    """Factor on all latencies out of one node."""
+    """The factor by which one node's outgoing latency is multiplied."""
     skew_ms: int = 0
     jumps: float = 0.0
-    """Of a wall clock, by up to the skew."""
+    """The probability that a wall clock jumps to a new error of up to `skew_ms`."""
     hazards: Hazards = CALM
     lanes: int = 2
-    """Transactions that each client has under way."""
+    """The number of transactions that each client keeps in flight."""
 
 
 @dataclass(slots=True)
 class WholeResult:
-    """What one seed showed."""
+    """The outcome of one seed."""
 
     seed: int
     heights: list[int]
     frames: int
-    """Between nodes, and between nodes and clients."""
+    """The number of frames sent, both between nodes and between nodes and clients."""
     virtual_s: float
     receipts: int
     trace: str
@@ -92,7 +92,7 @@ class WholeResult:
 
 
 def draw(seed: int, n: int) -> tuple[Trouble, Parameters]:
-    """The trouble of a seed: each kind is on or off by chance, at some intensity (swarm testing)."""
+    """Draw a seed's faults and parameters. Each kind of fault is on or off at random (swarm testing)."""
     chance = Random(f"draw nodes {seed} {n}")
     pick = chance.random
     hazards = Hazards(
@@ -126,7 +126,7 @@ def draw(seed: int, n: int) -> tuple[Trouble, Parameters]:
 
 
 def healed_bound_s(f: int, parameters: Parameters) -> float:
-    """I9: how long after healing a fresh transaction may take: as in the world of engines, once all links stand."""
+    """Return how long a new transaction may take after healing: the engine bound plus the time to reconnect (I9)."""
     cap_ms = parameters.timeout_cap_ms
     return liveness_bound_ms(f, cap_ms, round(HEALED_DELAY_S[1] * 1000), 2 * cap_ms) / 1000 + LINKS_S
 
@@ -143,7 +143,7 @@ class Nodes:
         self.consortium = _founded(n, parameters)
         tolerated = (n - 1) // 3 if self.chance.random() < 0.3 else 0
         self.losers = frozenset(self.chance.sample(range(n), tolerated))
-        """At most f machines whose disks do not survive a kill."""
+        """The machines, at most f, that may lose their disk when killed."""
         self.testimony = Testimony(self.consortium, self.losers, events)
         self.network = MemoryNetwork(self.chance, self._tap)
         self.network.delay_s = trouble.delay_s
@@ -158,32 +158,32 @@ class Nodes:
         self.clients = MemberClients(self.consortium, self.network, self.testimony, CLIENT_PORT)
 
     async def run(self) -> float:
-        """Trouble, healing and progress; the virtual seconds that it took. Raises InvariantBroken."""
+        """Inject faults, heal, check progress, and return the virtual seconds taken. Raises InvariantBroken."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.network.deliver)
             for machine in self.machines:
                 nursery.start_soon(machine.keep_alive)
-            nursery.start_soon(self._look)
+            nursery.start_soon(self._check_bounds)
             async with trio.open_nursery() as clients:
                 for i in range(self.n):
                     clients.start_soon(self.clients.work, i, self.trouble.lanes)
-                await self._trouble()
+                await self._inject_faults()
                 self._heal()
                 with trio.move_on_after(self._bound_s):
                     await self._serve_everybody()
                 clients.cancel_scope.cancel()
             if len(self.clients.served) < self.n:
                 raise InvariantBroken(
-                    f"7: {self._bound_s:g} s after healing, of {self.n} nodes only {sorted(self.clients.served)} have "
-                    f"served their client a fresh receipt; heights {self.heights()}"
+                    f"7: {self._bound_s:g} s after healing, only nodes {sorted(self.clients.served)} of "
+                    f"{self.n} have given their client a new receipt; heights {self.heights()}"
                 )
-            await self._agree()
+            await self._check_convergence()
             nursery.cancel_scope.cancel()
         return trio.current_time()
 
     # What goes wrong
 
-    async def _trouble(self) -> None:
+    async def _inject_faults(self) -> None:
         trouble, chance = self.trouble, self.chance
         for machine in self.machines:
             machine.hazards = replace(trouble.hazards, loses_disk=self.machines.index(machine) in self.losers)
@@ -193,11 +193,11 @@ class Nodes:
         while trio.current_time() < end:
             pause_s = chance.uniform(0.01, 0.1)
             await trio.sleep(pause_s)
-            for _ in range(chance.randint(0, 12)):  # so that it happens between any two steps of the tasks then awake
+            for _ in range(chance.randint(0, 12)):  # vary the point at which the fault interrupts the running tasks
                 await trio.lowlevel.checkpoint()
-            self._befall(pause_s)
+            self._inject(pause_s)
 
-    def _befall(self, pause_s: float) -> None:
+    def _inject(self, pause_s: float) -> None:
         trouble, chance = self.trouble, self.chance
         connections = self.network.connections()
         if connections and chance.random() < trouble.resets * pause_s:
@@ -245,13 +245,13 @@ class Nodes:
     # What must hold
 
     async def _serve_everybody(self) -> None:
-        """Every node serves its client: one fresh transaction through this node alone."""
+        """Get a receipt for one new transaction from each node separately."""
         async with trio.open_nursery() as nursery:
             for i in range(self.n):
                 nursery.start_soon(self.clients.be_served, i)
 
-    async def _agree(self) -> None:
-        """Now that nobody asks for anything, all nodes come to hold all that was promised, and the same state."""
+    async def _check_convergence(self) -> None:
+        """Check that, once the clients stop, all nodes converge on every acknowledged receipt and the same state."""
         promised = self.testimony.acknowledged
         highest = max(executed.receipt.height for executed in promised.values())
         with trio.move_on_after(self._bound_s):
@@ -265,14 +265,14 @@ class Nodes:
     def _executed(self) -> list[int]:
         return [0 if one.node is None else int(one.node.engine.executor.executed) for one in self.machines]
 
-    async def _look(self) -> None:
+    async def _check_bounds(self) -> None:
         while True:
             for machine in self.machines:
                 machine.look()
             await trio.sleep(LOOK_EVERY_S)
 
     def heights(self) -> list[int]:
-        """Of the nodes that run, from their stores; 0 for the others."""
+        """Return each node's committed height, or 0 if it is down."""
         return [0 if machine.node is None else int(machine.node.driver.ledger.tip()) for machine in self.machines]
 
     def _tap(self, source: str, target: str, tag: int, body: bytes) -> None:
@@ -294,7 +294,7 @@ class Nodes:
 
 
 def run_seed(seed: int, n: int = 4, events: list[str] | None = None) -> WholeResult:
-    """One schedule of whole nodes. Raises InvariantBroken with the line that replays it."""
+    """Run one seed with whole nodes. Raises InvariantBroken, with the command that replays the failure."""
     signatures.remember_verifications()
     trouble, parameters = draw(seed, n)
     return run_trouble(seed, n, trouble, parameters, events)
@@ -303,7 +303,7 @@ def run_seed(seed: int, n: int = 4, events: list[str] | None = None) -> WholeRes
 def run_trouble(
     seed: int, n: int, trouble: Trouble, parameters: Parameters, events: list[str] | None = None
 ) -> WholeResult:
-    """The same with chosen trouble."""
+    """Run whole nodes like `run_seed`, but with the given faults and parameters."""
     folder = Path(tempfile.mkdtemp(prefix="p2pledger-nodes-", dir=_fast_folder()))
     try:
         nodes = Nodes(seed, n, trouble, parameters, folder, events)
@@ -338,7 +338,7 @@ def _first(group: BaseExceptionGroup[Any]) -> BaseException:
 
 @contextmanager
 def _counted_logs(nodes: Nodes) -> Iterator[None]:
-    """What nodes log is counted as a situation reached; what no honest run may log ends it."""
+    """Count the nodes' log events for coverage, and fail the run on any that honest nodes must never log."""
     before = structlog.get_config()
 
     def count(_logger: Any, _method: str, event: Any) -> Any:
@@ -347,7 +347,7 @@ def _counted_logs(nodes: Nodes) -> Iterator[None]:
         if node is not None:
             nodes.testimony.observer.noted(node, name)
         if name in KEPT_LOG_EVENTS:
-            raise InvariantBroken(f"I12: {event}")
+            raise InvariantBroken(f"I12: a node logged an internal failure: {event}")
         raise structlog.DropEvent
 
     structlog.configure(processors=[count], wrapper_class=structlog.make_filtering_bound_logger(20))
@@ -361,7 +361,7 @@ def _counted_logs(nodes: Nodes) -> Iterator[None]:
 
 
 def _fast_folder() -> str | None:
-    """Memory, where the system offers it: LMDB syncs as always, it just takes no time."""
+    """Return a RAM-backed folder if the system has one, so that LMDB's syncs take no time."""
     shared = Path("/dev/shm")  # noqa: S108 - as a parent of folders that mkdtemp makes
     return str(shared) if shared.is_dir() else None
 
@@ -372,7 +372,7 @@ def _founded(n: int, parameters: Parameters) -> Consortium:
 
 
 def _homes(consortium: Consortium, folder: Path) -> list[Home]:
-    """One home for each member, as `node init` and the ceremony would leave it, but for the files of the keys."""
+    """Create a home for each member, as after `node init` and the genesis, but without key files."""
     homes = []
     cards = {card.node: card for card in consortium.founding.genesis.cards}
     for i, node in enumerate(consortium.nodes):

@@ -1,7 +1,6 @@
-"""What the observer is told of whole nodes, and the trace of a run: frames on the wire, durable writes, answers.
+"""Feed a whole-node run's frames, durable writes and replies to the checker, and record the run's trace.
 
-Nothing here asks a node what it believes. Everything is passed on as the bytes that went over the memory network, or
-into a store, in the order in which it happened.
+No node is asked for its own view. Everything is passed on in order, as the bytes that were sent or stored.
 """
 
 import hashlib
@@ -25,22 +24,24 @@ from p2pledger.sim.consortium import Consortium
 
 
 class Testimony:
-    """Passes on what happened to the observer, and into the trace. Nodes are numbered as in the consortium."""
+    """The recorder that passes events to the checker and the trace. Nodes are numbered as in the consortium."""
 
     def __init__(self, consortium: Consortium, unreliable: frozenset[int], events: list[str] | None = None) -> None:
-        """`unreliable` nodes lose their disks: like liars, nothing that they do counts. `events` takes the trace."""
+        """Create a recorder that appends the trace to `events`. The `unreliable` nodes lose disks and are
+        not checked.
+        """
         founding = consortium.founding
         validators = [consortium.validator(i) for i in range(len(consortium.nodes))]
         self.observer = Observer(encode(founding.signed), founding.chain, validators, unreliable)
         self.acknowledged: dict[tuple[AccountKey, Nonce], Executed] = {}
-        """The receipts that clients hold with their proofs."""
+        """The verified receipts that clients hold."""
         self.digest = hashlib.sha256()
-        """Of every event in order: the same for the same seed, in every process."""
+        """A digest of all events in order. A seed gives the same digest in every process."""
         self._founding = founding
         self._events = events
 
     def note(self, at_s: float, event: str) -> None:
-        """A line of the trace."""
+        """Add a line to the trace."""
         line = f"{round(at_s * 1e6)} {event}"
         self.digest.update(line.encode())
         if self._events is not None:
@@ -49,7 +50,7 @@ class Testimony:
     # Nodes
 
     def started(self, node: int, ledger: LedgerStore, height: Height) -> None:
-        """A node starts from these stores; `height` is that of its state."""
+        """Report that a node is starting from this ledger, with its state at `height`."""
         journal = [encode(record) for record in ledger.journal()]
         self.observer.reached["restart with a journal"] += bool(journal)
         self.observer.started(node, [_header(ledger, height) for height in range(1, ledger.tip() + 1)], journal)
@@ -57,7 +58,7 @@ class Testimony:
             self.flushed(node, _genesis_flush(self._founding))
 
     def wrote(self, at_s: float, node: int, writes: Sequence[LedgerWrite]) -> None:
-        """A ledger store has made these durable."""
+        """Report durable writes to a ledger store."""
         self.note(at_s, f"node-{node} wrote {' '.join(kind_of(write) for write in writes)}")
         blocks: list[tuple[bytes, bytes | None]] = []
         for write in writes:
@@ -72,34 +73,36 @@ class Testimony:
         self.observer.appended(node, blocks)
 
     def flushed(self, node: int, flush: StateFlush) -> None:
-        """A state store has made this durable."""
+        """Report a durable state flush."""
         root = flush.tree.get(b"r" + flush.height.to_bytes(8, "big"))
         self.observer.flushed(node, flush.height, root, flush.writes, flush.effects)
 
     def executed(self, node: int, block: BlockExecuted) -> None:
-        """A node has executed a block."""
+        """Report that a node has executed a block."""
         self.observer.executed(node, block.height, block.root, [encode(executed) for executed in block.receipts])
 
     # Clients
 
     def submitted(self, transaction: Transaction) -> None:
-        """A client is about to send a transaction, perhaps to several nodes."""
+        """Report a transaction that a client is about to send, perhaps to several nodes."""
         self.observer.submitted(transaction.data)
 
     def replied(self, node: int, body: bytes) -> None:
-        """A message from a node to a client: its answer, if it has a receipt in it."""
+        """Report a node's reply to a client, if it contains a receipt."""
         reply: Reply = decode(Reply, body, limits.CLIENT_REPLY_BYTES_MAX)  # type: ignore[arg-type]
         if isinstance(reply, ReceiptReply):
             self.observer.answered(node, reply.executed.receipt.transaction, encode(reply.executed))
 
     def acknowledge(self, account: AccountKey, nonce: Nonce, executed: Executed) -> None:
-        """A client holds a receipt with its proof: from here on it is promised for ever."""
+        """Record a receipt that a client has verified. From now on it must never change or be lost."""
         if self.acknowledged.setdefault((account, nonce), executed) != executed:
-            raise InvariantBroken(f"9: two receipts of nonce {nonce} of account {account.hex()[:8]}")
+            raise InvariantBroken(
+                f"9: clients received two different receipts for nonce {nonce} of account {account.hex()[:8]}"
+            )
 
 
 def kind_of(write: LedgerWrite) -> str:
-    """The kind of a journalled vote or record, or AppendBlock and PutBody: what kills aim at."""
+    """Return the kind of a write, as kills target it: the vote's or record's type, AppendBlock or PutBody."""
     match write:
         case PutJournal(VoteRecord(message)):
             return type(message).__name__

@@ -96,14 +96,14 @@ def block_time_stands_still(is_forged: bool) -> None:
     history.commits(replace(second, time_ms=first.time_ms) if is_forged else second)
 
 
-@breaks("I6: node 1 goes back")
+@breaks("I6: node 1 went back")
 def a_view_record_goes_back(is_forged: bool) -> None:
     history = History()
     for view in (2, 1) if is_forged else (1, 2):
         history.observer.wrote(1, encode(history.view_record(view)))
 
 
-@breaks("I6: node 1 says")
+@breaks("I6: node 1 reported")
 def a_status_goes_back(is_forged: bool) -> None:
     history = History()
     history.observer.wrote(1, encode(history.view_record(2)))
@@ -111,13 +111,13 @@ def a_status_goes_back(is_forged: bool) -> None:
         history.sends(1, history.status(view, 0))
 
 
-@breaks("4, I5: node 1 says")
+@breaks("4, I5: node 1 reported")
 def a_status_says_more_than_is_durable(is_forged: bool) -> None:
     history = History()
     history.sends(1, history.status(0, 1 if is_forged else 0))
 
 
-@breaks("I6: node 0 executes")
+@breaks("I6: node 0 executed")
 def a_height_is_told_of_twice(is_forged: bool) -> None:
     history = History()
     header = history.header()
@@ -147,7 +147,7 @@ def a_journal_holds_two_votes_for_one_place(is_forged: bool) -> None:
         history.observer.wrote(1, encode(VoteRecord(history.commit(1, header))))
 
 
-@breaks("3: node 1 journals a vote of another")
+@breaks("3: node 1 journalled another validator's vote")
 def a_node_votes_in_the_name_of_another(is_forged: bool) -> None:
     history = History()
     history.observer.wrote(1, encode(VoteRecord(history.commit(2 if is_forged else 1, history.header()))))
@@ -240,7 +240,7 @@ def a_certificate_holds_a_forged_signature(is_forged: bool) -> None:
     history.observer.appended(0, [(encode(header), encode(certificate))])
 
 
-@breaks("I3: the certificate of block 1 is of seats")
+@breaks("I3: the certificate of block 1 has signers")
 def a_certificate_counts_a_seat_twice(is_forged: bool) -> None:
     history = History()
     header = history.header()
@@ -295,7 +295,7 @@ def a_transaction_in_a_block_is_passed_over(is_forged: bool) -> None:
     history.executes(0, header, [] if is_forged else [history.receipt(header, transaction)])
 
 
-@breaks("5: receipt 0 of height 1 is for nothing")
+@breaks("5: receipt 0 of height 1 matches no transaction")
 def a_receipt_is_for_nothing_in_the_block(is_forged: bool) -> None:
     history = History()
     transaction = history.transaction()
@@ -305,7 +305,7 @@ def a_receipt_is_for_nothing_in_the_block(is_forged: bool) -> None:
     history.executes(0, header, [history.receipt(header, transaction)])
 
 
-@breaks("5: transaction .* is refused a nonce")
+@breaks("5: transaction .* failed with E_NONCE")
 def a_free_nonce_is_refused(is_forged: bool) -> None:
     history = History()
     transaction = history.transaction(nonce=1024 if is_forged else 1025)
@@ -326,7 +326,7 @@ def a_header_names_another_transaction_root(is_forged: bool) -> None:
     history.executes(0, header, [history.receipt(header, transaction)])
 
 
-@breaks("5: batch .* stands twice")
+@breaks("5: batch .* is in the chain twice")
 def a_batch_stands_twice(is_forged: bool) -> None:
     history = History()
     first, _ = history.decides(history.transaction())
@@ -341,7 +341,7 @@ def a_batch_stands_twice(is_forged: bool) -> None:
 # 6, I8: equal effects
 
 
-@breaks("6, I8: node 1 has other effects")
+@breaks("6, I8: node 1 has different receipts or writes")
 def two_nodes_tell_different_receipts(is_forged: bool) -> None:
     history = History()
     transaction = history.transaction()
@@ -352,7 +352,7 @@ def two_nodes_tell_different_receipts(is_forged: bool) -> None:
     history.executes(1, header, [history.receipt(header, transaction, code=Code.E_STATE if is_forged else Code.OK)])
 
 
-@breaks("6, I8: header 2 lists another effects root")
+@breaks("6, I8: header 2 lists effects root .* but execution gave")
 def a_header_lists_other_effects(is_forged: bool) -> None:
     history = History()
     first, _ = history.decides(history.transaction())
@@ -389,7 +389,7 @@ def a_state_has_another_root_than_is_said(is_forged: bool) -> None:
     history.observer.flushed(0, 1, OTHER if is_forged else _root_of(writes), writes)
 
 
-@breaks("6, I8: node 1 has another state root")
+@breaks("6, I8: node 1 has state root .* but a peer or a header has")
 def two_nodes_have_different_states(is_forged: bool) -> None:
     history = History()
     writes = _state(history)
@@ -399,7 +399,7 @@ def two_nodes_have_different_states(is_forged: bool) -> None:
     history.observer.flushed(1, 1, _root_of(other), other)
 
 
-@breaks("6, I8: header 2 lists another state root")
+@breaks("6, I8: header 2 lists state root .* but execution gave")
 def a_header_lists_another_state_root(is_forged: bool) -> None:
     history = History()
     writes = _state(history)
@@ -438,7 +438,7 @@ def a_restarted_node_has_lost_a_block(is_forged: bool) -> None:
     history.starts(1, [first] if is_forged else [first, second])
 
 
-@breaks("9: the ledger of restarted node 1 has another")
+@breaks("9: the ledger of restarted node 1 has a different block")
 def a_restarted_node_has_another_block(is_forged: bool) -> None:
     history = History()
     first = history.header()
@@ -456,7 +456,7 @@ def a_restarted_node_has_lost_a_vote(is_forged: bool) -> None:
     history.starts(1, [], [BlockRecord(header)] if is_forged else [VoteRecord(history.prepare(1, header))])
 
 
-@breaks("9, I5: node 0 tells of block 1")
+@breaks("9, I5: node 0 reported results of block 1")
 def receipts_are_told_before_they_are_durable(is_forged: bool) -> None:
     history = History()
     header = history.header()
@@ -465,7 +465,7 @@ def receipts_are_told_before_they_are_durable(is_forged: bool) -> None:
     history.executes(0, header)
 
 
-@breaks("9, I5: node 0 answers from block 1")
+@breaks("9, I5: node 0 sent a receipt from block 1")
 def an_answer_is_given_before_it_is_durable(is_forged: bool) -> None:
     history = History()
     transaction = history.transaction()
@@ -476,7 +476,7 @@ def an_answer_is_given_before_it_is_durable(is_forged: bool) -> None:
     history.observer.answered(0, transaction.id, history.receipt(header, transaction))
 
 
-@breaks("I7: node 0 answers")
+@breaks("I7: node 0 sent a receipt")
 def an_answer_is_not_what_the_chain_says(is_forged: bool) -> None:
     history = History()
     transaction = history.transaction()
@@ -544,7 +544,7 @@ def _shows_two_proposals(history: History, target: int) -> tuple[bytes, bytes]:
     return a, b
 
 
-@breaks("I11: node 2 was shown")
+@breaks("I11: node 2 received conflicting messages")
 def a_contradiction_is_shown_and_not_kept(is_forged: bool) -> None:
     history = History(0)
     _shows_two_proposals(history, 2)
@@ -617,7 +617,7 @@ def a_node_stops(is_forged: bool) -> None:
     History(3).observer.stopped(2 if is_forged else 3, "divergence")
 
 
-@breaks("I12: honest node 2 sends what cannot be read")
+@breaks("I12: honest node 2 sent a malformed message")
 def a_node_sends_what_cannot_be_read(is_forged: bool) -> None:
     History(3).observer.overheard(2 if is_forged else 3, 0, b"\x92\x04\xcd\x00\x05")
 
@@ -736,7 +736,7 @@ def test_another_chain_or_other_validators_are_refused_at_the_door() -> None:
     history = History()
     genesis, chain = encode(history.founding.signed), history.founding.chain
     validators = [key.public for key in history.keys]
-    with pytest.raises(InvariantBroken, match="the chain of this genesis"):
+    with pytest.raises(InvariantBroken, match="the chain id of this genesis"):
         Observer(genesis, OTHER, validators)
     with pytest.raises(InvariantBroken, match="names 4 validators"):
         Observer(genesis, chain, validators[:3])

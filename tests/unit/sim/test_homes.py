@@ -40,7 +40,7 @@ def test_a_vote_in_a_view_that_the_copy_does_not_know_to_have_left_is_a_fault() 
     """P9: also at a height at which it has never voted."""
     history = put_back_after_a_vote()
     later = history.header(history.header())
-    with pytest.raises(InvariantBroken, match=r"^P9: an honest validator votes in a view that it has left"):
+    with pytest.raises(InvariantBroken, match=r"^P9: an honest validator voted in a view that it had left"):
         history.observer.wrote(1, encode(VoteRecord(history.prepare(1, later))))
 
 
@@ -48,7 +48,7 @@ def test_a_vote_in_a_view_of_which_the_copy_forgot_something_is_a_fault() -> Non
     """P20: whatever it is for; nobody knows what else was said there."""
     history = put_back_after_a_vote()
     later = history.header(history.header())
-    with pytest.raises(InvariantBroken, match=r"^P20: an older copy of node 1 speaks again"):
+    with pytest.raises(InvariantBroken, match=r"^P20: node 1 was restored from a backup and voted again"):
         history.observer.wrote(1, encode(VoteRecord(history.prepare(1, later, view=1))))
 
 
@@ -64,7 +64,7 @@ def test_what_is_lost_once_more_is_missed() -> None:
 def test_an_honest_node_that_is_called_a_liar_shows_a_fault() -> None:
     """P21: what an honest node serves verifies, however it came by it."""
     History(3).observer.accused(1, 3, "a block does not hang on the one before")
-    with pytest.raises(InvariantBroken, match=r"^P21: node 1 takes honest node 2 for a liar"):
+    with pytest.raises(InvariantBroken, match=r"^P21: node 1 blamed honest node 2"):
         History(3).observer.accused(1, 2, "a block does not hang on the one before")
 
 

@@ -24,4 +24,4 @@ def test_an_unknown_profile_is_wrong_usage() -> None:
     command = [sys.executable, "-m", "pytest", "-q", *plugins, "--sim-profile", "odd"]
     test = "tests/simulation/test_examples.py::test_stock_in_drawn_worlds"
     done = subprocess.run([*command, test], capture_output=True, text=True, timeout=60, check=False)
-    assert "'odd' is none of calm" in done.stdout + done.stderr
+    assert "unknown --sim-profile 'odd'; choose from calm" in done.stdout + done.stderr
