@@ -312,7 +312,7 @@ class Submitter(Asker):
         try:
             question = AwaitReceipt(_ID, body.sender, body.nonce, True, timeout_ms)
             reply = await self.ask_one(node, question, ReceiptReply)
-            return await self.checked(node, partial(self._believed, reply, transaction))
+            return await self.checked(node, partial(self._verified, reply, transaction))
         except FAULTS as error:
             objections = self.objections()
             objections.add(node, error)
@@ -375,7 +375,7 @@ class Submitter(Asker):
             timeout_ms = int(self._patience.silence_s * 1000)
             question = AwaitReceipt(_ID, transaction.body.sender, transaction.body.nonce, True, timeout_ms)
             reply = await self.ask_with_retry(node, question, ReceiptReply)
-        return await self.checked(node, partial(self._believed, reply, transaction))
+        return await self.checked(node, partial(self._verified, reply, transaction))
 
     async def _decided_by(self, node: Node, transaction: Transaction) -> TransactionId | None:
         """Return the id of the transaction that used this nonce, if any. After a resend, it may be this very one."""
