@@ -23,6 +23,7 @@ from p2pledger.vault.custodian_wire import (
     AskNode,
     CardsReply,
     ChartReply,
+    CheckStaffList,
     CosignedReply,
     CosignEmergency,
     DescribeChart,
@@ -227,6 +228,10 @@ class HouseOffice:
         draft = Draft.new(chain, persona.account, _FIRST, Millis(expires_ms), [operation], [house])
         signed = draft.signed(persona.signing).dump()
         return await self.links.ask(self.address, Enrol(subject, signed), EnrolledReply)
+
+    async def check_staff_list(self) -> None:
+        """Raise Rejected(E_FORMAT) with the reason if the staff list, or any row of it, is unusable."""
+        await self.links.ask(self.address, CheckStaffList(), Done)
 
     async def cosign_emergency(self, subject: str, draft: Draft, slip: str | None = None) -> Draft:
         """A request to break the glass with the house's signature under it; `slip` opens its reason."""

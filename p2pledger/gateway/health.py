@@ -59,6 +59,7 @@ async def check_house(house: GatewaySetup) -> dict[str, str]:
         others: dict[str, Check] = {
             f"another house (houses.{one.name})": partial(_answers, http, one.base) for one in house.houses
         }
+        others["staff list (vault.staff there)"] = office.check_staff_list
         links, nothing = office.links, ListAllowed(house.card.organisation, bytes(16), "TREAT")
         for one in house.custodians:
             others[f"another vault (vault.custodians.{one.name})"] = partial(

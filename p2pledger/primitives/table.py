@@ -2,11 +2,16 @@
 
 import csv
 from collections.abc import Iterator, Sequence
+from difflib import get_close_matches
 from io import StringIO
 from itertools import chain, islice
 
 from p2pledger.primitives.errors import InvalidInput
 
+SURPLUS = "surplus values"
+"""The key under which `read_headed` returns the values of a row that is longer than the header."""
+_MISSPELT_RATIO = 0.85
+"""How alike two column names must be to count as a misspelling: about one wrong letter in eight."""
 _SEPARATORS = ",;\t"
 _HEAD_LINES = 50
 """How many lines are searched for a header row, which reveals the separator."""
@@ -47,18 +52,32 @@ def read_rows(text: str, source: str, columns: Sequence[str]) -> list[tuple[int,
     return found
 
 
-def read_headed(text: str, source: str, columns: Sequence[str], optional: str) -> Iterator[tuple[int, dict[str, str]]]:
+def read_headed(
+    text: str, source: str, columns: Sequence[str], optional: str, others: Sequence[str] = ()
+) -> Iterator[tuple[int, dict[str, str]]]:
     """Yield each row's line number and its values by column. A header row is required; values may be empty.
 
-    Unknown columns are rejected, because one could be the `optional` column misspelt. Raise InvalidInput as `read_rows`
-    does.
+    A row has `columns` and `optional`, and those of `others` that the header names. Further columns are ignored, unless
+    one looks like `optional` misspelt. Values beyond the last column appear under SURPLUS. Raise InvalidInput as
+    `read_rows` does.
     """
     rows = _cells(StringIO(text, newline=""), source, columns)
-    names = next(([*map(_name, cells)] for _, cells in rows if sum(map(bool, cells)) >= len(columns)), [])
-    if sorted(filter(None, names)) not in (sorted(columns), sorted([*columns, optional])):
-        raise InvalidInput(f"{source}: its first line must be {','.join(columns)}, and may also have {optional}")
+    heading = next((cells for _, cells in rows if sum(map(bool, cells)) >= len(columns)), [])
+    wanted = {name.replace(" ", ""): name for name in (*columns, optional, *others)}
+    names = [wanted.get(_name(cell).replace(" ", "")) for cell in heading]
+    if not {*columns} <= {*names}:
+        raise InvalidInput(f"{source}: its first line must name the columns {', '.join(columns)}")
+    for name in wanted.values():
+        if names.count(name) > 1:
+            raise InvalidInput(f"{source}: the header has the column {name!r} twice; rename one")
+    misspelt = [] if optional in names else get_close_matches(optional, map(_name, heading), 1, _MISSPELT_RATIO)
+    if misspelt:
+        raise InvalidInput(f"{source}: the column {misspelt[0]!r} looks like {optional!r} misspelt; rename it")
+    empty = dict.fromkeys([optional, *filter(None, names)], "")
     for line, cells in rows:
-        yield line, dict.fromkeys([*columns, optional], "") | dict(zip(names, cells, strict=False))
+        row = empty | {name: cell for name, cell in zip(names, cells, strict=False) if name}
+        surplus = ",".join(filter(None, cells[len(names) :]))
+        yield line, row | ({SURPLUS: surplus} if surplus else {})
 
 
 def stream_rows(lines: Iterator[str], source: str, columns: Sequence[str]) -> Iterator[tuple[int, dict[str, str]]]:

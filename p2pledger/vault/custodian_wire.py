@@ -288,6 +288,10 @@ class DescribeChartOf(Record, frozen=True, tag=29):
     value: Name
 
 
+class CheckStaffList(Record, frozen=True, tag=62):
+    """Check that the whole staff list is usable. Reply: Done. Fails with E_FORMAT and the reason if it is not."""
+
+
 OfficeQuestion: TypeAlias = (
     ListAllowed
     | KeepCard
@@ -314,6 +318,7 @@ OfficeQuestion: TypeAlias = (
     | DescribeChart
     | DescribeChartOf
     | ListIdentifiers
+    | CheckStaffList
 )
 
 

@@ -30,6 +30,7 @@ from p2pledger.vault.custodian_wire import (
     AskNode,
     CardsReply,
     ChartReply,
+    CheckStaffList,
     CosignEmergency,
     DescribeChart,
     DescribeChartOf,
@@ -147,6 +148,9 @@ class Desk:
                 return await self._intake.revise(question)
             case Enrol():
                 return await self.staff.enrol(question)
+            case CheckStaffList():
+                await self.staff.require_sound_list()
+                return Done()
             case CosignEmergency():
                 return await self.staff.cosign(question)
             case KeepSlip():

@@ -1,5 +1,6 @@
 """Who a patient is on the ledger, by the identifiers that houses use: (system, value) → (custodian, pid), and back."""
 
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -8,10 +9,12 @@ from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
 from p2pledger.primitives.codec import Record, Shape, decode, encode
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Bytes16
-from p2pledger.primitives.table import read_headed
+from p2pledger.primitives.table import SURPLUS, read_headed
 
 TABLE, NAMES = "people", "people by pid"
 _COLUMNS = ("system", "value", "pid")
+_ROUNDED = re.compile(r"\d([.,]\d+)?E\+\d+")
+"""How a spreadsheet writes a long number, such as 1.23457E+11."""
 _NAMES: Shape[tuple[tuple[str, str], ...]] = Shape(tuple[tuple[str, str], ...])
 
 
@@ -29,9 +32,10 @@ class PeopleTable:
     tables: Tables
 
     def find(self, system: str, value: str) -> Person | None:
-        """Who has this identifier. Raises StoreError."""
-        found = self.tables.get(TABLE, encode((system, value)))
-        return None if found is None else decode(Person, found, 64)
+        """Return the patient with this identifier. A trailing slash on the system is ignored. Raise StoreError."""
+        names = [encode((one, value)) for one in _spellings(system)]
+        rows = self.tables.several(TABLE, names)
+        return next((decode(Person, rows[name], 64) for name in names if name in rows), None)
 
     def called(self, system: str, value: str) -> list[tuple[str, str]]:
         """All identifiers of who has this one, the last one last. Raises StoreError."""
@@ -53,7 +57,7 @@ class PeopleTable:
 
     def name(self, system: str, pid: bytes) -> str | None:
         """What a system calls this patient; the last name that was entered. Raises StoreError."""
-        return next((value for known, value in reversed(self._names(pid)) if known == system), None)
+        return next((value for known, value in reversed(self._names(pid)) if known in _spellings(system)), None)
 
     def _names(self, pid: bytes) -> list[tuple[str, str]]:
         """All that were entered, the last one last."""
@@ -62,17 +66,29 @@ class PeopleTable:
 
 
 def read_people(text: str, own: bytes, others: Mapping[str, bytes]) -> dict[tuple[str, str], Person]:
-    """The rows of a CSV table with the columns system, value, pid and perhaps custodian, a member's name.
+    """Parse a CSV table with the columns system, value, pid and optionally custodian, which is a member's name.
 
-    `own` is the custodian of rows that name none. Raises InvalidInput with the line and the rule.
+    `own` is the custodian of rows that name none. Raise InvalidInput with the line and the rule that it breaks.
     """
     found: dict[tuple[str, str], Person] = {}
-    for line, row in read_headed(text, "table of people", _COLUMNS, "custodian"):
-        name, where = (row["system"], row["value"]), f"line {line}"
-        if not name[1] or name in found:
-            raise InvalidInput(f"{where}: each line needs a value of its own in its system")
-        found[name] = Person(_custodian(row.get("custodian", ""), own, others, where), _pid(row["pid"], where))
+    for line, row in read_headed(text, "identifier table", _COLUMNS, "custodian"):
+        system, value, where = row["system"], row["value"], f"line {line}"
+        if SURPLUS in row:
+            raise InvalidInput(f"{where}: there are more values than columns; put a value with a comma in quotes")
+        if system.startswith(("http://", "https://")):  # Exports of FHIR servers often have references, not ids.
+            value = value.removeprefix(f"{system.rstrip('/')}/").removeprefix("Patient/")
+        if _ROUNDED.fullmatch(value):
+            raise InvalidInput(f"{where}: a spreadsheet has rounded the value; export the column as text")
+        person = Person(_custodian(row["custodian"], own, others, where), _pid(row["pid"], where))
+        if not value or any(found.get((one, value), person) != person for one in _spellings(system)):
+            raise InvalidInput(f"{where}: the value is empty, or an earlier line gives it to another patient")
+        found[system, value] = person
     return found
+
+
+def _spellings(system: str) -> tuple[str, str]:
+    """Return a system as given, and with its trailing slash removed or added."""
+    return system, system.removesuffix("/") if system.endswith("/") else f"{system}/"
 
 
 def identifiers_in(resources: Iterable[Mapping[str, object]]) -> list[tuple[str, str]]:
@@ -90,6 +106,8 @@ def _custodian(name: str | None, own: bytes, others: Mapping[str, bytes], where:
     wanted = (name or "").strip()
     if not wanted:
         return Bytes16(own)
+    alike = [one for one in others if one.casefold() == wanted.casefold()]
+    wanted = alike[0] if len(alike) == 1 else wanted
     if wanted not in others:
         raise InvalidInput(f"{where}: no member is called {wanted!r}; there are {', '.join(sorted(others))}")
     return Bytes16(others[wanted])
@@ -101,5 +119,5 @@ def _pid(text: str, where: str) -> Bytes16:
     except ValueError:
         pid = b""
     if len(pid) != 16:
-        raise InvalidInput(f"{where}: {text.strip()!r} is no pid of 32 hexadecimal digits")
+        raise InvalidInput(f"{where}: the pid is not 32 hexadecimal digits")
     return Bytes16(pid)

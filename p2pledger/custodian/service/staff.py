@@ -1,11 +1,9 @@
 """The house answers for its staff: whom its list has is entered on the chain, and whoever leaves it is suspended."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import lru_cache
 from pathlib import Path
-from typing import get_args
 from weakref import WeakValueDictionary
 
 import structlog
@@ -17,7 +15,8 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
 from p2pledger.custodian.service.emergency_reasons import Slips
 from p2pledger.custodian.service.staff_credentials import StaffCredentials
-from p2pledger.custodian.service.staff_list import ListedPerson, read_staff
+from p2pledger.custodian.service.staff_file import StaffListReader, describe_problems
+from p2pledger.custodian.service.staff_list import ListedPerson
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.identity.directory import Identity, IdentityRegister, IdentityResume, IdentitySuspend
@@ -26,7 +25,6 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16, Millis
-from p2pledger.primitives.text import text_of
 from p2pledger.vault.custodian_wire import CosignedReply, CosignEmergency, Enrol, EnrolledReply
 from p2pledger.wallet.keyring import OrganisationWallet
 
@@ -37,7 +35,6 @@ ENTER_S = 7.0
 """For two blocks, once; without them the person goes on, and is entered later. Gateways wait for ten."""
 ENTER_AGAIN_S = 2.0
 _AGAIN_MS = 5_000
-LIST_BYTES_MAX = 64 * 1024 * 1024
 
 log = structlog.get_logger()
 
@@ -76,8 +73,7 @@ class Staff:
     """One change at a time for each person."""
     _waiting: dict[str, str] = field(default_factory=dict)
     """By subject the registrations of those whom the chain could not enter; the table has them, too."""
-    _told: set[int] = field(default_factory=set)
-    """Of how many people without a role of the chain the log has a line."""
+    _reader: StaffListReader = field(default_factory=StaffListReader)
 
     @property
     def wallet(self) -> OrganisationWallet:
@@ -162,28 +158,21 @@ class Staff:
         raise Rejected(Code.E_ROLE, "the house signs only requests to break the glass, of staff that may break it")
 
     async def _employee(self, subject: str, now_ms: int) -> ListedPerson:
-        try:
-            employee = (await trio.to_thread.run_sync(self._list)).get(subject)
-        except InvalidInput as error:
-            log.error("staff_list_unusable", reason=str(error))
-            raise Unavailable("the house's staff list cannot be read now") from error
-        if employee is None or not employee.works_at(now_ms):
-            raise Rejected(Code.E_ROLE, "the house's staff list does not have this person now")
+        """Return the person's current contract. Raise Rejected(E_ROLE) if there is none, or Unavailable."""
+        staff = await trio.to_thread.run_sync(self._reader.usable, self.path, self.tables, now_ms)
+        employee = staff.employee(subject, now_ms)
+        if employee is None:
+            raise Rejected(Code.E_ROLE, "this person has no current role on the organisation's staff list")
         return employee
 
-    def _list(self) -> Mapping[str, ListedPerson | None]:
-        """As `read_staff`. Raises InvalidInput."""
+    async def require_sound_list(self) -> None:
+        """Raise Rejected(E_FORMAT) with the reason if the staff list, or any row of it, is unusable."""
         try:
-            with self.path.open("rb") as file:
-                data = file.read(LIST_BYTES_MAX + 1)
-        except OSError as error:
-            raise InvalidInput(f"staff list {self.path} cannot be read: {error.strerror}") from error
-        found = _read_once(text_of(data, str(self.path), LIST_BYTES_MAX))
-        without = sum(employee is None for employee in found.values())
-        if without and without not in self._told:
-            self._told.add(without)
-            log.warning("staff_without_role", people=without, roles=get_args(Role))
-        return found
+            staff = await trio.to_thread.run_sync(self._reader.current, self.path, self.tables)
+        except InvalidInput as error:
+            raise Rejected(Code.E_FORMAT, str(error)) from error
+        if staff.problems:
+            raise Rejected(Code.E_FORMAT, describe_problems(staff))
 
     async def _known(self, subject: str) -> Enrolled | None:
         data = await trio.to_thread.run_sync(self.tables.get, TABLE, subject.encode())
@@ -238,22 +227,19 @@ class Staff:
                 log.warning("staff_not_checked", reason=str(error))
 
     async def check(self) -> int:
-        """Have the chain agree with the list; how many were suspended.
+        """Bring the chain into line with the staff list, and return how many people were suspended.
 
-        A list without anybody is an export that has failed. A change that the chain refuses is tried again next time.
-        Raises InvalidInput where the list cannot be read, and Unavailable.
+        A change that the chain refuses is tried again next time. Raise Unavailable, or InvalidInput if the list is
+        unusable; nobody is suspended then.
         """
         if not await trio.to_thread.run_sync(self.tables.count, TABLE):
             return 0
-        employees, now_ms = await trio.to_thread.run_sync(self._list), self.ledger().time.now_ms()
-        if not any(employees.values()):
-            raise InvalidInput(f"staff list {self.path} names nobody with a role; nobody is suspended")
-        gone = 0
+        staff = await trio.to_thread.run_sync(self._reader.current, self.path, self.tables)
+        gone, now_ms = 0, self.ledger().time.now_ms()
         for name, data in await trio.to_thread.run_sync(lambda: list(self.tables.all(TABLE))):
             subject = name.decode()
-            employee = employees.get(subject)
-            has_no_role = employee is None and subject in employees
-            if not has_no_role and not decode(Enrolled, data, ROW_BYTES_MAX).is_settled(employee, now_ms):
+            employee = staff.employee(subject, now_ms)
+            if not decode(Enrolled, data, ROW_BYTES_MAX).is_settled(employee, now_ms):
                 try:
                     gone += await self._settle(subject, employee, now_ms)
                 except (Refused, Rejected) as error:
@@ -292,9 +278,3 @@ def _registration(draft: Draft, wallet: OrganisationWallet) -> IdentityRegister:
             if operation.organisation == wallet.organisation and operation.key == draft.body.sender:
                 return operation
     raise Rejected(Code.E_ROLE, "the house signs only the registration of its own staff, each by its own key")
-
-
-@lru_cache(maxsize=1)
-def _read_once(text: str) -> Mapping[str, ListedPerson | None]:
-    """When a shift begins, hundreds sign in by the same list."""
-    return read_staff(text)

@@ -1,93 +1,222 @@
-"""The house's own list of its staff: a CSV table, or what its identity management exports by SCIM (RFC 7643).
+"""Parse an organisation's staff list: a CSV table, or a SCIM export from its identity management (RFC 7643).
 
-    subject,role,until,emergency        the provider's name of a person; a role of the chain; a date or nothing; the
-                                        group in which the person may break the glass, or nothing
-    {"Resources": [{"externalId": "4711", "active": true, "roles": [{"value": "physician"}]}]}
+    subject,role,until,emergency
+    dr-weber,physician,2027-01-31,emergency room
 
-In SCIM a second role `emergency` allows to break the glass, and somebody who is not active has left. Whoever is not on
-the list is suspended, so a page of a longer answer is no list. Who has no role of the chain, like a cook, cannot sign
-in, but is not suspended: an export that calls physicians otherwise would suspend them all.
+    {"Resources": [{"externalId": "4711", "active": true, "roles": [{"value": "physician"}, {"value": "emergency"}]}]}
+
+`subject` is the person's name at the identity provider, `until` the last day of work, and `emergency` the group in
+which the person may break the glass. Each row is one contract, and a person can have several.
+
+A row that cannot be understood grants nothing and is reported, while the other rows still count. Only a fault that
+makes the whole list doubtful, such as a missing header or one page of a longer export, makes the list unusable.
+`staff_file.py` decides what happens then.
 """
 
+import re
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, date, datetime
 from typing import Any, get_args
 
 from p2pledger.health.vocabulary import Role
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import read_json
-from p2pledger.primitives.table import read_headed
+from p2pledger.primitives.table import SURPLUS, read_headed
 
+_DAY_MS = 24 * 3600 * 1000
 _ROLES: Mapping[str, Role] = {role: role for role in get_args(Role)}
-_COLUMNS = ("subject", "role", "until")
 _EMERGENCY = "emergency"
+# Personnel systems export these columns beside ours. Ignoring them would let in people who have left or not begun.
+_ENDS = ("until", "end", "end date", "valid until", "leaving date", "termination date")
+_STARTS = ("from", "start", "start date", "valid from")
+_ACTIVE = ("active", "is active", "enabled", "account enabled")
+_BLOCKED = ("inactive", "disabled", "blocked", "locked", "suspended")
+_STATUS = ("status", "account status", "employee status", "employment status")
+_GONE = re.compile(r"inactive|not active|disabled|locked|suspended|terminated|retired|left|former|deactiv|deprovision")
+_YES = ("yes", "y", "true", "t", "1", "x", "active", "ja", "j", "wahr", "oui", "vrai")
+_NO = re.compile(
+    r"\W*|(no|not|never)( .*)?|n|false|f|0([.,]0+)?|none|null|nil|#?n/?a|off|denied|nein|falsch|non|faux|nee"
+)
+_DAY_FORMATS = ("%d.%m.%Y", "%Y/%m/%d", "%d/%m/%Y", "%m/%d/%Y", "%d-%m-%Y", "%d-%b-%Y", "%d %b %Y", "%d %B %Y")
+_CASELESS = re.compile(r".+[@\\].+|[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}")
 
 
 @dataclass(frozen=True, slots=True)
 class ListedPerson:
-    """Somebody on the list."""
+    """What one contract on the list grants to a person."""
 
     role: Role
     until_ms: int | None
-    """The first instant after the employment; None: no end is known."""
+    """The first instant after the employment, or None if no end is known."""
     emergency: str | None
     """The group in which the person may break the glass."""
+    since_ms: int | None = None
+    """The first instant of the employment, if the list gives one."""
 
     def works_at(self, now_ms: int) -> bool:
-        """Whether the employment lasts."""
-        return self.until_ms is None or now_ms < self.until_ms
+        """Tell whether the contract is in force."""
+        has_begun = self.since_ms is None or self.since_ms <= now_ms
+        return has_begun and (self.until_ms is None or now_ms < self.until_ms)
 
 
-def read_staff(text: str) -> dict[str, ListedPerson | None]:
-    """By subject; None for who has no role of the chain. Raises InvalidInput with the place and the rule."""
-    found: dict[str, ListedPerson | None] = {}
-    for where, subject, employee in _of_scim(text) if text.lstrip().startswith("{") else _of_csv(text):
-        if employee is not None and (not subject or subject in found):
-            raise InvalidInput(f"staff list, {where}: each person needs a name of its own")
-        found.setdefault(subject, employee)
-    return found
+@dataclass(frozen=True, slots=True)
+class StaffList:
+    """A parsed staff list."""
+
+    contracts: Mapping[str, tuple[ListedPerson, ...]]
+    """By subject. People who are inactive or have no role on the ledger have none."""
+    problems: tuple[str, ...] = ()
+    """The rows that were not understood, each with its place and the reason."""
+    without_role: int = 0
+    """The number of active rows whose role the ledger does not have, such as cooks."""
+
+    def get(self, subject: str) -> tuple[ListedPerson, ...]:
+        """Return all of a person's contracts, including past and future ones."""
+        return self.contracts.get(_folded(subject), ())
+
+    def employee(self, subject: str, now_ms: int) -> ListedPerson | None:
+        """Return the contract under which a person works now, or None.
+
+        A person has one role at a time: that of the first contract in force. Among the contracts in force with that
+        role, one that allows breaking the glass is preferred.
+        """
+        current = [one for one in self.get(subject) if one.works_at(now_ms)]
+        alike = [one for one in current if one.role == current[0].role]
+        return max(alike, key=lambda one: (one.emergency is not None, one.until_ms or 2**62), default=None)
 
 
-def _of_csv(text: str) -> Iterator[tuple[str, str, ListedPerson | None]]:
-    for line, given in read_headed(text, "staff list", _COLUMNS, _EMERGENCY):
-        where = f"line {line}"
-        role, until_ms = _role([given["role"]]), _until(given["until"], where)
-        emergency = given.get(_EMERGENCY) or None
-        yield where, given["subject"], None if role is None else ListedPerson(role, until_ms, emergency)
+class _BadRow(Exception):
+    """One row cannot be understood. The message never quotes a cell, which could be a name."""
 
 
-def _of_scim(text: str) -> Iterator[tuple[str, str, ListedPerson | None]]:
-    try:
-        answer = read_json(text, "a staff list")
-        users = answer["Resources"]
-        if answer.get("totalResults", len(users)) != len(users):
-            raise InvalidInput(f"staff list: {len(users)} of {answer['totalResults']} people; put all pages into one")
-        for number, user in enumerate(users, start=1):
-            where, is_active = f"resource {number}", user.get("active", True)
-            if not isinstance(is_active, bool):
-                raise InvalidInput(f"staff list, {where}: active is {is_active!r}, and must be true or false")
-            if is_active:
-                roles = [str(one["value"]) for one in user.get("roles", ())]
-                role, emergency = _role(roles), _EMERGENCY if _EMERGENCY in roles else None
-                yield where, _subject(user), None if role is None else ListedPerson(role, None, emergency)
-    except (KeyError, TypeError, AttributeError) as error:
-        raise InvalidInput(f"staff list: no answer of a SCIM server: {error!r}") from error
+def read_staff(text: str) -> StaffList:
+    """Parse a staff list in either format. Raise InvalidInput if the list as a whole is unusable."""
+    is_scim = text.lstrip().startswith("{")
+    contracts, problems = dict[str, list[ListedPerson]](), list[str]()
+    rows = without_role = 0
+    for where, row in _scim_users(text) if is_scim else _csv_rows(text):
+        rows += 1
+        try:
+            subject, contract = _of_scim(row) if is_scim else _of_csv(row)
+            if contract is not None and not subject:
+                raise _BadRow("the subject is missing")
+        except _BadRow as error:
+            problems.append(f"{where}: {error}")
+            continue
+        if contract is not None:
+            contracts.setdefault(_folded(subject), []).append(contract)
+        elif subject:
+            without_role += 1
+    if not rows:
+        raise InvalidInput("the staff list names nobody, which looks like a failed export")
+    return StaffList({name: tuple(own) for name, own in contracts.items()}, tuple(problems), without_role)
 
 
-def _subject(user: Mapping[str, Any]) -> str:
-    return str(user.get("externalId") or user.get("userName") or "")
+def _folded(subject: str) -> str:
+    """Ignore case in e-mail addresses, Windows account names and GUIDs. Other subjects can differ by case alone."""
+    is_caseless = subject.isascii() and len(subject) <= 512 and _CASELESS.fullmatch(subject)
+    return subject.lower() if is_caseless else subject
 
 
-def _role(names: list[str]) -> Role | None:
-    return next((_ROLES[name] for name in names if name in _ROLES), None)
+def _is_no(text: str) -> bool:
+    return _NO.fullmatch(" ".join(text.casefold().split()).rstrip(".!")) is not None
 
 
-def _until(text: str, where: str) -> int | None:
-    if not text:
-        return None
+# CSV
+
+
+def _csv_rows(text: str) -> Iterator[tuple[str, Any]]:
+    others = (*_ENDS, *_STARTS, *_ACTIVE, *_BLOCKED, *_STATUS)
+    for line, row in read_headed(text, "staff list", ("subject", "role", "until"), _EMERGENCY, others):
+        yield f"line {line}", row
+
+
+def _of_csv(row: Mapping[str, str]) -> tuple[str, ListedPerson | None]:
+    """Return the row's subject and contract. An inactive row has neither, and an unknown role has no contract."""
+    if SURPLUS in row:
+        raise _BadRow("it has more values than the header has columns; put a value that contains a comma in quotes")
+    if not _is_active(row):
+        return "", None
+    role = _ROLES.get(row["role"].casefold())
+    if role is None:
+        return row["subject"], None
+    ends = [_instant(row[name], name, _DAY_MS) for name in _ENDS if row.get(name)]
+    starts = [_instant(row[name], name, 0) for name in _STARTS if row.get(name)]
+    group = None if _is_no(row[_EMERGENCY]) else row[_EMERGENCY]
+    return row["subject"], ListedPerson(role, min(ends, default=None), group, max(starts, default=None))
+
+
+def _is_active(row: Mapping[str, str]) -> bool:
+    for name in _ACTIVE:
+        if name in row and row[name].casefold() not in _YES:
+            if row[name] and (_is_no(row[name]) or _GONE.search(row[name].casefold())):
+                return False
+            raise _BadRow(f"the column {name!r} must say yes or no")
+    is_blocked = any(not _is_no(row.get(name, "")) for name in _BLOCKED)
+    return not is_blocked and not any(_GONE.search(row.get(name, "").casefold()) for name in _STATUS)
+
+
+def _instant(text: str, column: str, into_day_ms: int) -> int:
+    """Return a time in milliseconds, in UTC unless it has an offset. A date means `into_day_ms` after its midnight."""
+    days = set[date]()
+    with suppress(ValueError):
+        days.add(date.fromisoformat(text))
+    for form in () if days else _DAY_FORMATS:
+        with suppress(ValueError):
+            days.add(datetime.strptime(text, form).replace(tzinfo=UTC).date())
+    if len(days) > 1:
+        raise _BadRow(f"day and month could be either way round in the column {column!r}; write it like 2027-01-31")
+    if days:
+        return (days.pop() - date(1970, 1, 1)).days * _DAY_MS + into_day_ms
     try:
         named = datetime.fromisoformat(text)
         return int((named if named.tzinfo else named.replace(tzinfo=UTC)).timestamp()) * 1000
-    except ValueError as error:
-        raise InvalidInput(f"staff list, {where}: {text!r} is no date like 2027-01-31") from error
+    except (ValueError, OverflowError) as error:
+        raise _BadRow(f"the column {column!r} is not a date like 2027-01-31") from error
+
+
+# SCIM
+
+
+def _scim_users(text: str) -> Iterator[tuple[str, Any]]:
+    try:
+        answer = _attributes(read_json(text, "a staff list"))
+    except _BadRow as error:
+        raise InvalidInput(f"staff list: {error}") from error
+    users = answer.get("resources")
+    if not isinstance(users, list):
+        raise InvalidInput("staff list: this is not a SCIM list response, because it has no array 'Resources'")
+    total = answer.get("totalresults", len(users))
+    if total not in (len(users), str(len(users))):  # Everybody on the other pages would be suspended.
+        raise InvalidInput(f"staff list: it has {len(users)} of {total!s:.20} people; put all pages into one file")
+    for number, user in enumerate(users, start=1):
+        yield f"resource {number}", user
+
+
+def _of_scim(resource: object) -> tuple[str, ListedPerson | None]:
+    """Do for a SCIM user what `_of_csv` does for a row."""
+    user = _attributes(resource)
+    active = str(user.get("active", True)).casefold()  # Entra ID sends the strings "True" and "False".
+    if active not in ("true", "false"):
+        raise _BadRow("active must be true or false")
+    if active == "false":
+        return "", None
+    subject, listed = user.get("externalid") or user.get("username") or "", user.get("roles") or []
+    if not isinstance(subject, str | int) or not isinstance(listed, list):
+        raise _BadRow("externalId and userName must be strings, and roles must be an array")
+    names = [str(one if isinstance(one, str) else _attributes(one).get("value")).strip().casefold() for one in listed]
+    role = next((_ROLES[name] for name in names if name in _ROLES), None)
+    group = _EMERGENCY if _EMERGENCY in names else None
+    return str(subject), None if role is None else ListedPerson(role, None, group)
+
+
+def _attributes(value: object) -> dict[str, Any]:
+    """Return an object's attributes by lower-case name, since SCIM ignores their case (RFC 7643, section 2.1)."""
+    if not isinstance(value, dict):
+        raise _BadRow("a JSON object was expected")
+    found = {name.lower(): one for name, one in value.items()}
+    if len(found) < len(value):
+        raise _BadRow("an attribute appears twice, in different letter case")
+    return found

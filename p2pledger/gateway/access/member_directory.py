@@ -1,8 +1,8 @@
 """What only the house itself can say, as its office tells the gateway: who is on the staff, who a patient is, and what
 decides about a chart.
 
-The gateway faces the network and has none of the organisation's keys. Who is on the staff is asked again when the
-office says so, at the latest after a day: whoever leaves is suspended on the chain meanwhile.
+The gateway faces the network and has none of the organisation's keys. It checks once a minute that a caller is still on
+the staff list. While the custodian service is down, the last reply counts for up to a day.
 """
 
 from collections import OrderedDict
@@ -12,12 +12,15 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Generic, TypeVar
 
+import trio
+
 from p2pledger.audit.disclosures import Slip
 from p2pledger.client.drafts import Draft
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.client import DescribedChart, HouseOffice, StaffKind
 from p2pledger.fhir.pcf import FOREVER_MS
 from p2pledger.fhir.spans import Extracted
+from p2pledger.gateway.access.cached_directory import ANSWER_S
 from p2pledger.gateway.access.chart_labels import Sensitive
 from p2pledger.gateway.access.handles import Marking
 from p2pledger.gateway.access.precheck import Chart, Colleague
@@ -30,7 +33,7 @@ from p2pledger.health.identity.directory import Organisation
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code, P2PLedgerError, Rejected
-from p2pledger.primitives.ids import AccountKey, Millis
+from p2pledger.primitives.ids import AccountKey
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.vault.custodian_wire import IDENTIFIER_MAX, EnrolledReply
 from p2pledger.wallet.keyring import Persona
@@ -44,7 +47,7 @@ _SIGNED_FOR_MS = 23 * 3_600_000
 _NOBODY = bytes(16)
 """No patient has this pid."""
 _TRUSTED = ("auditor", "clerk")
-"""They see logs and consents for which the chain is not asked, so the office is, each minute."""
+"""These roles see logs and consents without a decision of the chain, so an earlier reply never counts for them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,6 +98,7 @@ class FrontDesk:
         self.office, self.ledger = office, ledger
         self._house, self._staff_keys, self._marking, self.people = house, staff_keys, marking, people
         self._staff: _Kept[str, Practitioner] = _Kept()
+        self._enrolments: dict[str, EnrolledReply] = {}
         self._patients: _Kept[tuple[bytes, str, str], tuple[bytes | None]] = _Kept()
         self._ordinary: _Kept[tuple[bytes, str, int, int], ChartIndex] = _Kept()
 
@@ -114,19 +118,38 @@ class FrontDesk:
         return await self.member(caller)
 
     async def _entered(self, caller: Bearer) -> tuple[int, Practitioner]:
-        named, kind = (caller.issuer, caller.subject), _kind(caller)
+        """Ask the custodian service about a caller. Return when to ask again, and who the caller is on the chain."""
+        named, now_ms = (caller.issuer, caller.subject), self.ledger.time.now_ms()
         persona = self._staff_keys.persona(*named)
         try:
-            found = await self.enrol(persona, caller.subject, self._staff_keys.attestation(*named), kind)
+            found = await self._confirmed(caller.subject, persona, now_ms) or await self.enrol(
+                persona, caller.subject, self._staff_keys.attestation(*named), _kind(caller)
+            )
         except Rejected as error:
+            self._enrolments.pop(caller.subject, None)
             if error.code is Code.E_ROLE:
                 raise Ended(NOT_ENROLLED) from error
             raise
+        self._enrolments[caller.subject] = found
         reader = Reader(persona.did, persona.organisation, (found.role,), (), may_break_glass=found.may_break_glass)
-        until_ms = found.until_ms
-        if found.role in _TRUSTED:
-            until_ms = Millis(min(until_ms, self.ledger.time.now_ms() + _KEPT_MS))
-        return until_ms, Practitioner(persona, reader, found.is_waiting)
+        return min(found.until_ms, now_ms + _KEPT_MS), Practitioner(persona, reader, found.is_waiting)
+
+    async def _confirmed(self, subject: str, persona: Persona, now_ms: int) -> EnrolledReply | None:
+        """Check that somebody who was enrolled earlier is still on the staff list. Raise Rejected(E_ROLE) if not.
+
+        Return the earlier reply if the custodian service cannot answer, or None if the person must be enrolled anew.
+        """
+        earlier = self._enrolments.get(subject)
+        if earlier is None or earlier.until_ms <= now_ms or earlier.role in _TRUSTED:
+            return None
+        with trio.move_on_after(ANSWER_S):
+            try:
+                found = await self.office.enrolled(subject)
+                return found if found.did == persona.did else None
+            except P2PLedgerError as error:
+                if isinstance(error, Rejected) and error.code is Code.E_ROLE:
+                    raise
+        return earlier
 
     async def enrol(
         self, persona: Persona, subject: str, attestation: bytes, kind: StaffKind = "practitioner"

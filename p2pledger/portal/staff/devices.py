@@ -138,21 +138,14 @@ class StaffDevices:
             await trio.sleep(CHECK_EVERY_S)
 
     async def check(self) -> None:
-        """End the devices of whoever has left or has another role, and renew the others' credentials.
-
-        As in `custodian/service/staff.py`, a list without anybody is an export that has failed, and a role that the
-        chain does
-        not know ends nothing.
-        """
+        """End the devices of people who have left or have another role, and renew the others' credentials."""
         staff, now_ms = await self._house.staff(), self._house.ledger().time.now_ms()
-        if not any(staff.values()):
-            return
         for device in await self.all():
-            employee = staff.get(device.subject)
-            if device.state != "approved" or (employee is None and device.subject in staff):
+            if device.state != "approved":
                 continue
+            employee = staff.employee(device.subject, now_ms)
             try:
-                if employee is not None and employee.works_at(now_ms) and employee.role == device.role:
+                if employee is not None and employee.role == device.role:
                     await self._see_to(device, employee)
                 else:
                     await self.end(device.subject, device.account, "")

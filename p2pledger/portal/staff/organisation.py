@@ -1,9 +1,8 @@
 """What the consoles need of a member's home."""
 
 import re
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass
-from functools import lru_cache
+from collections.abc import Callable
+from dataclasses import dataclass, field
 from hashlib import blake2b
 from pathlib import Path
 
@@ -12,19 +11,15 @@ import trio
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.patient_index import PeopleTable
-from p2pledger.custodian.service.staff import LIST_BYTES_MAX
-from p2pledger.custodian.service.staff_list import ListedPerson, read_staff
+from p2pledger.custodian.service.staff_file import StaffListReader
+from p2pledger.custodian.service.staff_list import ListedPerson, StaffList
 from p2pledger.health import state_keys
 from p2pledger.health.identity.directory import Identity
-from p2pledger.node.home.home import read_bounded
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.crypto import SigningKey
-from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailable
-from p2pledger.primitives.text import text_of
+from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.wallet.keyring import Custodian, OrganisationWallet
-
-_read_once = lru_cache(maxsize=1)(read_staff)
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,23 +34,16 @@ class Employer:
     staff_list: Path
     people: str = ""
     """The system of patients' numbers in the table of identifiers."""
+    _reader: StaffListReader = field(default_factory=StaffListReader)
 
-    async def staff(self) -> Mapping[str, ListedPerson | None]:
-        """The staff list as it is now. Raises Unavailable."""
-
-        def read() -> Mapping[str, ListedPerson | None]:
-            data = read_bounded(self.staff_list, LIST_BYTES_MAX)
-            return _read_once(text_of(data, str(self.staff_list), LIST_BYTES_MAX))
-
-        try:
-            return await trio.to_thread.run_sync(read)
-        except (InvalidInput, OSError) as error:
-            raise Unavailable(f"the staff list {self.staff_list.name} cannot be read now") from error
+    async def staff(self) -> StaffList:
+        """Return the staff list, or the last usable one while the file is unusable. Raise Unavailable."""
+        now_ms = self.ledger().time.now_ms()
+        return await trio.to_thread.run_sync(self._reader.usable, self.staff_list, self.tables, now_ms)
 
     async def employee(self, subject: str) -> ListedPerson | None:
-        """Whom the list has with a role, while the employment lasts. Raises Unavailable."""
-        found = (await self.staff()).get(subject)
-        return found if found is not None and found.works_at(self.ledger().time.now_ms()) else None
+        """Return the contract under which a person works now, or None. Raise Unavailable."""
+        return (await self.staff()).employee(subject, self.ledger().time.now_ms())
 
     async def identity(self, did: bytes) -> Identity | None:
         """As the house's own node says."""

@@ -1,8 +1,13 @@
 """`identity import-identifiers`: a hospital's identifiers, sealed in its home."""
 
+from pathlib import Path
+
+import pytest
+
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.patient_index import PeopleTable, Person
+from p2pledger.custodian.service.patient_index import PeopleTable, Person, read_people
 from p2pledger.node.home.home import Home
+from p2pledger.wallet.keyring import Custodian
 from tests.unit.cli.town import NAMES, Town, run, said
 
 PID, OTHER = "ab" * 16, "cd" * 16
@@ -14,7 +19,6 @@ def test_a_table_of_identifiers_is_kept_and_found(town: Town) -> None:
     run("people", "import", town.file("people.csv", rows), *town.as_organisation())
     run("people", "import", town.file("more.csv", f"system,value,pid\nurn:mrn,1,{PID}\n"), *town.as_organisation())
     home, other = (Home.load(town.home(name), {}) for name in NAMES[:2])
-    from p2pledger.wallet.keyring import Custodian
 
     custodian = Custodian.of_box_seed(home.card.organisation, home.office().box.seed)
     people = PeopleTable(Tables(home.layout.office_tables, custodian))
@@ -26,11 +30,26 @@ def test_a_table_of_identifiers_is_kept_and_found(town: Town) -> None:
     assert home.layout.office_tables.stat().st_mode & 0o077 == 0
 
 
+@pytest.mark.parametrize("slash", ["", "/"])
+@pytest.mark.parametrize("value", ["p1", "Patient/p1", "https://ehr.example/fhir/Patient/p1"])
+def test_a_table_is_read_as_it_was_exported(tmp_path: Path, slash: str, value: str) -> None:
+    """With a further column, a repeated row, and the server, the patient and the member each spelt in another way."""
+    server, member = "https://ehr.example/fhir", bytes([7]) * 16
+    text = "Ward,System,Value,PID,Custodian\n" + f"3,{server}{slash},{value},{PID.upper()},LAKESIDE\n" * 2
+    people = PeopleTable(Tables(tmp_path / "office.db", Custodian.of_box_seed(bytes(16), bytes(32))))
+    people.enter(read_people(text, bytes(16), {"Lakeside": member}))
+    for system in (server, f"{server}/"):
+        assert people.find(system, "p1") == Person(member, bytes.fromhex(PID))
+        assert people.name(system, bytes.fromhex(PID)) == "p1"
+
+
 def test_a_wrong_row_is_named_and_nothing_is_kept(town: Town) -> None:
     for row, words in (
-        ("urn:mrn,1,abc,", "line 3: 'abc' is no pid"),
+        ("urn:mrn,1,abc,", "line 3: the pid is not 32 hexadecimal digits"),
+        (f"urn:mrn,1.23457E+11,{PID},", "line 3: a spreadsheet has rounded the value"),
+        (f"urn:mrn,1,{PID},,Ann", "line 3: there are more values than columns"),
         (f"urn:mrn,1,{PID},Nobody", "line 3: no member is called 'Nobody'"),
-        (f"urn:mrn,0,{PID},", "line 3: each line needs a value of its own"),
+        (f"urn:mrn,0,{OTHER},", "line 3: the value is empty, or an earlier line gives it to another patient"),
         (f'urn:mrn,1,{PID},"', "not a valid CSV table"),
     ):
         file = town.file("people.csv", f"system,value,pid,custodian\nurn:mrn,0,{PID},\n{row}\n")

@@ -57,6 +57,6 @@ def test_tables_of_staff_and_people_are_read_in_the_same_forms(mark: str, end: s
     def saved(text: str) -> str:
         return f"Ward 3,,\n\n{text}\n,,\n".replace(",", mark).replace("\n", end)
 
-    assert read_staff(saved("Role,Subject,Until,\nnurse,#7,,")).keys() == {"#7"}
+    assert read_staff(saved("Role,Subject,Until,\nnurse,#7,,")).contracts.keys() == {"#7"}
     (found,) = read_people(saved(f"System,PID,Value\nurn:mrn,{ONE},007"), bytes(16), {}).items()
     assert (found[0], found[1].pid.hex()) == (("urn:mrn", "007"), ONE)

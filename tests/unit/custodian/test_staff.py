@@ -9,7 +9,6 @@ import pytest
 from p2pledger.client.drafts import Draft
 from p2pledger.custodian.client import HouseOffice
 from p2pledger.custodian.service.staff import TABLE, Enrolled, Staff
-from p2pledger.custodian.service.staff_list import ListedPerson, read_staff
 from p2pledger.health.identity import credentials, directory
 from p2pledger.health.identity.directory import Identity
 from p2pledger.primitives.codec import encode
@@ -178,59 +177,25 @@ async def test_broken_glass_is_cosigned_for_those_who_may(house: House, without:
                 await office.cosign_emergency(subject, asked_by(person))
 
 
-def test_a_scim_export_is_a_staff_list() -> None:
-    text = """{"Resources": [
-        {"externalId": "4711", "active": true, "roles": [{"value": "physician"}, {"value": "emergency"}]},
-        {"externalId": "4712", "active": false, "roles": [{"value": "nurse"}]}]}"""
-    assert read_staff(text) == {"4711": ListedPerson("physician", None, "emergency")}
-
-
-def test_an_employment_ends_at_the_instant_that_the_list_names() -> None:
-    """Where it names an offset, that counts; without one it is UTC."""
-    ends = [
-        read_staff(f"subject,role,until\na,nurse,{until}\n")["a"].until_ms
-        for until in ("2027-01-31T02:00+02:00", "2027-01-31", "2027-01-31T00:00Z")
-    ]
-    assert ends == [1_801_353_600_000] * 3
-
-
-@pytest.mark.parametrize(
-    "text",
-    [
-        "subject,role,until\na,cook,\nb,nurse,\n",
-        """{"Resources": [{"userName": "a", "roles": [{"value": "cook"}]}, {"userName": "c"},
-            {"userName": "b", "roles": [{"value": "porter"}, {"value": "nurse"}]}]}""",
-    ],
-)
-def test_who_has_no_role_of_the_chain_is_passed_over(text: str) -> None:
-    """And the others stay on the list."""
-    found = read_staff(text)
-    assert {name: one for name, one in found.items() if one is not None} == {"b": ListedPerson("nurse", None, None)}
-
-
-async def test_an_export_that_calls_roles_otherwise_suspends_nobody(house: House) -> None:
-    """Nor does it let them in; whoever is gone from it is suspended all the same."""
+async def test_who_loses_the_role_is_suspended(house: House) -> None:
+    """A role that the ledger lacks is no role, and ends access like leaving does."""
     async with house.open() as office:
         await enrol(house, office, "anna", ANNA)
         await enrol(house, office, "bea", BEA)
-        house.staff("anna,doctor of medicine,,\ncarl,nurse,,")
+        house.staff("anna,retired,,", "bea,nurse,,")
         assert await house.office.staff.check() == 1
-    assert (identity(house, ANNA).is_suspended, identity(house, BEA).is_suspended) == (False, True)
+    assert (identity(house, ANNA).is_suspended, identity(house, BEA).is_suspended) == (True, False)
 
 
-@pytest.mark.parametrize(
-    ("text", "words"),
-    [
-        ("subject,role\n", "first line must be"),
-        ("subject,role,until\na,nurse,soon\n", "'soon' is no date"),
-        ("subject,role,until\na,nurse,\na,nurse,\n", "a name of its own"),
-        ("subject,role,until,emergancy\nanna,nurse,,ward\n", "may also have emergency"),
-        ('subject,role,until,emergency\na,nurse,,"ward\nb,nurse,,\n', "not a valid CSV table"),
-        ('{"schemas": []}', "no answer of a SCIM server"),
-        ('{"totalResults": 2, "Resources": [{"userName": "a", "roles": [{"value": "nurse"}]}]}', "1 of 2 people"),
-        ('{"Resources": [{"userName": "a", "active": "False", "roles": [{"value": "nurse"}]}]}', "resource 1: active"),
-    ],
-)
-def test_a_wrong_list_is_refused_with_its_place(text: str, words: str) -> None:
-    with pytest.raises(InvalidInput, match=words):
-        read_staff(text)
+async def test_an_unusable_list_is_reported_and_the_last_usable_one_counts(house: House) -> None:
+    async with house.open() as office:
+        await office.check_staff_list()
+        house.staff_list.write_text("<html>Please sign in</html>")
+        await enrol(house, office, "anna", ANNA)
+        with pytest.raises(Rejected, match="first line must name"):
+            await office.check_staff_list()
+        house.staff("anna,physician,soon,", "bea,nurse,,")
+        await enrol(house, office, "bea", BEA)
+        with pytest.raises(Rejected, match="line 2: the column 'until' is not a date"):
+            await office.check_staff_list()
+        assert await house.office.staff.check() == 1

@@ -6,11 +6,13 @@ import pytest
 from joserfc import jwt
 from joserfc.jwk import ECKey
 
+from p2pledger.custodian.service.staff import Staff
 from p2pledger.demo.issuer import Issuer
 from p2pledger.gateway.auth.scopes import Scopes
 from p2pledger.gateway.auth.tokens import Provider
 from p2pledger.gateway.config import TokensSection
 from p2pledger.gateway.http.errors import Ended
+from p2pledger.primitives.errors import Unavailable
 from tests.unit.gateway.place import AUDIENCE, Place, ids, observation
 
 
@@ -67,6 +69,30 @@ async def test_who_is_not_on_the_staff_list_is_nobody(place: Place) -> None:
     place.staff("dr-weber,physician,2020-01-31")
     assert (await place.get("Observation?patient=ann")).status_code == 403
     assert place.log("ann") == []
+
+
+async def test_who_is_signed_in_loses_access_within_a_minute(place: Place) -> None:
+    """The gateway does not wait for the suspension, which cannot happen while the chain is stalled."""
+    place.patient("ann", observation("pulse"))
+    place.consent("ann")
+    assert (await place.get("Observation?patient=ann")).status_code == 200
+    place.staff("dr-weber,retired,")
+    place.chain.now_ms += 61_000
+    assert (await place.get("Observation?patient=ann")).status_code == 403
+
+
+async def test_who_is_signed_in_reads_on_while_the_staff_list_cannot_be_checked(
+    place: Place, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def down(*_: object) -> None:
+        raise Unavailable("the custodian service is down")
+
+    assert (await place.get("Organization")).status_code == 200
+    monkeypatch.setattr(Staff, "enrol", down)
+    place.chain.now_ms += 61_000
+    assert (await place.get("Organization")).status_code == 200
+    place.chain.now_ms += 24 * 3_600_000
+    assert (await place.get("Organization")).status_code == 503
 
 
 async def test_nobody_signs_in_as_the_gateway(place: Place) -> None:
