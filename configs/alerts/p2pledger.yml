@@ -1,4 +1,4 @@
-# Prometheus alerting rules for one member's node. docs/running.md says what to do about each.
+# Prometheus alerting rules for one member's node. docs/guides/monitoring.md says what to do about each.
 groups:
   - name: p2pledger
     rules:

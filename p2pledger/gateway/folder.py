@@ -11,7 +11,7 @@ from p2pledger.primitives.ids import AccountKey
 
 GENESIS, STAFF, LABELS = "genesis", "staff.secret", "labels"
 _TEXT = """\
-# docs/gateway.md explains these settings; others have defaults.
+# docs/reference/gateway-settings.md lists all settings and their defaults.
 base = {base}
 listen = "127.0.0.1:8443"      # with a certificate also 0.0.0.0:8443
 # certificate = "tls.pem"

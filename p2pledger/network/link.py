@@ -22,7 +22,7 @@ from p2pledger.primitives.errors import InvalidInput, PeerFault
 from p2pledger.primitives.ids import U64, ChainId, NodeId, short
 
 WIRE_VERSION = 1
-"""The version of the formats in docs/formats.md. After a protocol upgrade, nodes send the new protocol version instead.
+"""The version in docs/reference/formats.md. After a protocol upgrade, nodes send the new protocol version instead.
 
 A node that does not support the new version thus learns of it and loses its links. A node that supports it also accepts
 lower numbers.

@@ -68,7 +68,7 @@ from p2pledger.primitives.errors import InvalidInput, StoreError
 from p2pledger.primitives.ids import BatchId, BlockHash, ChainId, Epoch, Height, View
 
 FORMAT = 5
-"""The on-disk format of both stores (docs/formats.md). A store with an unknown format is refused."""
+"""The on-disk format of both stores (docs/reference/formats.md). A store with an unknown format is refused."""
 PROMISED_FORMAT = 6
 """The format of a ledger store that release 0.1.0 must not vote with again, and therefore refuses (A2)."""
 

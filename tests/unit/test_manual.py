@@ -66,7 +66,7 @@ def examples(page: Path) -> Iterator[list[str]]:
     text = re.sub(r"\\\n\s+", " ", page.read_text())
     text = SHELL_BLOCK.sub(lambda block: indent(dedent(block[1]), "    "), text)
     for line in re.findall(r"^    (?:\$ )?(?:\S+/)?p2pledger (.+)$", text, re.MULTILINE):
-        yield shlex.split(re.split(r" >>? | [&|] | &$", line)[0], comments=True)
+        yield shlex.split(re.split(r" 2?>>? | [&|] | &$", line)[0], comments=True)
 
 
 def commands(page: Path) -> Iterator[list[str]]:
@@ -94,9 +94,12 @@ def test_every_command_exists_and_has_the_flags_that_are_shown(page):
 
 
 @pytest.mark.parametrize("page", [page for page in PAGES if any(examples(page))], ids=name_of)
-def test_examples_are_complete(page):
+def test_examples_are_complete(page, tmp_path, monkeypatch):
     """They have everything that their command needs, in a form that it takes."""
+    monkeypatch.chdir(tmp_path)
     for words in examples(page):
+        for folder in filter(re.compile(r"[\w-]+/").fullmatch, words):  # Some commands require that it exists.
+            Path(folder).mkdir(exist_ok=True)
         command, context, given = root, click.Context(root), [filled_in(word) for word in words]
         while isinstance(command, click.Group):
             name = given.pop(0)
@@ -106,7 +109,8 @@ def test_examples_are_complete(page):
 
 
 def filled_in(word: str) -> str:
-    """With an id for each word in capitals, but for purposes."""
+    """Replace each shell variable and each word in capitals, other than a purpose, with an id."""
+    word = word.replace("$", "").replace("CHAIN_ID", "a1" * 32)
     return re.sub(r"\b(?!TREAT\b|BTG\b)[A-Z]{2,}\b", "a1" * 16, word.replace("INDEX", "1"))
 
 

@@ -77,7 +77,7 @@ def test_help_loads_nothing_heavy():
     ],
 )
 def test_who_is_to_blame_decides_the_exit_status(error, status):
-    """The table of docs/running.md."""
+    """The table of docs/reference/codes.md."""
     assert exit_status(error) == status
 
 
