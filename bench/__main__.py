@@ -1,4 +1,4 @@
-"""`python -m bench`: measures real clusters on this machine; README.md says what each figure means."""
+"""Benchmark real clusters on this machine. bench/README.md defines each figure."""
 
 import argparse
 import math
@@ -27,7 +27,7 @@ RESULTS = Path("bench-results")
 
 
 def run(arguments: argparse.Namespace) -> int:
-    """Run a scenario, print its tables, write its report."""
+    """Run a scenario, print its tables and write its report."""
     if arguments.namespace and NAMESPACE not in os.environ:
         _enter_namespace()
     scenario = load(Path(arguments.scenario))
@@ -37,9 +37,9 @@ def run(arguments: argparse.Namespace) -> int:
         scenario = msgspec.structs.replace(scenario, seed=arguments.seed)
     out = Path(arguments.out) if arguments.out else RESULTS / f"{scenario.name}-{time.strftime('%Y%m%d-%H%M%S')}"
     if out.exists():
-        raise InvalidInput(f"{out} exists already; results are never mixed")
-    signal.signal(signal.SIGINT, signal.default_int_handler)  # a shell's background jobs ignore it
-    signal.signal(signal.SIGTERM, _interrupt)  # ends as Ctrl-C does: everything that was started is stopped
+        raise InvalidInput(f"{out} already exists; choose a new folder with --out, so that results are not mixed")
+    signal.signal(signal.SIGINT, signal.default_int_handler)  # A shell's background jobs ignore SIGINT.
+    signal.signal(signal.SIGTERM, _interrupt)  # Treat SIGTERM like Ctrl-C, which stops all subprocesses.
     results = start(scenario, out, Show(), tuple(shlex.split(arguments.external or "")), arguments.minutes)
     report = write_report(out)
     for table in (tables.caliper(results.points), tables.latencies(results.points), tables.resources(results.points)):
@@ -48,17 +48,19 @@ def run(arguments: argparse.Namespace) -> int:
     if measured:
         print(tables.plain(tables.goals(measured)))
     for text in results.missing:
-        print(f"left out: {text}")
+        print(f"skipped: {text}")
     for text in results.failed:
-        print(f"broken off: {text}")
+        print(f"failed: {text}")
     print(report)
     return 1 if results.failed else 0
 
 
 def _enter_namespace() -> None:
-    """Become the same command in a network namespace of its own, with nothing but loopback. Raises InvalidInput."""
+    """Restart this command in a new network namespace that has only loopback. Raise InvalidInput if that is
+    impossible.
+    """
     if os.geteuid() != 0:
-        raise InvalidInput("--namespace needs root: only root makes network namespaces and leads packets into a queue")
+        raise InvalidInput("--namespace needs root, to create a network namespace and queue its packets")
     for program in ("unshare", "ip", "iptables"):
         if shutil.which(program) is None:
             raise InvalidInput(f"--namespace needs {program}: apt-get install util-linux iproute2 iptables")
@@ -71,38 +73,38 @@ def _interrupt(number: int, frame: object) -> None:
 
 
 def report(arguments: argparse.Namespace) -> int:
-    """Write the report of a run again."""
+    """Regenerate the report of a run."""
     print(write_report(Path(arguments.folder)))
     return 0
 
 
 def publish_run(arguments: argparse.Namespace) -> int:
-    """Put a run's goals and peaks into the manual."""
+    """Write a run's goals and peak figures into bench/NEWEST.md."""
     print(publish(Path(arguments.folder), Path(arguments.root)))
     return 0
 
 
 def judge_run(arguments: argparse.Namespace) -> int:
-    """The goals table of a run; status 1 if a gate is missed."""
+    """Print a run's goals table. Return status 1 if a goal is missed."""
     verdicts = judge_all(load_results(Path(arguments.folder)).points)
     print(tables.plain(tables.goals(verdicts)))
     return 1 if any(verdict.word == "missed" for verdict in verdicts) else 0
 
 
 def compare_runs(arguments: argparse.Namespace) -> int:
-    """One line for each figure that two runs share; status 1 if any is worse."""
+    """Print one line for each figure that two runs share. Return status 1 if any is worse, or if they share none."""
     lines, single = compare(load_results(Path(arguments.before)).points, load_results(Path(arguments.after)).points)
     for line in lines:
         print(line.text(arguments.margin))
     for name in single:
-        print(f"alone   {name} is in one run only")
+        print(f"alone   {name} is in only one of the runs")
     words = [line.verdict(arguments.margin) for line in lines]
     print(f"{words.count('better')} better, {words.count('same')} the same, {words.count('worse')} worse")
     return 1 if "worse" in words or not words else 0
 
 
 def list_scenarios(arguments: argparse.Namespace) -> int:
-    """The scenarios that come with the source."""
+    """List the built-in scenarios."""
     for path in sorted(SCENARIOS.glob("*.toml")):
         scenario = load(path)
         seconds = sum(
@@ -113,34 +115,38 @@ def list_scenarios(arguments: argparse.Namespace) -> int:
 
 
 def main() -> int:
-    """Parse, dispatch; failures are one line on stderr."""
+    """Parse the arguments and run the command. Report a failure as one line on stderr."""
     parser = argparse.ArgumentParser(prog="python -m bench", description=__doc__)
     commands = parser.add_subparsers(required=True, metavar="COMMAND")
-    command = commands.add_parser("run", help="run a scenario, by path or by name")
+    command = commands.add_parser("run", help="run a scenario, given as a file or a built-in name")
     command.add_argument("scenario")
     command.add_argument("--out", help=f"a new folder for the results; default {RESULTS}/NAME-TIME")
-    command.add_argument("--seed", type=int, help="instead of the scenario's")
-    command.add_argument("--time-scale", type=float, default=1.0, help="multiplies all durations and prefills")
-    command.add_argument("--minutes", type=float, default=math.inf, help="no stage begins after so many")
-    command.add_argument("--external", metavar="COMMAND", help="also load the system behind this command; README.md")
-    command.add_argument("--namespace", action="store_true", help="delay real packets; needs root; README.md")
+    command.add_argument("--seed", type=int, help="override the scenario's random seed")
+    command.add_argument("--time-scale", type=float, default=1.0, help="multiply all durations and prefills by this")
+    command.add_argument("--minutes", type=float, default=math.inf, help="start no stage after this many minutes")
+    command.add_argument(
+        "--external", metavar="COMMAND", help="also benchmark an external system through this adapter command"
+    )
+    command.add_argument(
+        "--namespace", action="store_true", help="delay real packets in a network namespace (needs root)"
+    )
     command.set_defaults(do=run)
-    command = commands.add_parser("report", help="write tables and plots of a run again")
+    command = commands.add_parser("report", help="regenerate a run's tables and plots")
     command.add_argument("folder")
     command.set_defaults(do=report)
-    command = commands.add_parser("goals", help="judge a run by the goals; status 1 if a gate is missed")
+    command = commands.add_parser("goals", help="check a run against the goals; exit with 1 if one is missed")
     command.add_argument("folder")
     command.set_defaults(do=judge_run)
-    command = commands.add_parser("publish", help="put a run's goals and peaks into bench/NEWEST.md")
+    command = commands.add_parser("publish", help="write a run's goals and peak figures into bench/NEWEST.md")
     command.add_argument("folder")
     command.add_argument("--root", default=".", help="the checkout; default: the current folder")
     command.set_defaults(do=publish_run)
-    command = commands.add_parser("compare", help="judge a run by an earlier one, by ratio")
+    command = commands.add_parser("compare", help="compare a run with an earlier one; exit with 1 if it is worse")
     command.add_argument("before")
     command.add_argument("after")
-    command.add_argument("--margin", type=float, default=MARGIN, help="ratios this close to 1 are the same")
+    command.add_argument("--margin", type=float, default=MARGIN, help="treat ratios this close to 1 as unchanged")
     command.set_defaults(do=compare_runs)
-    command = commands.add_parser("list", help="the scenarios that come with the source")
+    command = commands.add_parser("list", help="list the built-in scenarios")
     command.set_defaults(do=list_scenarios)
     arguments = parser.parse_args()
     try:
@@ -149,7 +155,7 @@ def main() -> int:
         print(f"bench: {error}", file=sys.stderr)
         return 2 if isinstance(error, InvalidInput) else 1
     except KeyboardInterrupt:
-        print("bench: interrupted; everything that was started is stopped", file=sys.stderr)
+        print("bench: interrupted; all subprocesses have been stopped", file=sys.stderr)
         return 130
 
 

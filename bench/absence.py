@@ -1,8 +1,8 @@
-"""`python -m bench.absence [--blocks N] [--each N] [--keep-mib N]`: a validator comes back from N blocks away.
+"""Measure how long a validator takes to catch up after missing many blocks.
 
-Three of four real validators have a chain that was made offline; the fourth one is at its genesis, and is started with
-them. Measured is its processor time until it has caught up, beside that of checking every signature of these
-transactions once, and nothing else. With --keep-mib the three have let old blocks go, so it takes headers and state.
+Three of four real validators start with a chain that was built offline, and the fourth starts from the genesis. Its CPU
+time until it has caught up is compared with the time needed to verify each transaction's signature once. With
+--keep-mib the other three have archived their old blocks, so the fourth uses state sync instead of block sync.
 """
 
 import argparse
@@ -27,7 +27,7 @@ LOOK_S = 0.5
 
 
 def make(folder: Path, blocks: int, each: int, keep_mib: int | None) -> tuple[Cluster, int]:
-    """The consortium, and how many transactions its chain has."""
+    """Create the consortium and build its chain. Return the cluster and the number of transactions on the chain."""
     cluster = Cluster.create(folder / "consortium", 4, name="Absence")
     others = cluster.names[:3]
     town = Town(
@@ -43,7 +43,9 @@ def make(folder: Path, blocks: int, each: int, keep_mib: int | None) -> tuple[Cl
 
 
 async def come_back(cluster: Cluster) -> tuple[int, float, float]:
-    """(height, seconds, processor seconds) of the fourth until it is where the others are."""
+    """Start the fourth validator and wait until it has caught up. Return its height, elapsed seconds and
+    CPU seconds.
+    """
     *others, late = cluster.names
     await cluster.start(*others)
     await cluster.wait_ready(*others)
@@ -57,22 +59,22 @@ async def come_back(cluster: Cluster) -> tuple[int, float, float]:
             async with open_ledger(cluster.founding, [cluster.address(late)], SigningKey(bytes(32))) as ledger:
                 with trio.fail_after(10):
                     height = (await ledger.status()).height
-        except (P2PLedgerError, trio.TooSlowError):  # it starts, or opens its stores anew
+        except (P2PLedgerError, trio.TooSlowError):  # It is starting, or reopening its stores.
             continue
         process = cluster.members[late].process
         spent = None if process is None else usage(process.pid)
         assert spent is not None, cluster.members[late].last_words()
-        print(f"{time.monotonic() - began_s:7.1f} s  height {height:,}  {spent.cpu_s:.1f} s of a processor", flush=True)
+        print(f"{time.monotonic() - began_s:7.1f} s  height {height:,}  {spent.cpu_s:.1f} s of CPU time", flush=True)
         if height >= tip:
             return height, time.monotonic() - began_s, spent.cpu_s
 
 
 def main() -> None:
-    """Make the chain, then measure."""
+    """Build the chain, then measure catching up."""
     parser = argparse.ArgumentParser(prog="python -m bench.absence", description=__doc__)
     parser.add_argument("--blocks", type=int, default=100_000)
-    parser.add_argument("--each", type=int, default=10, help="Transactions of a block.")
-    parser.add_argument("--keep-mib", type=int)
+    parser.add_argument("--each", type=int, default=10, help="transactions per block")
+    parser.add_argument("--keep-mib", type=int, help="archive old blocks beyond this size, to force state sync")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as name:
         cluster, transactions = make(Path(name), arguments.blocks, arguments.each, arguments.keep_mib)
@@ -81,7 +83,7 @@ def main() -> None:
     count, verifying_s = loop(3.0)
     bare_s = transactions * verifying_s / count
     print(
-        f"{height:,} blocks with {transactions:,} transactions: {wall_s:.0f} s, of these {cpu_s:.0f} s of processor "
+        f"{height:,} blocks with {transactions:,} transactions: {wall_s:.0f} s elapsed, {cpu_s:.0f} s of CPU "
         f"time; checking each signature once takes {bare_s:.0f} s: ratio {cpu_s / bare_s:.2f}"
     )
 

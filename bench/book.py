@@ -1,4 +1,4 @@
-"""What a load process writes down about each transaction, and the plan that it is given."""
+"""The input and output of a load process: its plan, and the timings that it records for each transaction."""
 
 import json
 from array import array
@@ -14,13 +14,13 @@ from bench.town import KINDS, Planned, packed
 
 NEVER = -1.0
 OPEN_CODE = -1
-"""Of a transaction that nobody has answered."""
+"""The result code of a transaction that got no reply."""
 TARGET_CODE = -2
-"""Of one that an external system has refused."""
+"""The result code of a transaction that an external system rejected."""
 
 
 class LanePlan(msgspec.Struct, frozen=True):
-    """An organisation's session: with whose key, at which nodes, the first one preferred."""
+    """One organisation's client session: its key, and its nodes in order of preference."""
 
     number: int
     seed: bytes
@@ -28,23 +28,23 @@ class LanePlan(msgspec.Struct, frozen=True):
 
 
 class ClientPlan(msgspec.Struct, frozen=True):
-    """What one load process has to do."""
+    """The instructions for one load process."""
 
     index: int
     is_open: bool
     in_flight: int
-    """Of this process, in a closed loop."""
+    """The number of transactions that this process keeps in flight in a closed loop."""
     until_s: float
-    """After the start nothing new is sent."""
+    """The time, in seconds after the start, after which no new transaction is sent."""
     drain_s: float
     proofs: float
     out: str
     seed: int
     home: str = ""
-    """A member's home, for its genesis; empty for an external system."""
+    """A member's home directory, from which the genesis is read. Empty for an external system."""
     lanes: tuple[LanePlan, ...] = ()
     command: tuple[str, ...] = ()
-    """An external system's: it gets transactions as lines of JSON and answers in lines."""
+    """The adapter command for an external system, which reads transactions and writes replies as JSON lines."""
 
 
 class Item(NamedTuple):
@@ -57,11 +57,11 @@ class Item(NamedTuple):
     nonce: int
     data: bytes
     due_s: float
-    """After the start; 0 in a closed loop."""
+    """The due time in seconds after the start. Always 0 in a closed loop."""
 
 
 def write_plan(path: Path, plan: ClientPlan, items: Sequence[tuple[int, Planned, float]]) -> None:
-    """The plan and its transactions, in the order they are sent: (number, transaction, due)."""
+    """Write a plan and its (number, transaction, due time) items, in sending order."""
     with path.open("wb") as file:
         file.write(msgspec.msgpack.encode(plan))
         for number, planned, due_s in items:
@@ -70,7 +70,7 @@ def write_plan(path: Path, plan: ClientPlan, items: Sequence[tuple[int, Planned,
 
 
 def read_plan(path: Path) -> tuple[ClientPlan, list[Item]]:
-    """What `write_plan` has written."""
+    """Read a file written by `write_plan`."""
     with path.open("rb") as file:
         unpacker = msgpack.Unpacker(file, max_buffer_size=2**31 - 1)
         plan = msgspec.convert(next(unpacker), ClientPlan)
@@ -78,7 +78,7 @@ def read_plan(path: Path) -> tuple[ClientPlan, list[Item]]:
 
 
 class Row(NamedTuple):
-    """What became of a transaction; times in seconds after the start, NEVER where it did not happen."""
+    """The outcome of one transaction. Times are seconds after the start, or NEVER if the step did not happen."""
 
     number: int
     kind: str
@@ -86,13 +86,13 @@ class Row(NamedTuple):
     due_s: float
     sent_s: float
     done_s: float
-    """When the client had the durable answer."""
+    """The time at which the client received the durable reply."""
     proven_s: float
-    """When it had verified the proof, where it asked for one."""
+    """The time at which the client had verified the proof, if it requested one."""
     code: int
-    """0: done; above: the ledger's code; OPEN_CODE: nobody answered."""
+    """0 for success, a positive ledger error code, OPEN_CODE or TARGET_CODE."""
     retries: int
-    """How often a node said that it was busy."""
+    """The number of times that a node replied that it was busy."""
 
     @property
     def is_done(self) -> bool:
@@ -100,7 +100,7 @@ class Row(NamedTuple):
 
 
 class Book:
-    """The moments of all transactions of one process, by their place in its plan."""
+    """The timings of all transactions of one load process, indexed by their position in its plan."""
 
     def __init__(self, items: Sequence[Item]) -> None:
         self.items = items
@@ -114,7 +114,7 @@ class Book:
         self.finished = 0
 
     def finish(self, place: int, code: int, now_s: float) -> bool:
-        """The answer; False if there was one before."""
+        """Record a transaction's reply. Return False if it already had one."""
         if self.done[place] != NEVER:
             return False
         self.done[place] = now_s
@@ -123,7 +123,7 @@ class Book:
         return True
 
     def rows(self) -> Iterator[Row]:
-        """All that were sent, or were due."""
+        """Yield a row for each transaction that was sent or had a due time."""
         for place, item in enumerate(self.items):
             if self.sent[place] != NEVER or self.due[place] > 0:
                 yield Row(
@@ -139,26 +139,26 @@ class Book:
                 )
 
     def write(self, path: Path) -> None:
-        """One line of JSON for each."""
+        """Write one JSON line per row."""
         with path.open("w") as file:
             file.writelines(json.dumps(row, separators=(",", ":")) + "\n" for row in self.rows())
 
 
 def read_rows(path: Path) -> list[Row]:
-    """What `Book.write` has written."""
+    """Read a file written by `Book.write`."""
     with path.open() as file:
         return [Row(*json.loads(line)) for line in file]
 
 
 @dataclass
 class ClientReport:
-    """What a load process says of itself at its end."""
+    """The summary that a load process prints about itself when it finishes."""
 
     cpu_s: float
     lateness_p99_s: float
-    """Open loop: how much later than due a transaction was handed to its session, at the 99th percentile."""
+    """In an open loop, the p99 delay between a transaction's due time and its handover to the session."""
     ran_dry_s: float
-    """Closed loop: when the last signed transaction was sent; NEVER if there were always more."""
+    """In a closed loop, the time at which the signed transactions ran out, or NEVER."""
     fault: str = ""
 
     def to_json(self) -> str:

@@ -1,7 +1,7 @@
-"""A load process: `python -m bench.client PLAN`. It gets signed transactions and sends them; it decides nothing.
+"""A load process, which sends transactions that were signed in advance: `python -m bench.client PLAN`.
 
-On stdout it says in lines of JSON when it is ready, how far it is, and how it went. On stdin it is told the moment to
-start; when stdin ends before that, or at any time after, the one who started it is gone and it ends as well.
+It reports readiness, progress and its final summary as JSON lines on stdout, and reads the start time from stdin. It
+exits whenever stdin closes, because that means that its parent is gone.
 """
 
 import gc
@@ -32,9 +32,9 @@ class Client:
         self.plan = plan
         self.book = Book(items)
         self.start = float("inf")
-        """On the machine's monotonic clock."""
+        """The start of the load, on the machine's monotonic clock."""
         self.next = 0
-        """Place of the next transaction to send."""
+        """The index of the next transaction to send."""
         self.under_way = 0
         self.ran_dry_s = NEVER
         self.lateness: list[float] = []
@@ -57,11 +57,11 @@ class Client:
         }
 
     def now_s(self) -> float:
-        """Seconds since the start."""
+        """Return the seconds since the start."""
         return time.monotonic() - self.start
 
     def on_done(self) -> None:
-        """A transaction has its answer; in a closed loop the next one follows."""
+        """Handle a completed transaction. In a closed loop, send the next one."""
         self.under_way -= 1
         if not self.plan.is_open and self.now_s() < self.plan.until_s:
             self._send_next()
@@ -79,7 +79,7 @@ class Client:
         self.lanes[self.book.items[place].lane].put(place)
 
     async def run(self) -> ClientReport:
-        """Connect, wait for the start, send, wait for the last answers."""
+        """Connect, wait for the start time, send the load, and wait for the last replies."""
         async with trio.open_nursery() as nursery:
             for lane in set(self.lanes.values()):
                 nursery.start_soon(lane.run)
@@ -87,7 +87,7 @@ class Client:
                 for lane in set(self.lanes.values()):
                     await lane.connected.wait()
             if connecting.cancelled_caught:
-                raise Unavailable(f"a server listens and does not answer within {CONNECT_S_MAX:.0f} s: see its log")
+                raise Unavailable(f"a server was not ready within {CONNECT_S_MAX:.0f} s; see its log")
             _say({"ready": len(self.book.items)})
             await self._wait_for_start(nursery)
             nursery.start_soon(self._show_progress)
@@ -105,11 +105,11 @@ class Client:
         orders = trio.lowlevel.FdStream(os.dup(0))
         line = bytes(await orders.receive_some(64))
         if not line:
-            raise InvalidInput("nobody is left to say when to start")
+            raise InvalidInput("stdin closed before the start time arrived; the parent process has exited")
         nursery.start_soon(self._end_with, orders, nursery.cancel_scope)
         gc.collect()
         gc.freeze()
-        gc.disable()  # everything is allocated; a collection would show up as latency
+        gc.disable()  # Everything is allocated by now, and a collection would show up as latency.
         start = float(line)
         await trio.sleep(max(0.0, start - time.monotonic()))
         self.start = start
@@ -125,7 +125,7 @@ class Client:
             await trio.sleep(PROGRESS_S)
 
     async def _send_when_due(self) -> None:
-        """Open loop: everything whose time has come, whatever became of what came before."""
+        """Run an open loop: send each transaction at its due time, whether or not earlier ones have completed."""
         due = self.book.due
         while self.next < len(due):
             now_s = self.now_s()
@@ -136,7 +136,7 @@ class Client:
                 await trio.sleep(max(0.0, due[self.next] - self.now_s()))
 
     async def _keep_full(self) -> None:
-        """Closed loop: each answer sends the next one; ends when time is up or nothing is left."""
+        """Run a closed loop, in which each reply triggers the next transaction, until time or transactions run out."""
         for _ in range(self.plan.in_flight):
             self._send_next()
         while self.now_s() < self.plan.until_s and (self.under_way or self.ran_dry_s == NEVER):
@@ -153,7 +153,7 @@ def _first(error: BaseException) -> BaseException:
 
 
 def main() -> int:
-    """Do what the plan in the first argument says."""
+    """Run the plan in the file named by the first argument."""
     plan, items = read_plan(Path(sys.argv[1]))
     client = Client(plan, items)
     try:

@@ -1,6 +1,7 @@
-"""Two runs, by ratio. Each figure is first divided by what its own run's machine could do.
+"""Compare two runs by the ratios of their figures.
 
-So a slower machine, or a slower hour of it, is not taken for a slower ledger.
+Throughput, latency and CPU time are first normalised by the floor measured in their own run, so that a slower machine
+is not mistaken for a slower ledger.
 """
 
 from collections.abc import Callable, Sequence
@@ -12,7 +13,7 @@ from bench.goals import floor_of, latency_unit_ms, outside_us
 from bench.summary import PointResult, mean_of
 
 MARGIN = 0.10
-"""Ratios closer to 1 than this are called the same; noise of short runs on a shared machine is of that size."""
+"""Ratios within this margin of 1 count as unchanged. Short runs on a shared machine have about this much noise."""
 
 
 class Line(msgspec.Struct, frozen=True):
@@ -29,12 +30,12 @@ class Line(msgspec.Struct, frozen=True):
         return self.after / self.before
 
     def verdict(self, margin: float = MARGIN) -> str:
-        """`better`, `worse` or `same`."""
+        """Return `better`, `worse` or `same`."""
         gain = self.ratio if self.more_is_better else 1 / self.ratio
         return "better" if gain > 1 + margin else "worse" if gain < 1 / (1 + margin) else "same"
 
     def text(self, margin: float = MARGIN) -> str:
-        """The line that is printed."""
+        """Format the comparison for printing."""
         change = f"{self.before:.4g} -> {self.after:.4g} (x{self.ratio:.2f})"
         return f"{self.verdict(margin):6}  {self.point}: {self.figure} {change}"
 
@@ -67,7 +68,7 @@ FIGURES: tuple[tuple[str, Callable[[PointResult], float | None], bool], ...] = (
 
 
 def compare(before: Sequence[PointResult], after: Sequence[PointResult]) -> tuple[list[Line], list[str]]:
-    """All figures that both runs have, and the names of points that only one has."""
+    """Return the figures that both runs have, and the names of the points that only one run has."""
     earlier = {point.name: point for point in before}
     later = {point.name: point for point in after}
     lines = []

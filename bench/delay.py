@@ -1,11 +1,11 @@
-"""Distance for real packets: a process that holds those between validators back. `python -m bench.delay`.
+"""Emulate network latency between validators by delaying real packets: `python -m bench.delay`.
 
-The kernel hands packets to and from the validators' ports to a queue (NFQUEUE) and sends them when this process says
-so. So TCP itself sees the distance: round trips in its handshakes, its windows and its slow start, which bench/relay.py
-cannot show. It works inside a network namespace of the run's own (`python -m bench run --namespace`), where its rules
-touch nobody else; it needs root and iptables.
+The kernel puts packets to and from the validators' ports into a queue (NFQUEUE) and sends them when this process
+releases them. TCP therefore sees the latency in its handshakes, windows and slow start, which it does not with
+bench/relay.py. The process needs root and iptables. It runs in the benchmark's own network namespace (`python -m bench
+run --namespace`), so that its firewall rules affect nothing else.
 
-Its one line of stdin is JSON: ports, one-way delay and jitter in milliseconds, seed. It ends with its stdin.
+It reads one JSON line from stdin (ports, one-way delay and jitter in milliseconds, seed), and exits when stdin closes.
 """
 
 import json
@@ -26,7 +26,7 @@ _PACKET, _CONFIG, _VERDICT_BATCH = 0x300, 0x302, 0x303
 _REQUEST, _ACKNOWLEDGE = 1, 4
 _ERROR = 2
 _HEAD = struct.Struct("=IHHIIBB")
-"""Length, type, flags, sequence, port id; then family and version of netfilter."""
+"""The netlink header (length, type, flags, sequence, port id), followed by the netfilter family and version."""
 _ACCEPT = 1
 _HELD_MAX = 1 << 17
 _GSO = 1 << 2
@@ -34,7 +34,7 @@ _RECEIVE_BYTES = 1 << 20
 
 
 def message(kind: int, flags: int, *attributes: tuple[int, bytes]) -> bytes:
-    """A netlink message to the queue."""
+    """Build a netlink message for the queue."""
     body = b"".join(
         struct.pack("=HH", 4 + len(value), name) + value + bytes(-len(value) % 4) for name, value in attributes
     )
@@ -42,23 +42,23 @@ def message(kind: int, flags: int, *attributes: tuple[int, bytes]) -> bytes:
 
 
 def packet_ids(data: bytes) -> Iterator[int]:
-    """The ids of the packets in what the kernel has said; raises OSError for what it refuses."""
+    """Yield the packet ids in a message from the kernel. Raise OSError if the kernel reports an error."""
     at = 0
     while at + 16 <= len(data):
         length, kind = struct.unpack_from("=IH", data, at)
         if kind == _ERROR:
             (error,) = struct.unpack_from("=i", data, at + 16)
             if error:
-                raise OSError(-error, "the kernel refuses the packet queue")
+                raise OSError(-error, "the kernel refuses a request for the packet queue (NFQUEUE)")
         elif kind == _PACKET:
-            (identity,) = struct.unpack_from(">I", data, at + 24)  # its first attribute is the packet's head
+            (identity,) = struct.unpack_from(">I", data, at + 24)  # The first attribute is the packet header.
             yield identity
         at += max(16, length + -length % 4)
 
 
 @dataclass
 class Line:
-    """Packets on their way: they leave in the order in which they came, none before its time."""
+    """A delay line. Packets leave in arrival order, and never before they are due."""
 
     one_way_s: float
     jitter_s: float
@@ -67,31 +67,31 @@ class Line:
     _last: float = 0.0
 
     def take(self, identity: int, now: float) -> None:
-        """A packet has come."""
+        """Add a packet that has just arrived."""
         self._last = max(self._last, now + self.one_way_s + self.rng.random() * self.jitter_s)
         self._held.append((self._last, identity))
 
     def due(self, now: float) -> int | None:
-        """The last packet whose time has come; all before it go with it."""
+        """Remove all packets that are due and return the id of the last one, or None."""
         last = None
         while self._held and self._held[0][0] <= now:
             last = self._held.popleft()[1]
         return last
 
     def patience_s(self, now: float) -> float | None:
-        """Until the next one is due; None while there is none."""
+        """Return the time until the next packet is due, or None if no packet is waiting."""
         return max(0.0, self._held[0][0] - now) if self._held else None
 
 
 def open_queue() -> socket.socket:
-    """The queue, of which this process is the only reader. Raises OSError."""
+    """Open the packet queue, with this process as its only reader. Raise OSError on failure."""
     queue = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, _NETLINK_NETFILTER)
     queue.bind((0, 0))
     queue.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 24)
     orders = (
         [(1, struct.pack(">BBH", 1, 0, socket.AF_INET))],  # bind
-        [(2, struct.pack(">IB", 0, 1)), (3, struct.pack(">I", _HELD_MAX))],  # heads only, so many at once
-        [(5, struct.pack(">I", _GSO)), (4, struct.pack(">I", _GSO))],  # packets stay as large as TCP makes them
+        [(2, struct.pack(">IB", 0, 1)), (3, struct.pack(">I", _HELD_MAX))],  # copy metadata only; queue length
+        [(5, struct.pack(">I", _GSO)), (4, struct.pack(">I", _GSO))],  # do not segment large TCP packets
     )
     for attributes in orders:
         queue.send(message(_CONFIG, _REQUEST | _ACKNOWLEDGE, *attributes))
@@ -100,7 +100,7 @@ def open_queue() -> socket.socket:
 
 
 def lead_into_queue(ports: Sequence[int]) -> None:
-    """All packets to and from these ports, in this network namespace. Raises CalledProcessError, OSError."""
+    """Divert this namespace's packets to and from these ports into the queue. Raise CalledProcessError or OSError."""
     for port in ports:
         for end in ("--dport", "--sport"):
             rule = ["OUTPUT", "-o", "lo", "-p", "tcp", end, str(port), "-j", "NFQUEUE", "--queue-num", str(_QUEUE)]
@@ -108,12 +108,12 @@ def lead_into_queue(ports: Sequence[int]) -> None:
 
 
 def leave_queue() -> None:
-    """Take all rules of this namespace away again."""
+    """Remove all OUTPUT rules of this namespace."""
     subprocess.run(["iptables", "-w", "-F", "OUTPUT"], check=True, capture_output=True)
 
 
 def serve(queue: socket.socket, line: Line) -> None:
-    """Hold back and let go until stdin ends."""
+    """Delay and release packets until stdin closes."""
     while True:
         ready, _, _ = select.select([queue, sys.stdin], [], [], line.patience_s(time.monotonic()))
         if sys.stdin in ready:
@@ -129,14 +129,14 @@ def serve(queue: socket.socket, line: Line) -> None:
 
 
 def main() -> int:
-    """Read the plan, lead the packets here, say so, serve."""
+    """Read the plan, divert the packets, report readiness and serve."""
     plan = json.loads(sys.stdin.readline())
     line = Line(plan["one_way_ms"] / 1000, plan["jitter_ms"] / 1000, random.Random(plan["seed"]))
     try:
         queue = open_queue()
         lead_into_queue(plan["ports"])
     except (OSError, subprocess.CalledProcessError) as error:
-        print(f"packets cannot be delayed here: {error}", file=sys.stderr)
+        print(f"cannot delay packets on this machine: {error}", file=sys.stderr)
         return 1
     print(json.dumps({"ready": True}), flush=True)
     try:

@@ -1,4 +1,4 @@
-"""On what a run was made: without it no figure means anything. No host names and no paths."""
+"""Describe the machine and software of a run, which are needed to interpret its figures. Omit host names and paths."""
 
 import os
 import platform
@@ -19,7 +19,7 @@ PACKAGES = ("pynacl", "lmdb", "trio", "msgspec", "cryptography", "pysyncobj", "g
 
 
 def describe(folder: Path, seed: int) -> dict[str, Any]:
-    """The machine, the software and the state of the source, as a table for environment.json."""
+    """Return the contents of environment.json: the machine, the software versions and the git commit."""
     return {
         "cpu": _cpu_model(),
         "cores": os.cpu_count(),
@@ -30,7 +30,7 @@ def describe(folder: Path, seed: int) -> dict[str, Any]:
         "filesystem": _filesystem(folder),
         "python": f"{platform.python_implementation()} {sys.version.split()[0]}",
         "openssl": ssl.OPENSSL_VERSION,
-        "libsodium": f"the one built into PyNaCl {_version('pynacl')}, which does not export its number",
+        "libsodium": f"bundled with PyNaCl {_version('pynacl')}, which does not expose its version",
         "lmdb": ".".join(map(str, lmdb.version())),
         "rules": PROTOCOL_VERSION,
         "native_code": has_native_code(),
@@ -42,7 +42,7 @@ def describe(folder: Path, seed: int) -> dict[str, Any]:
 
 
 def has_native_code() -> bool:
-    """Whether validators that are started from here use it."""
+    """Tell whether validators started by this process use the Rust extension."""
     return USES_NATIVE and _version("p2pledger-native") is not None
 
 
@@ -53,7 +53,7 @@ def _cpu_model() -> str:
 
 
 def _filesystem(folder: Path) -> str:
-    """The type of the file system that holds the stores: on tmpfs a durable write costs nothing."""
+    """Return the type of the file system that holds the stores. It matters because an fsync on tmpfs is free."""
     best = ("", "unknown")
     mounts = Path("/proc/mounts")
     for line in mounts.read_text().splitlines() if mounts.exists() else ():

@@ -1,4 +1,4 @@
-"""Faults on a time line: what is done to which validator, when, and the note of it."""
+"""Inject a point's scheduled faults into the validators, and record when each one happened."""
 
 import time
 from collections.abc import Sequence
@@ -11,11 +11,11 @@ from bench.validators import Validators
 from p2pledger.primitives.errors import InvalidInput
 
 _ENDINGS = ("restart", "resume", "heal")
-"""What ends a fault, of all who are hurt unless a seat is named."""
+"""The actions that end a fault. They apply to all affected validators, unless one is named by its index."""
 
 
 class FaultLine:
-    """Performs a point's faults; `notes` tells when they really happened."""
+    """The fault schedule of one point. `notes` records when each fault was actually injected."""
 
     def __init__(self, validators: Validators, faults: Sequence[Fault], window_start_s: float) -> None:
         self._validators = validators
@@ -25,7 +25,7 @@ class FaultLine:
         self.notes: list[FaultNote] = []
 
     async def run(self, start: float) -> None:
-        """`start`: of the load, on the machine's monotonic clock. Returns when all is done."""
+        """Inject all faults. `start` is the start of the load, on the machine's monotonic clock."""
         async with trio.open_nursery() as nursery:
             for fault in self._faults:
                 await trio.sleep(max(0.0, start + self._window_start_s + fault.at_s - time.monotonic()))
@@ -51,7 +51,7 @@ class FaultLine:
                 return backups[: 1 if fault.who == "backup" else validators.f]
             case seat:
                 if int(seat) >= validators.n:
-                    raise InvalidInput(f"fault of validator {seat}; there are {validators.n}, from 0")
+                    raise InvalidInput(f"a fault names validator {seat}, but the indexes are 0 to {validators.n - 1}")
                 return [int(seat)]
 
     async def _perform(self, fault: Fault, seats: Sequence[int], nursery: trio.Nursery) -> None:
@@ -81,7 +81,7 @@ class FaultLine:
             self._hurt |= set(seats)
 
     async def repair(self) -> None:
-        """After the point: everybody runs again and all links stand, for the next one."""
+        """Restart all validators and restore all links, ready for the next point."""
         validators = self._validators
         for seat in range(validators.n):
             validators.resume(seat)

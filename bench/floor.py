@@ -1,8 +1,8 @@
-"""The floor, measured in the same run on the same processors: bare verification, and bare durable writes.
+"""Measure the floor: the raw cost of signature verification and of fsync, in the same run and on the same cores.
 
-With n validators every transaction is verified n times. So n processes that do nothing but verify, on the processors
-that the validators use, set the transactions a second that no ledger with these signatures can pass there.
-`python -m bench.floor SECONDS START` is one such process.
+With n validators, every transaction is verified n times. So n processes that only verify signatures, on the validators'
+cores, give an upper bound on the throughput of a ledger that verifies signatures in the same way. `python -m
+bench.floor SECONDS START` is one such process.
 """
 
 import json
@@ -21,29 +21,31 @@ from bench.procfs import confine
 from p2pledger.primitives.crypto import SigningKey, verify
 
 MESSAGE_BYTES = 180
-"""A transaction's body, which is what its signatures cover: 176 bytes without cosigners."""
+"""The approximate size of the signed body of a transaction, which is 176 bytes without cosigners."""
 FSYNCS = 40
 
 
 class Floor(msgspec.Struct, frozen=True):
-    """What the machine could do at that moment."""
+    """The machine's raw speed at one time."""
 
     processes: int
     verifies_per_s: float
-    """Of all loops together."""
+    """The total of all processes."""
     verify_us: float
-    """Processor time of one."""
+    """The CPU time of one verification."""
     fsync_ms: float
-    """Median of 4 KiB, written and synced, on the disk of the stores."""
+    """The median time to write and sync 4 KiB on the disk that holds the stores."""
 
     @property
     def tps(self) -> float:
-        """Transactions of one signature a second that `processes` validators could pass if they did nothing else."""
+        """The single-signature transactions per second that `processes` validators would reach if they only
+        verified.
+        """
         return self.verifies_per_s / self.processes
 
 
 def loop(seconds: float) -> tuple[int, float]:
-    """(verifications, their processor seconds)."""
+    """Verify signatures for this long. Return their number and the CPU seconds used."""
     key = SigningKey(bytes(32))
     message = bytes(MESSAGE_BYTES)
     signature = key.sign(message)
@@ -57,7 +59,7 @@ def loop(seconds: float) -> tuple[int, float]:
 
 
 def fsync_ms(folder: Path) -> float:
-    """The median time of a small durable write in this folder."""
+    """Return the median time of a small durable write in this folder."""
     path = folder / "fsync.probe"
     times = []
     with path.open("wb", buffering=0) as file:
@@ -71,7 +73,7 @@ def fsync_ms(folder: Path) -> float:
 
 
 async def measure(processes: int, seconds: float, cores: tuple[int, ...], folder: Path) -> Floor:
-    """Run the loops at the same time, then the probe of the disk."""
+    """Run the verification processes in parallel, then measure the disk."""
     start = time.monotonic() + 0.5 + 0.1 * processes
     counts: list[int] = []
     spent: list[float] = []
@@ -97,7 +99,7 @@ async def measure(processes: int, seconds: float, cores: tuple[int, ...], folder
 
 
 def mean_floor(before: Floor, after: Floor) -> Floor:
-    """The floor around a load: the mean of both."""
+    """Return the mean of the floors measured before and after a load."""
     return Floor(
         before.processes,
         (before.verifies_per_s + after.verifies_per_s) / 2,

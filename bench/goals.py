@@ -1,4 +1,4 @@
-"""The goals, and whether a run meets them. A figure that a run has not measured is neither met nor missed."""
+"""Check a run against the performance goals. A goal that the run did not measure is neither met nor missed."""
 
 import tomllib
 from collections.abc import Callable, Sequence
@@ -14,26 +14,26 @@ GOALS = Path(__file__).parent / "goals.toml"
 N = 4
 EARLY, LATE = 50_000, 2_000_000
 RELEASED_GROWN_BYTES = 12_050
-"""Written by release 0.1.0 per transaction at two million."""
+"""The bytes that release 0.1.0 wrote per transaction, on a chain of two million transactions."""
 MIB = 1024 * 1024
 Points = Sequence[PointResult]
 
 
 class Goal(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """One line of the table."""
+    """One goal from goals.toml."""
 
     id: str
     measure: str
     figure: str
     least: bool
-    """Whether the bounds are lower ones."""
+    """True if `must` and `aim` are lower bounds, False if they are upper bounds."""
     must: float | None = None
-    """The gate; None for a figure that is only reported."""
+    """The required value, or None for a figure that is only reported."""
     aim: float | None = None
     unit: str = ""
 
     def judge(self, value: float | None) -> str:
-        """`aim`, `met`, `missed`, `reported` or `not measured`."""
+        """Return `aim`, `met`, `missed`, `reported` or `not measured`."""
         if value is None:
             return "not measured"
         if self.must is None:
@@ -47,7 +47,7 @@ class Goal(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Verdict(msgspec.Struct, frozen=True):
-    """A goal with what a run measured."""
+    """A goal and the value that a run measured for it."""
 
     goal: Goal
     value: float | None
@@ -58,12 +58,12 @@ class Verdict(msgspec.Struct, frozen=True):
 
 
 def load_goals(path: Path = GOALS) -> list[Goal]:
-    """The table; raises msgspec.ValidationError for one of another form."""
+    """Read the goals. Raise msgspec.ValidationError if the file is malformed."""
     return msgspec.convert(tomllib.loads(path.read_text())["goals"], list[Goal])
 
 
 def judge_all(points: Points, goals: Sequence[Goal] | None = None) -> list[Verdict]:
-    """Every goal with its figure from this run."""
+    """Return each goal with its value in this run."""
     return [Verdict(goal, FIGURES[goal.figure](points)) for goal in (load_goals() if goals is None else goals)]
 
 
@@ -71,43 +71,43 @@ def judge_all(points: Points, goals: Sequence[Goal] | None = None) -> list[Verdi
 
 
 def is_plain(point: PointResult) -> bool:
-    """Of this source, without faults, delays and settings of its own."""
+    """Tell whether a point ran the current code without faults, delays, custom settings or catching up."""
     return not (point.faults or point.settings or point.one_way_ms or point.catch_up or point.release)
 
 
 def peak(points: Points, workload: str = "minimal", n: int = N, operations: int = 1) -> PointResult | None:
-    """The first closed loop of this kind without faults, delays or own settings, early in a chain."""
+    """Return the first matching closed loop on a short chain, without faults, delays or custom settings."""
     return next(iter(_peaks(points, workload, n, operations)), None)
 
 
 def _peaks(points: Points, workload: str = "minimal", n: int = N, operations: int = 1) -> list[PointResult]:
-    """Those of all rounds, and of all stages that are alike."""
+    """Return the matching peaks of all rounds and stages."""
     kind = (workload, n, operations, "closed")
     alike = [one for one in points if (one.workload, one.n, one.operations, one.loop) == kind]
     return [one for one in alike if is_plain(one) and one.executed_before < EARLY]
 
 
 def at_load(points: Points, load: float) -> PointResult | None:
-    """The first open loop without faults and delays at this multiple of the peak, four validators, minimal workload."""
+    """Return the first minimal open loop on four validators at this multiple of the peak, without faults or delays."""
     fitting = [one for one in points if one.load == load and one.n == N and one.workload == "minimal"]
     return next((one for one in fitting if not (one.faults or one.one_way_ms or one.release)), None)
 
 
 def floor_of(point: PointResult | None) -> Floor | None:
-    """The floor around a point."""
+    """Return the mean of the floors measured before and after a point."""
     if point is None or point.floor_before is None or point.floor_after is None:
         return None
     return mean_floor(point.floor_before, point.floor_after)
 
 
 def outside_us(point: PointResult | None) -> float | None:
-    """Processor time per transaction and validator that is not signature checking, in microseconds."""
+    """Return the CPU time per transaction and validator, excluding signature verification, in microseconds."""
     values = [one.cpu_us_per_tx * (1 - one.verify_share) for one in (point.validators if point else []) if one]
     return sum(values) / len(values) if values else None
 
 
 def latency_unit_ms(point: PointResult | None) -> float | None:
-    """One durable write and ten verifications in the same run: what latencies can be compared by between machines."""
+    """Return the time of one fsync plus ten verifications, the unit in which latency is comparable across machines."""
     floor = floor_of(point)
     return None if floor is None else floor.fsync_ms + floor.verify_us / 100
 
@@ -131,7 +131,10 @@ def _worst_checks(points: Points) -> float | None:
 
 
 def _ten_operations(points: Points) -> float | None:
-    """It may follow the peak in its stage, and on a fast machine that is no early chain any more."""
+    """Return operations per second with ten per transaction, relative to one per transaction.
+
+    The point may follow the peak in the same stage. On a fast machine the chain is then too long for `peak` to match.
+    """
     single = peak(points)
     if single is None:
         return None
@@ -165,7 +168,7 @@ def _cpu_at(n: int) -> Callable[[Points], float | None]:
 
 
 def _grown(points: Points, least: int, most: float = float("inf")) -> PointResult | None:
-    """The first closed loop of single minimal operations on a chain of this many transactions."""
+    """Return the first closed loop of single minimal operations on a chain of `least` to `most` transactions."""
     fitting = [one for one in points if least <= one.executed_before < most and is_plain(one)]
     kind = ("minimal", N, 1, "closed")
     return next((one for one in fitting if (one.workload, one.n, one.operations, one.loop) == kind), None)
@@ -202,7 +205,7 @@ def _catch_up(points: Points) -> float | None:
 
 
 def _with_fault(points: Points, word: str, loop: str) -> PointResult | None:
-    """The first with this fault, without relays between its validators."""
+    """Return the first point that has this fault and no link delay."""
     fitting = [one for one in points if one.loop == loop and not one.one_way_ms]
     return next((one for one in fitting if any(note.text.startswith(word) for note in one.faults)), None)
 
@@ -220,7 +223,7 @@ def _primary_gap(points: Points) -> float | None:
 
 
 def _in_turn(ours: Points, theirs: Points, figure: Callable[[PointResult], float | None]) -> float | None:
-    """The median over the rounds of our figure by theirs."""
+    """Return the median, over the rounds, of our figure divided by theirs."""
     found = [ratio(figure(one), figure(other)) for one, other in zip(ours, theirs, strict=False)]
     return median([value for value in found if value is not None]) if any(found) else None
 
@@ -230,7 +233,7 @@ def _cometbft(points: Points, name: str) -> Points:
 
 
 def _tx_per_cpu_s(point: PointResult) -> float | None:
-    """By the processor time of all validators together."""
+    """Return transactions per second of CPU time, counting all validators together."""
     each = _mean(point, "cpu_us_per_tx")
     return ratio(1e6, point.servers_us_per_tx if each is None else each * point.n)
 
@@ -256,7 +259,7 @@ def _p50_by_release(points: Points) -> float | None:
 
 
 def _only(figure: Callable[[Points], float | None], *, is_native: bool) -> Callable[[Points], float | None]:
-    """Other things are asked of a node without native code than of one with it."""
+    """Restrict a figure to runs with, or without, the Rust extension, because their goals differ."""
     return lambda points: figure([one for one in points if one.release or one.lacks_native_code != is_native])
 
 
@@ -315,4 +318,4 @@ FIGURES: dict[str, Callable[[Points], float | None]] = {
     "floor_by_pysyncobj": _floor_by_pysyncobj,
     "by_etcd": _by_baseline("etcd"),
 }
-"""What goals are judged by."""
+"""The functions that compute the figures named in goals.toml."""

@@ -1,10 +1,10 @@
-"""`python -m bench.growth [--transactions N]`: what checkpoints cost a state store that grows to N transactions.
+"""Measure the cost of checkpoints while a state store grows.
 
-A store filled at random as the minimal workload fills it, two new keys a transaction, without contracts, receipts and
-agreement: it takes minutes. Each line is for one turn of the rows that wait (`storage/write_buffer.py`), since a single
-checkpoint pays for others. Figures are bytes in write calls and microseconds of processor time for each transaction;
-`held` is the process's memory without the map: what LMDB has once used for changed pages it keeps. The last line has
-what a start after a crash and an orderly stop cost then.
+The store is filled with random data shaped like the minimal workload, two new keys per transaction. Contracts, receipts
+and consensus are left out, so a run takes only minutes. Each output line covers one full cycle of the write buffer
+(`storage/write_buffer.py`), because one checkpoint also writes rows buffered by others. It shows bytes written and CPU
+microseconds per transaction. `held` is the process's memory without the memory map; LMDB keeps the memory that it has
+once used for dirty pages. The last line shows the cost of a restart after a crash and of a clean shutdown.
 """
 
 import argparse
@@ -23,7 +23,7 @@ from p2pledger.storage.write_buffer import TURN
 
 PATIENTS = 1_000
 VALUE_BYTES = 175
-"""Of a record batch with one compartment."""
+"""The stored size of a record batch with one compartment."""
 
 
 class Filled:
@@ -39,7 +39,7 @@ class Filled:
         self.transactions = 0
 
     def turn(self) -> str:
-        """As many checkpoints as every row needs to reach its table; what they cost each transaction."""
+        """Run enough checkpoints for every buffered row to reach its table, and describe the cost per transaction."""
         first, written, tree_s, store_s = self.transactions, _written(), 0.0, 0.0
         for _ in range(TURN):
             height, writes = Height(self._store.height() + 1), self._writes()
@@ -54,18 +54,18 @@ class Filled:
         added = self.transactions - first
         return (
             f"{self.transactions:10,} transactions: {(_written() - written) / added:6,.0f} bytes, "
-            f"tree {1e6 * tree_s / added:5.1f}, flush {1e6 * store_s / added:5.1f} us a transaction, "
+            f"tree {1e6 * tree_s / added:5.1f}, flush {1e6 * store_s / added:5.1f} us per transaction, "
             f"held {_held_mib()} MiB"
         )
 
     def end(self) -> str:
-        """Read the log as after a crash, and empty it as at a stop; how long both took."""
+        """Read the log as after a crash, drain it as at shutdown, and describe how long each took."""
         began = time.monotonic()
         self._snapshot.logged()
         read = time.monotonic()
         self._snapshot.close()
         self._store.settle()
-        return f"the log is read in {read - began:.1f} s, and put into the tables in {time.monotonic() - read:.1f} s"
+        return f"reading the log took {read - began:.1f} s, and draining it took {time.monotonic() - read:.1f} s"
 
     def _writes(self) -> Writes:
         writes = {}
@@ -78,7 +78,7 @@ class Filled:
 
 
 def _written() -> int:
-    """Bytes in write calls of this process."""
+    """Return the bytes that this process has passed to write calls."""
     return int(dict(line.split(": ") for line in Path("/proc/self/io").read_text().splitlines())["wchar"])
 
 
@@ -88,7 +88,7 @@ def _held_mib() -> int:
 
 
 def main() -> None:
-    """Fill a store, and say what each turn has cost."""
+    """Fill a store, and print the cost of each cycle of the write buffer."""
     parser = argparse.ArgumentParser(prog="python -m bench.growth", description=__doc__)
     parser.add_argument("--transactions", type=int, default=1_000_000)
     arguments = parser.parse_args()

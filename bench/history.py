@@ -1,10 +1,10 @@
-"""A chain that validators already have when they start: blocks made, executed and stored offline, then put into homes.
+"""Build a chain offline and write it into the validators' homes, so that a benchmark can start on a long chain.
 
-Everything is real but the agreement: signed transactions in signed batches, headers with their roots, commit
-certificates of a quorum, the executor with the health contracts, and both LMDB stores of every validator. Nobody checks
-a signature on the way, which is why two million transactions take minutes and not an hour.
+Everything except consensus is real: signed transactions in signed batches, headers with their roots, commit
+certificates from a quorum, the executor with the health contracts, and both LMDB stores of every validator. No
+signature is verified, which is why two million transactions take minutes instead of an hour.
 
-`python -m bench.history HOME...` is the process that does it: it takes transactions on stdin while another one signs.
+`python -m bench.history HOME...` runs this as a process that reads transactions from stdin while its parent signs them.
 """
 
 import os
@@ -46,35 +46,37 @@ from p2pledger.storage.sign_floor import SignFloor
 from p2pledger.storage.state_store import LmdbStateStore
 
 BLOCK = limits.BLOCK_TRANSACTIONS_TARGET
-"""Transactions of a block, as under load: so the chain has as many blocks, and as many checkpoints, as a real one."""
+"""Transactions per block. It matches blocks under load, so the chain has a realistic number of blocks and
+checkpoints.
+"""
 
 SYNC_TRANSACTIONS = BLOCK
-"""Small blocks become durable together: nobody waits for one."""
+"""Transactions between disk syncs. Small blocks are synced together, because no client is waiting for them."""
 
 _VIEW = View(0)
 
 
 class History:
-    """Entered as a context, it writes into the stores of homes that have never run; left, their nodes can start.
+    """A context manager that writes a chain into homes whose nodes have never run. The nodes can start after it exits.
 
-    The homes are those of all members of one consortium, or of a quorum.
+    The homes must belong to one consortium and include at least a quorum of its members.
     """
 
     def __init__(self, homes: Sequence[Path], block: int = BLOCK) -> None:
-        """`block`: transactions of each."""
+        """Load the homes. `block` is the number of transactions per block."""
         self._block = block
         self._writes: list[LedgerWrite] = []
-        """Of blocks that no ledger has yet."""
+        """The writes of blocks that are not yet in the ledger stores."""
         self._unsynced = 0
         self._homes = [Home.load(home, {}) for home in homes]
         self._founding = self._homes[0].founding
         self._stack = ExitStack()
         self._sequence = 0
         self.written = 0
-        """Transactions of all blocks."""
+        """The number of transactions on the chain."""
         self._letting_go: LettingGo | None = None
         self._timers = Timers(Now(0, 0))
-        """Each flush comes when it is time to look what may go."""
+        """A fake clock, advanced at each flush so that the retention check is due."""
 
     def __enter__(self) -> "History":
         founding = self._founding
@@ -99,7 +101,7 @@ class History:
     def __exit__(self, kind: object, error: object, trace: object) -> None:
         with self._stack:
             if error is None:
-                self._append([])  # quiet: the first empty block is a checkpoint, so that nothing is executed again
+                self._append([])  # The first empty block is a checkpoint, so nodes start without replaying blocks.
                 for home, ledger in zip(self._homes, self._ledgers, strict=True):
                     SignFloor(home.layout.sign_floor).adopt(ledger.identity, ledger.tip())
         if error is None:
@@ -107,14 +109,16 @@ class History:
                 shutil.copytree(self._homes[0].state, home.state, ignore=shutil.ignore_patterns("lock.mdb"))
 
     def keep(self, retention: Retention) -> None:
-        """From now on let old blocks go, as nodes with this setting would; the first home has the archives."""
+        """Archive old blocks from now on, as a node with this retention policy would. The archives go to the first
+        home.
+        """
         self._letting_go = LettingGo(self._executor, self._ledgers[0], self._timers, lambda: None)
         self._letting_go.retention = retention
 
     def extend(self, transactions: Iterable[bytes]) -> Iterator[int]:
-        """Put these onto the chain, in order; how many are there, after each block.
+        """Append these transactions to the chain in order, yielding the total written after each block.
 
-        Raises Unavailable where the contracts refuse one.
+        Raise Unavailable if a contract rejects one.
         """
         items = iter(transactions)
         while block := list(islice(items, self._block)):
@@ -151,7 +155,7 @@ class History:
         self.written += len(transactions)
 
     def _let_go(self) -> None:
-        """As many steps as there are to do."""
+        """Run all archiving steps that are due."""
         home, letting_go = self._homes[0], self._letting_go
         self._timers.now = Now(self._timers.monotonic_ms + LOOK_MS, 0)
         effects = deque([] if letting_go is None else letting_go.due())
@@ -167,7 +171,7 @@ class History:
                 self._sync()
 
     def _batch(self, transactions: list[bytes]) -> PooledBatch:
-        """Sealed by each validator's node in turn."""
+        """Build a transaction batch. The validators' nodes take turns as its origin."""
         turn, origin = divmod(self._sequence, len(self._homes))
         self._sequence += 1
         data = seal(self._founding.chain, self._homes[origin].keys.node, turn + 1, transactions)
@@ -175,7 +179,7 @@ class History:
         return PooledBatch(batch_id(data), parse_batch(data), parsed, data, 0)
 
     def _certificate(self, header: Header) -> Certificate:
-        """By the validators of the lowest seats."""
+        """Build a commit certificate for a header from the homes' consensus keys."""
         founding = self._founding
         place = header.epoch, _VIEW, header.height
         signatures = {}
@@ -188,9 +192,9 @@ class History:
 async def write_history(
     homes: Sequence[Path], transactions: Iterable[bytes], progress: Callable[[int], None] = lambda done: None
 ) -> int:
-    """Have a process put these onto the chain of all homes while we make them; how many there are.
+    """Have a subprocess append transactions to the chain in all homes while we generate them. Return their number.
 
-    Raises Unavailable where it fails. It does not outlive the call.
+    Raise Unavailable if the subprocess fails. It never outlives this call.
     """
     command = [sys.executable, "-m", "bench.history", *map(str, homes)]
     pipe = subprocess.PIPE
@@ -216,7 +220,7 @@ async def write_history(
         async with trio.open_nursery() as nursery:
             nursery.start_soon(listen, process.stdout)
             nursery.start_soon(keep, process.stderr)
-            with suppress(trio.BrokenResourceError):  # what it died of stands on its stderr
+            with suppress(trio.BrokenResourceError):  # If the process died, its stderr says why.
                 items = iter(transactions)
                 while block := list(islice(items, BLOCK)):
                     await process.stdin.send_all(b"".join(map(msgpack.packb, block)))
@@ -226,17 +230,17 @@ async def write_history(
         if process.returncode is None:
             process.kill()
     if process.returncode:
-        raise Unavailable(f"no history: status {process.returncode}\n{words.decode(errors='replace')}")
+        raise Unavailable(f"building the chain failed (status {process.returncode}):\n{words.decode(errors='replace')}")
     return written
 
 
 def main() -> int:
-    """Write what comes on stdin; says how many transactions are on the chain, a line after each block."""
+    """Append the transactions from stdin, and print the total on the chain after each block."""
     with History([Path(home) for home in sys.argv[1:]]) as history:
         unpacker = msgpack.Unpacker(sys.stdin.buffer, read_size=1 << 16)
         for written in history.extend(unpacker):
             print(written, flush=True)
-    os.sync()  # gigabytes that are still to be written would be measured otherwise
+    os.sync()  # Otherwise gigabytes of pending writes would disturb the measurement.
     return 0
 
 

@@ -1,8 +1,8 @@
-"""Where a load process sends its transactions: sessions with a ledger's nodes, or the pipe of an external system.
+"""Lanes, through which a load process sends transactions: a session with a node, or a pipe to an external system.
 
-Both take places (indexes into the plan) and tell the book what became of them. A session does as little as it can for
-each transaction, because load processes share the machine with what they measure: everything that is due is one
-request, answers are read without building records.
+A lane takes places (indexes into the plan) and records each outcome in the book. It does as little as possible per
+transaction, because load processes share the machine with the system under test: everything that is due goes into one
+request, and replies are read without building records.
 """
 
 import base64
@@ -33,22 +33,23 @@ from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Unavaila
 from p2pledger.primitives.ids import AccountKey, NodeId, Nonce
 
 UNDER_WAY_MAX = 900
-"""Of one session: below the nonce window of one account and the transactions that a node takes from one session."""
+"""The most transactions in flight per session. It is below an account's nonce window and a node's session limit."""
 WINDOW_LEAST, WINDOW_GROWTH = 16, 0.1
-"""Under way at a node that is busy, and by how much that grows with each answer."""
+"""The smallest send window for a busy node, and how much the window grows with each reply."""
 BUSY_FIRST_S, BUSY_MOST_S = 0.05, 2.0
-"""Before a transaction that found a node full is sent again; it doubles, as in the client library."""
+"""The first and the longest wait before resending to a busy node. The wait doubles, as in the client library."""
 AWAIT_MS = 60_000
 REQUEST_BYTES_MAX = limits.CLIENT_FRAME_BYTES_MAX - 4_096
-"""Of the transactions in one request, with five bytes for each."""
+"""The size limit for the transactions in one request, counting five bytes of overhead for each."""
 _OUTCOMES, _RECEIPT = 62, 32
 _STREAM_ENDS = (OSError, trio.BrokenResourceError, trio.ClosedResourceError)
 
 
 class LedgerLane:
-    """One organisation's session. A node that goes away is left for the next one, with the identical bytes.
+    """One organisation's client session. If its node goes away, it resends the same bytes to the next node.
 
-    All that is due within a turn goes out as one request, and the node answers whatever a block decides of it at once.
+    Everything that becomes due in one turn of the event loop is sent as one request. The node replies once for each
+    block that decides some of those transactions.
     """
 
     def __init__(
@@ -68,40 +69,42 @@ class LedgerLane:
         self._on_done = on_done
         self._wants_proof = wants_proof
         self._queue: deque[int] = deque()
-        """Places to be sent when the turn is over, or when others have made room."""
+        """Places to send at the end of this turn, or as soon as the send window has room."""
         self._under_way: set[int] = set()
-        """Places that were sent and have no answer."""
+        """Places that were sent and have no reply yet."""
         self._undecided: dict[int, int] = {}
-        """Places under way or waiting for a retry, the oldest first: how many others were sent before each."""
+        """Places in flight or awaiting a retry, oldest first, each with the number of transactions sent before it."""
         self._sent_count = 0
         self._requests: dict[int, list[int]] = {}
-        """The places of each request of this session that is not answered for good."""
+        """The places of each request in this session that has not had its final reply."""
         self._request = 0
         self._proving: set[int] = set()
         self._proofs: list[int] = []
-        """Places whose proofs are to be asked for when the turn is over."""
+        """Places whose proofs will be requested at the end of this turn."""
         self._retries: list[tuple[float, int]] = []
         self._has_retries = trio.Event()
         self._window: float = UNDER_WAY_MAX
-        """How many may be under way: as TCP does it, falls to what the node took when it is busy, and grows again."""
+        """The send window. As in TCP, it shrinks to what a busy node accepted, and then grows again."""
         self._wake = trio.Event()
         self._node = 0
         self._anchors: deque[Anchor] = deque(maxlen=8)
         self.connected = trio.Event()
-        """Set once the first session stands."""
+        """Set once the first session is established."""
 
     def prepare(self, place: int) -> None:
-        """Nothing: its bytes are signed, and what goes into one request with it is only known when it is due."""
+        """Do nothing: the transaction is already signed, and its request can only be built when it is due."""
 
     def put(self, place: int) -> None:
-        """Send it, now or when others have made room."""
+        """Queue a transaction, to be sent as soon as the send window has room."""
         self._queue.append(place)
         self._wake.set()
 
     # The session
 
     async def run(self) -> None:
-        """Hold a session until cancelled; raises P2PLedgerError where a node shows a wrong proof or key."""
+        """Keep a session open until cancelled. Raise P2PLedgerError if a node presents an invalid proof or the wrong
+        key.
+        """
         while True:
             host, port, key = self.plan.nodes[self._node]
             with suppress(Unavailable, *_STREAM_ENDS):
@@ -130,7 +133,7 @@ class LedgerLane:
                 await trio.aclose_forcefully(stream)
 
     async def exchange(self, stream: trio.abc.Stream) -> None:
-        """Send and read on a session that stands, until it ends."""
+        """Send requests and read replies on an established session until it ends."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._writer, stream, nursery.cancel_scope)
             nursery.start_soon(self._retry_when_due)
@@ -144,7 +147,7 @@ class LedgerLane:
         kinds = Welcome | Failure
         answer = decode(kinds, await receive_first(stream, Tag.HELLO), limits.HANDSHAKE_BYTES_MAX)  # type: ignore
         if isinstance(answer, Failure):
-            raise Unavailable(f"node at lane {self.plan.number} refused the session: {answer.detail}")
+            raise Unavailable(f"the node of lane {self.plan.number} refused the session: {answer.detail}")
 
     async def _writer(self, stream: trio.abc.Stream, scope: trio.CancelScope) -> None:
         try:
@@ -157,7 +160,7 @@ class LedgerLane:
             scope.cancel()
 
     def _due(self) -> list[bytes]:
-        """The frames of all that is due now."""
+        """Return the frames for all transactions and proof requests that are due."""
         frames = []
         while places := self._next_places():
             self._request += 1
@@ -173,9 +176,9 @@ class LedgerLane:
         return frames
 
     def _next_places(self) -> list[int]:
-        """As many as are due, have room on the session, and fit into one request.
+        """Take as many queued places as fit into the send window and into one request.
 
-        Nothing new is sent that could push the oldest undecided one out of its sender's window of nonces.
+        Never send a new transaction that could push the oldest undecided one out of its sender's nonce window.
         """
         book, now_s = self._book, self._clock()
         room = min(int(self._window) - len(self._under_way), limits.BATCH_TRANSACTIONS_MAX)
@@ -215,7 +218,7 @@ class LedgerLane:
             while self._retries and self._retries[0][0] <= self._clock():
                 due.append(heapq.heappop(self._retries)[1])
             if due:
-                self._queue.extendleft(sorted(due, reverse=True))  # before new ones, which may be waiting for them
+                self._queue.extendleft(sorted(due, reverse=True))  # New transactions may be waiting for these.
                 self._wake.set()
 
     # Replies: [tag, id, ...]
@@ -227,7 +230,7 @@ class LedgerLane:
             self._on_proof(number, body, reply[0])
         elif number not in self._requests:
             return
-        elif reply[0] == _OUTCOMES:  # receipts as [place, [receipt, events]], refusals as [place, code, words], is last
+        elif reply[0] == _OUTCOMES:  # receipts [place, [receipt, events]], refusals [place, code, text], is_last
             places = self._requests[number]
             for place, executed in reply[2]:
                 self._finish(places[place], executed[0][3], now_s)
@@ -235,7 +238,7 @@ class LedgerLane:
                 self._on_refusal(places[place], code, now_s)
             if reply[4]:
                 del self._requests[number]
-        else:  # Failure: code, words
+        else:  # Failure: code, text
             for place in self._requests.pop(number):
                 self._on_refusal(place, reply[2], now_s)
 
@@ -272,7 +275,7 @@ class LedgerLane:
             return
         reply: Reply = decode(Reply, body, limits.CLIENT_REPLY_BYTES_MAX)  # type: ignore[arg-type]
         if not isinstance(reply, ReceiptReply) or reply.evidence is None:
-            raise ProofError(f"receipt of nonce {self._book.items[place].nonce} without its proof")
+            raise ProofError(f"the receipt for nonce {self._book.items[place].nonce} came without a proof")
         anchor = reply.evidence.anchor
         known = anchor in self._anchors
         check_receipt(reply.evidence, Charters(self._founding), known)
@@ -283,10 +286,10 @@ class LedgerLane:
 
 
 class CommandLane:
-    """An external system behind a command: JSON lines in both directions, so anything can be measured alike.
+    """A lane to an external system, through an adapter command that reads and writes JSON lines.
 
-    To the command: {"id": 7, "kind": "record", "payload": "<base64>"}. From it, first {"ready": true}, then
-    {"id": 7, "ok": true} once that transaction is durable, in any order.
+    The command receives {"id": 7, "kind": "record", "payload": "<base64>"}. It first prints {"ready": true}, and then
+    {"id": 7, "ok": true} once that transaction is durable. Replies may come in any order.
     """
 
     def __init__(self, command: tuple[str, ...], book: Book, clock: Callable[[], float], on_done: Callable[[], None]):
@@ -300,20 +303,20 @@ class CommandLane:
         self.connected = trio.Event()
 
     def prepare(self, place: int) -> None:
-        """Make the line of a transaction; before the start."""
+        """Encode a transaction's line before the load starts."""
         item = self._book.items[place]
         payload = base64.b64encode(item.data).decode()
         line = json.dumps({"id": place, "kind": KINDS[item.kind], "payload": payload})
         self._lines[place] = line.encode() + b"\n"
 
     def put(self, place: int) -> None:
-        """Send it."""
+        """Send a transaction."""
         self._book.sent[place] = self._clock()
         self._out.append(self._lines.pop(place))
         self._wake.set()
 
     async def run(self) -> None:
-        """Start the command and keep it until cancelled. Raises Unavailable when it ends by itself."""
+        """Run the command until cancelled. Raise Unavailable if it exits by itself."""
         process = await trio.lowlevel.open_process(
             self._command, stdin=-1, stdout=-1, start_new_session=True, env={**os.environ, "PYTHONUNBUFFERED": "1"}
         )
@@ -325,7 +328,7 @@ class CommandLane:
         finally:
             with trio.CancelScope(shield=True):
                 await end(process)
-        raise Unavailable(f"{self._command[0]} ended with status {process.returncode}")
+        raise Unavailable(f"{self._command[0]} exited with status {process.returncode}")
 
     async def _writer(self, process: trio.Process) -> None:
         assert process.stdin is not None
@@ -350,7 +353,7 @@ class CommandLane:
         try:
             answer = json.loads(line)
         except ValueError as error:
-            raise InvalidInput(f"{self._command[0]} said {line[:80]!r}, which is not JSON") from error
+            raise InvalidInput(f"{self._command[0]} printed {line[:80]!r}, which is not JSON") from error
         if answer.get("ready"):
             self.connected.set()
         elif self._book.finish(answer["id"], 0 if answer.get("ok") else TARGET_CODE, now_s):
@@ -358,7 +361,7 @@ class CommandLane:
 
 
 async def end(process: trio.Process, patience_s: float = 5.0) -> None:
-    """SIGTERM, and SIGKILL where that is not enough."""
+    """Stop a process with SIGTERM, or with SIGKILL if it does not exit in time."""
     if process.returncode is None:
         process.terminate()
         with trio.move_on_after(patience_s):

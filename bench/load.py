@@ -1,4 +1,4 @@
-"""Runs load processes over a plan: starts them, says when, samples meanwhile, collects what they wrote down."""
+"""Run the load processes of one point: start them, give them the start time, and collect their results."""
 
 import json
 import subprocess
@@ -25,7 +25,7 @@ Due = tuple[int, Planned, float]
 
 @dataclass
 class Loaded:
-    """What came of one load; times of rows are seconds after `start`."""
+    """The result of one load. The times in the rows are seconds after `start`."""
 
     start: float
     rows: list[Row]
@@ -43,7 +43,7 @@ class _Process:
     report: ClientReport | None = None
 
     async def listen(self) -> None:
-        """Take in its lines until it ends; raises Unavailable unless it ends well."""
+        """Read the process's output until it exits. Raise Unavailable if it fails."""
         rest = b""
         assert self.process.stdout is not None
         while data := await self.process.stdout.receive_some(65_536):
@@ -53,7 +53,7 @@ class _Process:
         await self.process.wait()
         if self.process.returncode != 0 or self.report is None:
             words = self.errors.read_text(errors="replace")[-2_000:]
-            raise Unavailable(f"load process {self.plan.index} ended with {self.process.returncode}:\n{words}")
+            raise Unavailable(f"load process {self.plan.index} exited with status {self.process.returncode}:\n{words}")
 
     def _take(self, line: dict[str, object]) -> None:
         if "ready" in line:
@@ -72,9 +72,10 @@ async def run_load(
     progress: Callable[[int], None] = lambda done: None,
     meanwhile: Sequence[Callable[[float], Awaitable[None]]] = (),
 ) -> Loaded:
-    """Run the plans, each in a process. `meanwhile` are called with the start and cancelled at the end.
+    """Run each plan in its own process.
 
-    Raises Unavailable when a process fails. Whatever happens, no process outlives the call.
+    The tasks in `meanwhile` are called with the start time and cancelled when the load ends. Raise Unavailable if a
+    process fails. No process outlives this call.
     """
     folder.mkdir(parents=True, exist_ok=True)
     failure: Exception | None = None
@@ -119,7 +120,7 @@ async def _started(
                     stdin=subprocess.PIPE,
                     stdout=subprocess.PIPE,
                     stderr=log,
-                    start_new_session=True,  # Ctrl-C is for us; we end it in order
+                    start_new_session=True,  # Ctrl-C must reach only us, so that we can stop it cleanly.
                 )
             confine(process.pid, cores)
             processes.append(_Process(process, plan, errors))

@@ -1,4 +1,4 @@
-"""Plots of one run, as SVG and PNG. Needs matplotlib (the `bench` extra); everything else works without it."""
+"""Draw the plots of a run as SVG and PNG. This is the only module that needs matplotlib (the `bench` extra)."""
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -9,11 +9,11 @@ from bench.summary import PointResult, mean_of, mean_phases
 
 Points = Sequence[PointResult]
 Draw = Callable[[Any, Points], bool]
-"""Draws into axes; False where the run has nothing of this kind."""
+"""A function that draws into the axes, and returns False if the run has no data for its plot."""
 
 
 def draw_all(points: Points, folder: Path) -> list[str]:
-    """The names of the plots that this run has data for. Raises ImportError without matplotlib."""
+    """Draw every plot that the run has data for, and return their names. Raise ImportError without matplotlib."""
     import matplotlib
 
     matplotlib.use("Agg")
@@ -32,7 +32,7 @@ def draw_all(points: Points, folder: Path) -> list[str]:
 
 
 def latency_throughput(axes: Any, points: Points) -> bool:
-    """Open loops of each stage: how long answers take at which throughput."""
+    """Plot latency against throughput for the open loops of each stage."""
     found = False
     for stage in dict.fromkeys((one.stage, one.n) for one in points if one.loop == "open" and not one.faults):
         mine = [one for one in points if (one.stage, one.n) == stage and one.loop == "open" and not one.faults]
@@ -47,7 +47,7 @@ def latency_throughput(axes: Any, points: Points) -> bool:
 
 
 def latency_cdf(axes: Any, points: Points) -> bool:
-    """The whole distribution of each open loop without faults: closed ones show their own queue."""
+    """Plot the latency distribution of each open loop without faults. A closed loop would only show its own queue."""
     mine = [one for one in points if one.loop == "open" and not one.faults and one.latency is not None]
     for one in mine:
         assert one.latency is not None
@@ -60,7 +60,7 @@ def latency_cdf(axes: Any, points: Points) -> bool:
 
 
 def scaling(axes: Any, points: Points) -> bool:
-    """The peak by number of validators: throughput, and processor time of each validator."""
+    """Plot peak throughput and CPU time per validator against the number of validators."""
     found = False
     other = None
     for workload in dict.fromkeys(one.workload for one in points):
@@ -83,7 +83,7 @@ def scaling(axes: Any, points: Points) -> bool:
 
 
 def fault_time_line(axes: Any, points: Points) -> bool:
-    """Throughput second by second, with what was done to whom; one below the other."""
+    """Plot throughput per second with the faults marked, in one subplot for each point that has faults."""
     mine = [one for one in points if one.faults]
     if not mine:
         return False
@@ -92,7 +92,7 @@ def fault_time_line(axes: Any, points: Points) -> bool:
     figure.set_size_inches(9, 1 + 2.2 * len(mine))
     for place, one in zip(figure.subplots(len(mine), 1, squeeze=False)[:, 0], mine, strict=True):
         place.step([at for at, _ in one.timeline], [rate for _, rate in one.timeline], where="post")
-        _label(place, one.name, "s after the window began" if one is mine[-1] else "", "done, tx/s")
+        _label(place, one.name, "seconds into the window" if one is mine[-1] else "", "completed, tx/s")
         place.set_ylim(bottom=0)
         place.set_xlim(min(0.0, *(note.at_s for note in one.faults)), one.window_s)
         for note in one.faults:
@@ -104,7 +104,7 @@ def fault_time_line(axes: Any, points: Points) -> bool:
 
 
 def growth(axes: Any, points: Points) -> bool:
-    """What a transaction costs as the chain grows: closed loops of one kind that began at different lengths."""
+    """Plot the CPU time per transaction against chain length, from closed loops of the same kind."""
     found = False
     plain = [one for one in points if one.loop == "closed" and one.operations == 1 and is_plain(one)]
     for workload, n in dict.fromkeys((one.workload, one.n) for one in plain):
@@ -120,7 +120,7 @@ def growth(axes: Any, points: Points) -> bool:
 
 
 def cpu_phases(axes: Any, points: Points) -> bool:
-    """Where the processor time of a validator goes at the peak."""
+    """Plot a validator's CPU time by phase at peak load."""
     closed = [one for one in points if one.loop == "closed" and not one.faults]
     mine = [(one.name, found) for one in closed if (found := mean_phases(one.validators))]
     names = list(dict.fromkeys(name for _, found in mine for name in found))
@@ -135,12 +135,12 @@ def cpu_phases(axes: Any, points: Points) -> bool:
 
 
 def systems(axes: Any, points: Points) -> bool:
-    """The peak of this ledger beside other systems of the same run."""
+    """Plot this ledger's peak throughput next to that of the other systems in the run."""
     others = [one for one in points if not one.n]
     own = [one for one in points if one.n and one.loop == "closed" and not one.faults][:1]
     axes.bar([one.name for one in (*own, *others)], [one.throughput for one in (*own, *others)])
     axes.tick_params(axis="x", rotation=20)
-    _label(axes, "Peak throughput; the other systems check no signatures", "", "tx/s")
+    _label(axes, "Peak throughput; of the others, only CometBFT checks signatures", "", "tx/s")
     return bool(others)
 
 

@@ -1,4 +1,4 @@
-"""What Linux knows about processes: processor time, memory, bytes written. Where a figure is not given, it is None."""
+"""Read a process's CPU time, memory and bytes written from Linux's /proc. An unavailable figure is None."""
 
 import os
 from contextlib import suppress
@@ -11,20 +11,21 @@ _PAGE = os.sysconf("SC_PAGE_SIZE")
 
 @dataclass(frozen=True, slots=True)
 class Usage:
-    """Of one process since it began."""
+    """The resources that one process has used since it started."""
 
     cpu_s: float
-    """User and system, all threads."""
+    """User and system time of all threads."""
     rss_bytes: int
     written_bytes: int | None
-    """In calls that write files, `wchar` of /proc/PID/io: for a validator LMDB's pages, each as often as it is synced.
+    """The bytes passed to write calls (`wchar` in /proc/PID/io). For a validator, LMDB pages count each time they are
+    synced.
 
-    Not `write_bytes`: a kernel whose page cache has large folios charges a folio of up to 2 MiB for one page of it.
+    We do not use `write_bytes`, because a kernel with large folios in its page cache charges up to 2 MiB for one page.
     """
 
 
 def usage(pid: int) -> Usage | None:
-    """None for a process that is gone."""
+    """Return a process's resource usage, or None if it has exited."""
     root = Path(f"/proc/{pid}")
     try:
         fields = (root / "stat").read_text().rpartition(")")[2].split()
@@ -39,9 +40,10 @@ def usage(pid: int) -> Usage | None:
 
 
 def map_bytes(pid: int) -> int | None:
-    """Resident pages of LMDB's maps: the page cache's, which the kernel takes back when it needs them.
+    """Return the resident size of LMDB's memory maps, or None if we may not read it.
 
-    None where this process may not look. Walks all pages, so never during a load.
+    These pages are page cache, which the kernel can reclaim. Reading the size walks all pages, so do not call this
+    during a load.
     """
     found, is_map = 0, False
     try:
@@ -58,11 +60,11 @@ def map_bytes(pid: int) -> int | None:
 
 
 def confine(pid: int, cores: tuple[int, ...]) -> None:
-    """Let a process, and the threads that it will start, run on these processors only; empty: as it is."""
+    """Pin a process, and the threads that it starts later, to these cores. Do nothing if `cores` is empty."""
     if cores:
         os.sched_setaffinity(pid, cores)
 
 
 def cores_of(cores: tuple[int, ...]) -> int:
-    """How many processors these are; empty: all that this process may use."""
+    """Return the number of cores. An empty tuple means all that this process may use."""
     return len(cores) or len(os.sched_getaffinity(0))

@@ -1,4 +1,4 @@
-"""Writes the goals and peaks of a run into bench/NEWEST.md, with its command, commit and machine."""
+"""Write a run's goals and peak figures into bench/NEWEST.md, with its command, commit and machine."""
 
 import json
 from collections.abc import Mapping
@@ -26,9 +26,10 @@ ENVIRONMENT_SHOWN = (
 
 
 def publish(folder: Path, root: Path) -> Path:
-    """Replace the figures of its scenario in `root`/bench/NEWEST.md by those of a run; its path.
+    """Replace the figures for this run's scenario in `root`/bench/NEWEST.md, and return that path.
 
-    Raises InvalidInput for a page without the marks, OSError and msgspec.ValidationError for a folder without results.
+    Raise InvalidInput if the page lacks the markers, and OSError or msgspec.ValidationError if the folder has no valid
+    results.
     """
     page = root / PAGE
     results = load_results(folder)
@@ -36,17 +37,17 @@ def publish(folder: Path, root: Path) -> Path:
     before, begin, rest = page.read_text().partition(mark)
     _, end, after = rest.partition(END)
     if not begin or not end:
-        raise InvalidInput(f"{page} lacks the lines {mark.strip()!r} and {END.strip()!r} between which figures belong")
+        raise InvalidInput(f"{page} lacks the lines {mark.strip()!r} and {END.strip()!r} that enclose the figures")
     environment = json.loads((folder / ENVIRONMENT).read_text())
     page.write_text(before + begin + figures(results, environment) + end + after)
     return page
 
 
 def figures(results: Results, environment: Mapping[str, object]) -> str:
-    """What stands between the marks."""
+    """Return the Markdown that goes between the markers."""
     state = "" if environment.get("commit_is_clean") else ", with changes that were not committed"
     machine = "; ".join(f"{name} {_shown(environment[name])}" for name in ENVIRONMENT_SHOWN if name in environment)
-    notes = [f"- broken off: {text}" for text in results.failed] + [f"- left out: {text}" for text in results.missing]
+    notes = [f"- failed: {text}" for text in results.failed] + [f"- skipped: {text}" for text in results.missing]
     scale = environment.get("time_scale", 1)
     scaled = "" if scale == 1 else f" --time-scale {scale}"
     switch = "P2PLEDGER_NATIVE=off " if environment.get("native_code") is False else ""

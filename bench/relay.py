@@ -1,10 +1,11 @@
-"""Links with delay, or cut: a process between validators that passes bytes on later. `python -m bench.relay`.
+"""A TCP relay between validators that can delay or cut their links: `python -m bench.relay`.
 
-Its first line of stdin is JSON: the links as [listen port, target port], one-way delay and jitter in milliseconds.
-Later lines cut and heal links: {"cut": [0, 3]} drops their connections and takes no new ones, {"heal": true} ends that.
-It is an emulation in user space: bytes stay in order, nothing is lost, and TCP's own control loops see loopback, so
-slow start over a long way and retransmissions are not in it. It costs processor time of its own, which is reported.
-It ends with its stdin.
+The first line on stdin is JSON with the links as [listen port, target port], and the one-way delay and jitter in
+milliseconds. Later lines are commands: {"cut": [0, 3]} drops the connections of those links and rejects new ones, and
+{"heal": true} restores all links. The process exits when stdin closes.
+
+This emulation runs in user space. Bytes stay in order, nothing is lost and TCP sees only loopback, so it does not show
+slow start or retransmissions over a long distance. The relay's own CPU time is reported in the results.
 """
 
 import json
@@ -20,13 +21,15 @@ import trio
 
 _CHUNK = 64 * 1024
 _HELD_MAX = 64 * 1024 * 1024
-"""Bytes on their way in one direction before no more are read: far above any bandwidth-delay product of a test."""
+"""The bytes buffered in one direction before reading pauses. It is far above the bandwidth-delay product of
+any test.
+"""
 _ENDS = (OSError, trio.BrokenResourceError, trio.ClosedResourceError)
 
 
 @dataclass
 class Link:
-    """One way in which a validator dials another."""
+    """The route over which one validator dials another."""
 
     listen: int
     target: int
@@ -49,7 +52,7 @@ class Relay:
         self._rng = random.Random(seed)
 
     async def run(self, orders: AsyncIterator[bytes]) -> None:
-        """Relay until there are no more orders."""
+        """Relay until the stream of commands ends."""
         async with trio.open_nursery() as nursery:
             for link in self.links:
                 await nursery.start(self._serve, link)
@@ -92,7 +95,7 @@ class Relay:
             await trio.aclose_forcefully(far)
 
     async def _carry(self, source: trio.SocketStream, sink: trio.SocketStream, scope: trio.CancelScope) -> None:
-        """One direction: bytes leave `one_way_s` after they came, those before them first."""
+        """Forward one direction of a connection, in order, delaying each chunk by `one_way_s` plus jitter."""
         held: deque[tuple[float, bytes]] = deque()
         size, changed = 0, trio.Event()
         is_over = False

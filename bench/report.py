@@ -1,4 +1,4 @@
-"""The report of a run: report.md with its tables, the goals, the environment, and plots where matplotlib is there."""
+"""Write a run's report.md, with its tables, goals and environment, and plots if matplotlib is installed."""
 
 import json
 from pathlib import Path
@@ -14,7 +14,9 @@ NO_MATPLOTLIB = (
 
 
 def write_report(folder: Path) -> Path:
-    """Write report.md and plots/ into a run's folder; its path. Raises OSError and msgspec.ValidationError."""
+    """Write report.md and plots/ in a run's folder; return the report's path. Raise OSError or
+    msgspec.ValidationError.
+    """
     results = load_results(folder)
     environment = json.loads((folder / ENVIRONMENT).read_text())
     try:
@@ -31,13 +33,13 @@ def _text(results: Results, environment: dict[str, object], pictures: str) -> st
     points = results.points
     parts = [f"# {results.title or results.scenario}\n"]
     if not results.is_complete:
-        parts.append("**This run was broken off; what follows was measured before.**\n")
-    parts += [f"- broken off: {text}" for text in results.failed]
-    parts += [f"- left out: {text}" for text in results.missing]
+        parts.append("**This run is incomplete. The report shows what it did measure.**\n")
+    parts += [f"- failed: {text}" for text in results.failed]
+    parts += [f"- skipped: {text}" for text in results.missing]
     parts += [f"- {one.name}: {one.caveat}" for one in points if one.caveat]
     dry = [one.name for one in points if one.ran_dry]
     if dry:
-        shorter = "so the window is shorter, and takes in the warm-up where that used nearly all"
+        shorter = "so the window is shorter, and includes the warm-up if that used nearly all of them"
         parts.append(f"- ran out of signed transactions, {shorter}: {', '.join(dry)}")
     failed = [(one.name, one.fail_reasons) for one in points if one.fail_reasons]
     parts += [

@@ -1,4 +1,4 @@
-"""A whole run: the environment, every stage and baseline, the results. Nothing that it starts outlives it."""
+"""Run all stages and baselines of a scenario, and save the results. No process outlives the run."""
 
 import math
 import shutil
@@ -24,28 +24,28 @@ SCENARIO = "scenario.json"
 
 
 class Results(msgspec.Struct, frozen=True):
-    """What results.json holds."""
+    """The contents of results.json."""
 
     scenario: str
     title: str
     points: list[PointResult]
     missing: list[str] = []
-    """What could not be run, and what to install for it."""
+    """The parts that were skipped, each with the reason or with what to install."""
     is_complete: bool = True
     failed: list[str] = []
-    """Stages and baselines that broke off, with the reason; what they had measured before is among the points."""
+    """The stages and baselines that failed, with the reason. `points` includes what they measured before failing."""
 
 
 async def run_scenario(
     scenario: Scenario, out: Path, show: Show, external: tuple[str, ...] = (), minutes: float = math.inf
 ) -> Results:
-    """Run everything into the new folder `out`. What was measured before a failure or Ctrl-C is kept there.
+    """Run a scenario and write its results into the new folder `out`, even after a failure or Ctrl-C.
 
-    No stage begins after `minutes`; which ones did not is in the results.
+    No stage starts after `minutes`. The results list the stages that were skipped.
     """
     ends = time.monotonic() + 60 * minutes
     out.mkdir(parents=True)
-    work = out.absolute() / "work"  # programs of others run in folders of their own
+    work = out.absolute() / "work"  # Absolute, because baseline programs run in other directories.
     (out / SCENARIO).write_bytes(msgspec.json.format(msgspec.json.encode(scenario), indent=1))
     environment = describe(out, scenario.seed)
     environment["time_scale"] = scenario.time_scale
@@ -58,12 +58,12 @@ async def run_scenario(
     try:
         for turn in range(scenario.rounds):
             place = work / str(turn)
-            for name in scenario.baselines:  # first: what comes last is what an interruption costs
+            for name in scenario.baselines:  # First, so that an interrupted run still has its baselines.
                 async with kept_apart(f"baseline {name}", failed, show):
                     await run_baseline(name, scenario, place / name, points, missing, show)
             for stage, n in [(one, n) for one in scenario.stages for n in one.n]:
                 if time.monotonic() > ends:
-                    missing.append(f"stage {stage.name} n={n}: {minutes:g} minutes were over")
+                    missing.append(f"stage {stage.name} n={n}: the limit of {minutes:g} minutes was reached")
                     continue
                 folder, raw = place / f"{stage.name}-n{n}", out / "raw" / (str(turn) if turn else "")
                 run = StageRun(stage, n, folder, raw, scenario.seed, scenario.floor_seconds, show)
@@ -83,26 +83,26 @@ async def run_scenario(
 
 @asynccontextmanager
 async def kept_apart(what: str, failed: list[str], show: Show) -> AsyncIterator[None]:
-    """A stage that breaks off does not take the others with it; programming errors and interruptions do."""
+    """Record a stage's failure and let the run continue. Programming errors and interrupts still propagate."""
     try:
         yield
     except* (P2PLedgerError, OSError) as group:
         reason = f"{what}: {_first(group)}"
-        show.step(f"  broken off, {reason}")
+        show.step(f"  failed: {reason}")
         failed.append(reason)
 
 
 def load_results(folder: Path) -> Results:
-    """The results in a folder; raises OSError and msgspec.ValidationError."""
+    """Read the results in a folder. Raise OSError or msgspec.ValidationError."""
     return msgspec.json.decode((folder / RESULTS).read_bytes(), type=Results)
 
 
 def start(
     scenario: Scenario, out: Path, show: Show, external: tuple[str, ...] = (), minutes: float = math.inf
 ) -> Results:
-    """`run_scenario` in an event loop of its own; raises what it raises, the first of several failures."""
+    """Run `run_scenario` in a new event loop. If several tasks fail, raise the first error."""
     try:
-        # Only at checkpoints: in the midst of starting a process, an interruption would leave it behind, unknown.
+        # Interrupt only at trio checkpoints. An interrupt while a process is being started would orphan it.
         return trio.run(
             run_scenario, scenario, out, show, external, minutes, restrict_keyboard_interrupt_to_checkpoints=True
         )
@@ -111,7 +111,7 @@ def start(
 
 
 def _first(error: BaseException) -> BaseException:
-    """The first leaf of nested groups; an interruption before all others."""
+    """Return the first exception in nested groups, preferring a KeyboardInterrupt."""
     if not isinstance(error, BaseExceptionGroup):
         return error
     interrupted = error.subgroup(KeyboardInterrupt)

@@ -1,8 +1,8 @@
-"""Scenario files: what is started, which load it gets, what happens meanwhile.
+"""The format of scenario files, which describe the clusters, loads and faults of a benchmark run.
 
-A scenario is one or several stages. A stage founds a consortium of n validators, enters people, gives it the load of
-its points one after the other, and stops it; with several n it is run once for each. Every mistake in a file raises
-InvalidInput that names the path in it.
+A scenario has one or more stages. A stage creates a consortium of n validators, registers people, runs its points
+(loads) one after another, and stops. A stage with several values of n runs once for each. Any mistake in a file raises
+InvalidInput with its location.
 """
 
 import tomllib
@@ -25,19 +25,22 @@ Slug = Annotated[str, Meta(pattern=r"^[a-z0-9][a-z0-9-]{0,40}$")]
 
 
 class _Table(msgspec.Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """A table of the file."""
+    """A TOML table in a scenario file."""
 
 
 class Fault(_Table, frozen=True):
-    """Something that happens to validators during a point."""
+    """A fault that is injected into validators during a point."""
 
     at_s: float
-    """After the measured window has begun; negative: so long before, in the warm-up."""
+    """Seconds after the measurement window starts. A negative value lies in the warm-up."""
     do: Literal["crash", "restart", "pause", "resume", "slow", "cut", "heal"]
-    """`pause` stops the process (SIGSTOP); `slow` stops it for half of every 100 ms; `cut` takes its links away (only
-    with the relays of `wan` or `relays`); `restart`, `resume` and `heal` end what came before."""
+    """The action. `crash` kills the process, `pause` suspends it (SIGSTOP), and `slow` suspends it for half of every
+    100 ms. `cut` drops its links, and needs `wan` or `relays`. `restart`, `resume` and `heal` end earlier faults.
+    """
     who: str = "backup"
-    """`primary`, `backup` (one that is not primary), `f` (as many backups as may fail), `all`, or a seat like `2`."""
+    """`primary`, `backup` (one non-primary), `f` (as many backups as may fail), `all`, or a validator's
+    index like `2`.
+    """
 
 
 class Point(_Table, frozen=True):
@@ -45,74 +48,75 @@ class Point(_Table, frozen=True):
 
     name: Slug
     loop: Literal["closed", "open"] = "closed"
-    """`closed`: so many transactions are under way all the time, for the peak. `open`: transactions are due at given
-    times, whether earlier ones are done or not."""
+    """`closed` keeps a fixed number of transactions in flight, to find the peak throughput. `open` sends transactions
+    at predetermined times, whether or not earlier ones have completed.
+    """
     in_flight: Count = 2_000
-    """Of a closed loop."""
+    """The number of transactions that a closed loop keeps in flight."""
     rate: Positive | None = None
-    """Transactions a second of an open loop."""
+    """The transactions per second of an open loop."""
     load: Positive | None = None
-    """Instead of a rate: a multiple of the throughput of `of`."""
+    """An alternative to `rate`: a multiple of the throughput of the point named by `of`."""
     of: Slug | None = None
-    """An earlier point of the stage; None: its first closed one."""
+    """The name of an earlier point in the stage. The default is the stage's first closed loop."""
     arrivals: Literal["even", "poisson"] = "poisson"
     warm_up_s: NotNegative = 3.0
     duration_s: Positive = 10.0
     drain_s: NotNegative = 15.0
     """How long the last transactions may take before they count as failed."""
     workload: Workload | None = None
-    """None: the stage's."""
+    """The default is the stage's workload."""
     operations: Annotated[int, Meta(ge=1, le=64)] = 1
-    """In one transaction; an access request travels alone whatever this says."""
+    """Operations per transaction. An access request is always alone in its transaction."""
     payload_bytes: Annotated[int, Meta(ge=0, le=4_096)] = 0
-    """About how many bytes of compartments each record batch names beyond the first; 0: one compartment."""
+    """The approximate size of the extra compartments in each record batch. With 0, a batch has one compartment."""
     proofs: Annotated[float, Meta(ge=0, le=1)] = 0.0
-    """The share of transactions whose receipt the client also has proven, and verifies."""
+    """The share of transactions for which the client also requests and verifies a proof of the receipt."""
     pool_tps: Positive = 6_000.0
-    """A closed loop gets at most so many signed transactions a second; more would only be signed in vain."""
+    """The number of transactions signed in advance for each second of a closed loop. It caps the throughput."""
     catch_up: bool = False
-    """A backup is stopped before the load and started after it; measured is how it catches up."""
+    """Whether to stop a backup before the load, start it afterwards, and measure how fast it catches up."""
     faults: tuple[Fault, ...] = ()
 
 
 class Wan(_Table, frozen=True):
-    """Delays on the links between validators, emulated by relay processes; clients are beside their node."""
+    """Emulated latency on the links between validators. Clients have no added latency to their node."""
 
     one_way_ms: NotNegative
     jitter_ms: NotNegative = 0.0
-    """Each piece of data is delayed by up to so much more, in order."""
+    """The largest random delay added to each chunk of data. The order is preserved."""
 
 
 class Stage(_Table, frozen=True, kw_only=True):
-    """One consortium and what it goes through."""
+    """One consortium and the loads that it is given."""
 
     name: Slug
     n: tuple[Annotated[int, Meta(ge=1, le=16)], ...] = (4,)
     workload: Workload = "minimal"
     points: Annotated[tuple[Point, ...], Meta(min_length=1)]
     clients: Annotated[int, Meta(ge=1, le=16)] = 2
-    """Load processes."""
+    """The number of load processes."""
     senders: Annotated[int, Meta(ge=1, le=32)] = 16
-    """Organisations that send; founders are among them. An account has at most 1,023 transactions under way."""
+    """The number of sending organisations, including founders. An account can have 1,023 transactions in flight."""
     patients: Annotated[int, Meta(ge=1, le=100_000)] = 400
     zipf: Annotated[float, Meta(ge=0, le=3)] = 0.0
-    """Exponent of the law by which patients are drawn; 0: all alike."""
+    """The exponent of the Zipf distribution from which patients are drawn. 0 is uniform."""
     prefill: Annotated[int, Meta(ge=0)] = 0
-    """So many transactions of the minimal workload are on the chain before the validators start (bench/history.py)."""
+    """The number of minimal transactions written to the chain before the validators start (bench/history.py)."""
     wan: Wan | None = None
     relays: bool = False
-    """Links go through relays even without delay, so that they can be cut."""
+    """Whether links go through relays even without a delay, so that they can be cut."""
     settings: dict[str, str | int] = {}
-    """Of every node, such as `"verify.threads" = 2`."""
+    """Settings for every node, such as `"verify.threads" = 2`."""
     parameters: dict[str, str | int] = {}
-    """Of the genesis, such as `timeout_ms = 1000`."""
+    """Genesis parameters, such as `timeout_ms = 1000`."""
     validator_cores: tuple[int, ...] = ()
-    """Processors that validators, and the loops of the floor, may use; empty: all."""
+    """The cores that the validators and the floor measurement may use. Empty means all."""
     client_cores: tuple[int, ...] = ()
 
 
 class Scenario(_Table, frozen=True):
-    """A file."""
+    """A whole scenario file."""
 
     name: Slug
     title: str = ""
@@ -121,15 +125,15 @@ class Scenario(_Table, frozen=True):
     baselines: tuple[Baseline, ...] = ()
     baseline_seconds: Positive = 10.0
     rounds: Count = 1
-    """Everything so many times in turn, so that a machine's better and worse minutes are shared by all."""
+    """The number of times to run everything in turn, so that changes in the machine's speed affect all parts alike."""
     time_scale: Positive = 1.0
-    """By which all durations were multiplied."""
+    """The factor by which all durations were multiplied."""
     floor_seconds: Positive = 2.0
-    """How long the verify loops run, before each loaded point and after it."""
+    """How long the floor is measured before and after each point."""
 
 
 def load(path: Path) -> Scenario:
-    """The scenario in a file, or the shipped one of that name. Raises InvalidInput."""
+    """Read the scenario in a file, or the built-in scenario of that name. Raise InvalidInput on any mistake."""
     shipped = SCENARIOS / f"{path.stem}.toml"
     if not path.exists() and shipped.exists():
         path = shipped
@@ -140,7 +144,7 @@ def load(path: Path) -> Scenario:
 
 
 def parse(text: str, source: str) -> Scenario:
-    """The scenario in a text. Raises InvalidInput."""
+    """Parse and check a scenario. Raise InvalidInput on any mistake."""
     try:
         data: dict[str, Any] = tomllib.loads(text)
         scenario = msgspec.convert(data, Scenario)
@@ -152,7 +156,7 @@ def parse(text: str, source: str) -> Scenario:
 
 def _check(scenario: Scenario, source: str) -> None:
     if not scenario.stages and not scenario.baselines:
-        raise InvalidInput(f"{source}: a scenario has at least one stage or baseline")
+        raise InvalidInput(f"{source}: a scenario needs at least one stage or baseline")
     _check_distinct([stage.name for stage in scenario.stages], f"{source}: stages")
     for stage in scenario.stages:
         where = f"{source}: stage {stage.name}"
@@ -165,33 +169,35 @@ def _check(scenario: Scenario, source: str) -> None:
 
 def _check_distinct(names: list[str], what: str) -> None:
     if len(set(names)) != len(names):
-        raise InvalidInput(f"{what} {', '.join(names)}: each name once")
+        raise InvalidInput(f"{what} {', '.join(names)}: the names must be unique")
 
 
 def _check_point(point: Point, earlier: dict[str, Point], where: str, has_relays: bool) -> None:
     if point.loop == "open" and (point.rate is None) == (point.load is None):
-        raise InvalidInput(f"{where}: an open loop has either rate or load, here {point.rate} and {point.load}")
+        raise InvalidInput(f"{where}: an open loop needs either rate or load, but has {point.rate} and {point.load}")
     if point.loop == "closed" and (point.rate or point.load):
-        raise InvalidInput(f"{where}: a closed loop has in_flight, no rate or load")
+        raise InvalidInput(f"{where}: a closed loop takes in_flight, not rate or load")
     if point.load is not None:
         named = earlier.get(point.of) if point.of else next((p for p in earlier.values() if p.loop == "closed"), None)
         if named is None:
-            raise InvalidInput(f"{where}: load is a multiple of {point.of or 'a closed point'}, and none stands before")
+            raise InvalidInput(f"{where}: load is relative to {point.of or 'a closed loop'}, which must come earlier")
     if any(fault.do in ("cut", "heal") for fault in point.faults) and not has_relays:
-        raise InvalidInput(f"{where}: links are cut at relays; the stage needs relays = true or wan")
+        raise InvalidInput(f"{where}: cutting links needs relays; set relays = true or wan in the stage")
     for fault in point.faults:
         if fault.at_s < -point.warm_up_s:
             raise InvalidInput(
-                f"{where}: fault at {fault.at_s:g} s, before the load; the warm-up is {point.warm_up_s:g} s"
+                f"{where}: a fault at {fault.at_s:g} s is before the load starts; the warm-up is {point.warm_up_s:g} s"
             )
         if fault.who not in ("primary", "backup", "f", "all") and not fault.who.isdigit():
-            raise InvalidInput(f"{where}: fault of {fault.who!r}; known are primary, backup, f, all, or a seat from 0")
+            raise InvalidInput(f"{where}: unknown fault target {fault.who!r}; use primary, backup, f, all or an index")
 
 
 def scaled(scenario: Scenario, factor: float) -> Scenario:
-    """The same with all durations, and the moments of faults, multiplied: for a first look. Raises InvalidInput."""
+    """Multiply a scenario's durations, fault times and prefills by `factor`. Raise InvalidInput unless it
+    is positive.
+    """
     if factor <= 0:
-        raise InvalidInput(f"a time scale of {factor:g}; it must be above 0")
+        raise InvalidInput(f"the time scale must be above 0, but is {factor:g}")
 
     def point_scaled(point: Point) -> Point:
         return msgspec.structs.replace(

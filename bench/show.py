@@ -1,4 +1,4 @@
-"""What a run says while it runs: bars on a terminal, a line for each step elsewhere. Always on stderr."""
+"""Show a run's progress on stderr: progress bars on a terminal, and otherwise one line per step."""
 
 import time
 from collections.abc import Callable, Iterator
@@ -9,20 +9,20 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 
 
 class Show:
-    """One console."""
+    """The progress display of one run."""
 
     def __init__(self, console: Console | None = None) -> None:
         self._console = console or Console(stderr=True)
         self._began = time.monotonic()
 
     def step(self, text: str) -> None:
-        """Something begins, so many seconds after the run."""
+        """Print a line, prefixed with the seconds since the run started."""
         line = f"{time.monotonic() - self._began:6.0f} s  {text}"
         self._console.print(line, highlight=False, markup=False, soft_wrap=True)
 
     @contextmanager
     def bar(self, text: str, total: float) -> Iterator[Callable[[float], None]]:
-        """How far something is: call the result with what is done. A single line where nobody watches."""
+        """Show a progress bar, and yield a function that sets the amount done. Without a terminal, print one line."""
         if not self._console.is_terminal:
             self.step(f"  {text}")
             yield lambda done: None

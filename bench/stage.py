@@ -1,4 +1,4 @@
-"""One stage: a consortium is founded, people are entered, each point is loaded and measured, everything is stopped."""
+"""Run one stage: create a consortium, register people, measure each point, and stop everything."""
 
 import gzip
 import json
@@ -32,7 +32,7 @@ QUIET_TRIES = 40
 
 
 class StageRun:
-    """Runs one stage with n validators. Results are yielded point by point, so that none is lost by a later failure."""
+    """One run of a stage with n validators. Results are saved point by point, so that a later failure loses none."""
 
     def __init__(self, stage: Stage, n: int, folder: Path, raw: Path, seed: int, floor_s: float, show: Show) -> None:
         self.stage = stage
@@ -45,10 +45,10 @@ class StageRun:
         self._done: dict[str, float] = {}
         """Throughput of the points so far."""
         self._executed = 0
-        """Transactions on the chain; counted here, because a validator that starts again counts from 0."""
+        """The transactions on the chain. We count them here, because a validator's counter resets when it restarts."""
 
     async def run(self, keep: list[PointResult]) -> None:
-        """Append the result of each point to `keep` as soon as it is there."""
+        """Run the stage, appending each point's result to `keep` as soon as it is measured."""
         stage, n = self.stage, self.n
         self._show.step(f"{stage.name}: {n} validator{'s' if n > 1 else ''}")
         self._folder.mkdir(parents=True)
@@ -62,14 +62,14 @@ class StageRun:
             await self._validators.stop()
 
     async def _found(self) -> None:
-        """Put the people, and whatever else is to be there before, onto the chain of validators that do not run yet."""
+        """Write the people and the prefill transactions to the chain, before the validators start."""
         stage, cluster = self.stage, self._validators.cluster
         now_ms = time.time_ns() // 1_000_000
         lanes = max(stage.senders, self.n)
         self._town = Town(cluster.founding, self._validators.wallets(), lanes, stage.patients, self._seed, now_ms)
         planned = chain(self._town.entering(), self._town.plan("minimal", stage.prefill, 0.0))
         began = time.monotonic()
-        with self._show.bar(f"people, and {stage.prefill:,} transactions", stage.prefill) as progress:
+        with self._show.bar(f"registering people, prefilling {stage.prefill:,} tx", stage.prefill) as progress:
             homes = list(cluster.homes.values())
             self._executed = await write_history(homes, (one.data for one in planned), progress)
         if stage.prefill:
@@ -85,7 +85,7 @@ class StageRun:
         seconds = point.warm_up_s + point.duration_s
         dues = None if rate is None else arrivals(rate, seconds, point.arrivals, rng)
         count = int(point.pool_tps * seconds) if dues is None else len(dues)
-        await self._send_all(self._town.stock(workload, count, stage.zipf), "consents to revoke")
+        await self._send_all(self._town.stock(workload, count, stage.zipf), "granting consents to revoke")
         planned = self._sign(point, workload, count)
         away = await self._take_one_away() if point.catch_up else None
         before_floor = await self._floor()
@@ -153,13 +153,13 @@ class StageRun:
         return result
 
     def _rate(self, point: Point) -> float | None:
-        """Transactions a second of an open loop; raises Unavailable where the point that it is relative to had none."""
+        """Return an open loop's transactions per second. Raise Unavailable if its reference point completed none."""
         if point.loop == "closed" or point.rate is not None:
             return point.rate
         closed = next(one.name for one in self.stage.points if one.loop == "closed") if point.of is None else point.of
         base = self._done[closed]
         if not base or point.load is None:
-            raise Unavailable(f"point {point.name} is relative to {closed}, where no transaction was done")
+            raise Unavailable(f"point {point.name} is relative to {closed}, which completed no transactions")
         return point.load * base
 
     def _sign(self, point: Point, workload: Workload, count: int) -> list[Planned]:
@@ -178,7 +178,7 @@ class StageRun:
     def _shares(
         self, point: Point, planned: Sequence[Planned], dues: Sequence[float] | None
     ) -> list[tuple[ClientPlan, list[Due]]]:
-        """Each process has whole lanes, so that a sender's nonces are one process's business."""
+        """Divide the load among the processes by whole lanes, so that only one process uses a sender's nonces."""
         clients = min(self.stage.clients, len(self._town.lanes))
         items: list[list[Due]] = [[] for _ in range(clients)]
         for number, one in enumerate(planned):
@@ -212,7 +212,7 @@ class StageRun:
     # Around the load
 
     async def _send_all(self, planned: Sequence[Planned], what: str) -> None:
-        """Unmeasured, as fast as it goes; raises Unavailable unless nearly all are done."""
+        """Send transactions as fast as possible, without measuring. Raise Unavailable unless 99% succeed."""
         if not planned:
             return
         point = Point(name="unmeasured", drain_s=60.0)
@@ -225,16 +225,18 @@ class StageRun:
             loaded = await run_load(self._folder / "clients", shares, cores=self.stage.client_cores, progress=progress)
         done = sum(row.is_done for row in loaded.rows)
         if done < 0.99 * len(planned):
-            raise Unavailable(f"{what}: {done} of {len(planned)} transactions are done")
+            raise Unavailable(f"{what}: only {done} of {len(planned)} transactions succeeded")
         self._executed += done
 
     async def _floor(self) -> Floor:
         return await measure_floor(self.n, self._floor_s, self.stage.validator_cores, self._folder)
 
     async def _quiet_counters(self) -> list[Counters | None]:
-        """When all that run have executed and stored the same, or after a while.
+        """Return the counters once all running validators have the same height and have flushed their state, or time
+        out.
 
-        Stored: the state is written every hundred blocks, and when the chain goes quiet. A load pays for its own.
+        The state is written every hundred blocks and when the chain goes idle. Waiting for that write charges its cost
+        to the load that caused it.
         """
         for _ in range(QUIET_TRIES):
             seen = await self._validators.all_counters()
@@ -250,7 +252,9 @@ class StageRun:
         return seat
 
     async def _catch_up(self, seat: int) -> CatchUp:
-        """From its first own counters until it has the others' height. Raises Unavailable if it never does."""
+        """Start a validator and measure it from its first metrics until it has caught up. Raise Unavailable
+        on timeout.
+        """
         validators = self._validators
         others = [one for one in await validators.all_counters() if one is not None]
         wanted = max(one.height for one in others)

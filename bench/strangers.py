@@ -1,9 +1,10 @@
-"""`python -m bench.strangers [--sessions N] [--seconds S]`: what unknown clients that never read cost a real node.
+"""Measure what unregistered clients cost a real node when they send requests and never read the replies.
 
-Four validators of one consortium on this machine. One organisation sends transactions through the first node as fast
-as that takes them. Three windows of the same length: alone, beside N unknown sessions at that node that ask for blocks
-without end and never read an answer, and alone again. Each shows transactions and blocks a second, processor time of
-the node for each transaction, how many requests it has answered, and its memory without the stores' maps.
+Four validators run on this machine, and one organisation sends transactions through the first node as fast as it
+accepts them. There are three measurement windows of equal length: the load alone, the load plus N unregistered sessions
+that keep requesting blocks from that node, and the load alone again. Each line shows transactions and blocks per
+second, the node's CPU time per transaction, the requests that it answered, and its memory without the stores' memory
+maps.
 """
 
 import argparse
@@ -36,13 +37,13 @@ from p2pledger.primitives.ids import Height, Millis, NodeId
 from p2pledger.wallet.keyring import Persona, Wallet
 
 AT_ONCE = 400
-"""Transactions in one call; two calls are under way."""
+"""Transactions per call. Two calls are in flight at a time."""
 FRAMES = 200
-"""Questions in one write of a stranger."""
+"""The requests that an unregistered client sends in one write."""
 
 
 async def ask_without_reading(node: Node) -> None:
-    """One unknown key's session: questions for the newest block for as long as the node takes them."""
+    """Open a session with a new key, and request blocks for as long as the node accepts the requests."""
     key = SigningKey(secrets.token_bytes(32))
     secured = TLS_OVER_TCP.to_client_port(await TLS_OVER_TCP.connect(node.host, node.port), node.key)
     await secured.handshake()
@@ -60,7 +61,7 @@ async def ask_without_reading(node: Node) -> None:
 
 
 async def strangers(node: Node, sessions: int) -> None:
-    """So many of them; one that the node has ended comes back."""
+    """Run this many unregistered clients. Each reconnects when the node closes its session."""
 
     async def one() -> None:
         while True:
@@ -75,7 +76,7 @@ async def strangers(node: Node, sessions: int) -> None:
 
 @dataclass
 class Load:
-    """One organisation's transactions: a physician's old credential, issued again and again."""
+    """One organisation's load, which issues an expired credential to the same physician again and again."""
 
     ledger: LedgerClient
     physician: Persona
@@ -91,7 +92,7 @@ class Load:
 
 
 async def window(name: str, cluster: Cluster, load: Load, seconds: float) -> None:
-    """Measure for so long, and print a line."""
+    """Measure for this many seconds and print one line."""
     first = cluster.names[0]
     pid = cluster.pids()[first]
 
@@ -118,7 +119,7 @@ async def window(name: str, cluster: Cluster, load: Load, seconds: float) -> Non
 
 
 async def measure(folder: Path, sessions: int, seconds: float) -> None:
-    """Found, load, disturb."""
+    """Create a consortium, start the load, and measure the three windows."""
     with Cluster.create(folder, 4) as cluster:
         await cluster.start()
         await cluster.wait_ready()
@@ -134,7 +135,7 @@ async def measure(folder: Path, sessions: int, seconds: float) -> None:
             await window("alone", cluster, load, seconds)
             command = [sys.executable, "-m", "bench.strangers", "--at", f"{node.host}:{node.port}:{node.key.hex()}"]
             with subprocess.Popen([*command, "--sessions", str(sessions)]) as others:
-                await window(f"{sessions} strangers", cluster, load, seconds)
+                await window(f"{sessions} unregistered", cluster, load, seconds)
                 others.kill()
             await window("alone again", cluster, load, seconds)
             nursery.cancel_scope.cancel()

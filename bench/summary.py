@@ -1,4 +1,4 @@
-"""From what clients and validators wrote down to the figures of a point. README.md says what each means."""
+"""Compute a point's figures from the clients' timings and the validators' counters. README.md defines each figure."""
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
@@ -14,13 +14,13 @@ from bench.validators import Counters, Sample
 from p2pledger.primitives.errors import Code
 
 REST = "rest"
-"""The phase of what no counter covers: TLS, framing, the client port, signing, the event loop."""
+"""The phase for CPU time that no counter covers: TLS, framing, the client port, signing and the event loop."""
 WARM_SHARE_LEAST = 0.25
-"""Of what a closed loop sent until it ran dry, so much must lie after the warm-up to be measured by itself."""
+"""If a closed loop runs out of transactions, the warm-up is excluded only if at least this share was sent after it."""
 
 
 class Latency(msgspec.Struct, frozen=True):
-    """Of one kind of answer, in seconds."""
+    """The latency statistics of one kind of reply, in seconds."""
 
     count: int
     min_s: float
@@ -33,26 +33,26 @@ class Latency(msgspec.Struct, frozen=True):
 
 
 class ValidatorFigures(msgspec.Struct, frozen=True):
-    """One validator over a whole load, from quiet to quiet; None where it did not live through it."""
+    """One validator's figures for a whole load, from the idle chain before it to the idle chain after it."""
 
     executed: int
     cpu_us_per_tx: float
     phases_us_per_tx: dict[str, float]
     checks_per_signature: float
-    """Checks of transactions' signatures by the signatures of what it executed; exactly 1 is the aim."""
+    """Transaction signatures verified, divided by the signatures of the executed transactions. The aim is exactly 1."""
     verify_share: float
-    """Checked signatures of all kinds times the bare cost of one in this run, by all its processor time."""
+    """The estimated share of CPU time spent on signatures: all verifications, times the floor's cost of one."""
     cpu_cores: float | None
-    """Processors in use during the window."""
+    """The average number of cores in use during the window."""
     rss_max_bytes: int
     own_bytes: int | None
-    """Resident after the load, without LMDB's maps."""
+    """Resident memory after the load, without LMDB's memory maps."""
     sent_bytes_per_tx: float
     written_bytes_per_tx: float | None
 
 
 class CatchUp(msgspec.Struct, frozen=True):
-    """A validator that had been away."""
+    """The work that a validator did to catch up after being stopped."""
 
     executed: int
     seconds: float
@@ -64,14 +64,14 @@ class CatchUp(msgspec.Struct, frozen=True):
 
 
 class FaultNote(msgspec.Struct, frozen=True):
-    """What was done to whom, seconds after the window began."""
+    """A fault that was injected, with its time in seconds after the window started."""
 
     at_s: float
     text: str
 
 
 class PointResult(msgspec.Struct, frozen=True, kw_only=True):
-    """Everything about one point, as it stands in results.json."""
+    """All results of one point, as stored in results.json."""
 
     stage: str
     n: int
@@ -81,7 +81,7 @@ class PointResult(msgspec.Struct, frozen=True, kw_only=True):
     loop: str
     wanted_rate: float | None
     load: float | None
-    """As a multiple of another point's throughput."""
+    """The offered load, as a multiple of another point's throughput."""
     window_s: float
     succ: int
     fail: int
@@ -111,23 +111,23 @@ class PointResult(msgspec.Struct, frozen=True, kw_only=True):
     one_way_ms: float = 0.0
     """Delay of the links between validators."""
     distance: str = ""
-    """How it was made, or how links were cut: `relay` or `queue`; empty where links are direct."""
+    """How links were delayed or cut: `relay` or `queue`. Empty if the links were direct."""
     caveat: str = ""
     servers_us_per_tx: float | None = None
-    """Of a baseline: processor time of all its servers."""
+    """For a baseline, the CPU time of all its servers per transaction."""
     release: str = ""
-    """Of p2pledger, if it was not this source that ran."""
+    """The p2pledger release that was measured. Empty for the current code."""
     lacks_native_code: bool = False
-    """Whether this source ran without it."""
+    """Whether the current code ran without the Rust extension."""
 
     @property
     def name(self) -> str:
-        """For tables: stage, validators, point."""
+        """The point's name in tables: stage, number of validators and point."""
         return f"{self.stage} n={self.n} {self.point}" if self.n else f"{self.stage} {self.point}"
 
 
 def latency_of(values: Sequence[float]) -> Latency | None:
-    """Of these latencies; None of none."""
+    """Summarise these latencies, or return None if there are none."""
     if not values:
         return None
     ordered = sorted(values)
@@ -154,15 +154,15 @@ class Window(msgspec.Struct, frozen=True):
         return self.end_s - self.start_s
 
     def holds(self, moment_s: float) -> bool:
-        """Its end is out."""
+        """Tell whether a time lies in the window. The end is exclusive."""
         return self.start_s <= moment_s < self.end_s
 
 
 def window_of(point: Point, reports: Sequence[ClientReport], rows: Sequence[Row]) -> tuple[Window, bool]:
-    """After the warm-up; shorter where a closed loop had nothing left to send, which the second value says.
+    """Return the measurement window, and whether it ended early because a closed loop ran out of transactions.
 
-    Where the warm-up has taken nearly all, it is measured too: answers come a block at a time, so that the moments
-    that are left would show none, or a block's worth within a millisecond.
+    The window normally starts after the warm-up. If the warm-up used nearly all transactions, it is included: replies
+    arrive one block at a time, so the remainder would show either none or a whole block within a millisecond.
     """
     start, end = point.warm_up_s, point.warm_up_s + point.duration_s
     dry = min((report.ran_dry_s for report in reports if report.ran_dry_s != NEVER), default=None)
@@ -174,15 +174,17 @@ def window_of(point: Point, reports: Sequence[ClientReport], rows: Sequence[Row]
 
 
 def began(row: Row, is_open: bool) -> float:
-    """From when a transaction's latency counts: its due time, or in a closed loop when it was sent."""
+    """Return the time from which latency counts: the due time in an open loop, and the send time in a closed loop."""
     return row.due_s if is_open else row.sent_s
 
 
 def client_figures(
     rows: Sequence[Row], window: Window, is_open: bool, operations: Mapping[int, int]
 ) -> dict[str, object]:
-    """The clients' side of a PointResult. Latencies are of transactions that began in the window; throughput counts
-    those done in it."""
+    """Return the fields of a PointResult that come from the clients.
+
+    Latency covers the transactions that began in the window. Throughput counts those that completed in it.
+    """
     mine = [row for row in rows if window.holds(began(row, is_open)) and (is_open or row.sent_s != NEVER)]
     good = [row for row in mine if row.is_done]
     failed = [row for row in mine if not row.is_done]
@@ -220,7 +222,10 @@ def validator_figures(
     signatures: float,
     verify_us: float,
 ) -> list[ValidatorFigures | None]:
-    """For each seat; `signatures` is how many a transaction of this load carries on average."""
+    """Return each validator's figures, or None for one that did not run throughout the load.
+
+    `signatures` is the average number of signatures per transaction in this load.
+    """
     found: list[ValidatorFigures | None] = []
     for seat, (one, other) in enumerate(zip(before, after, strict=True)):
         seen = [sample.usages[seat] for sample in samples]
@@ -240,7 +245,7 @@ def _figures(
 ) -> ValidatorFigures | None:
     executed = after.executed - before.executed
     cpu_s = after.cpu_s - before.cpu_s
-    if executed <= 0 or cpu_s <= 0:  # it was started again meanwhile, or took no part
+    if executed <= 0 or cpu_s <= 0:  # It was restarted during the load, or executed nothing.
         return None
     phases = {name: after.phases_s.get(name, 0.0) - before.phases_s.get(name, 0.0) for name in after.phases_s}
     checked = {kind: after.signatures[kind] - before.signatures.get(kind, 0) for kind in after.signatures}
@@ -270,13 +275,13 @@ def _cores(samples: Sequence[Sample], seen: Sequence[Usage | None]) -> float | N
 
 
 def mean_of(figures: Sequence[ValidatorFigures | None], what: str) -> float | None:
-    """The mean of a figure over the validators that have it."""
+    """Return the mean of a figure over the validators that have it."""
     values = [getattr(one, what) for one in figures if one is not None and getattr(one, what) is not None]
     return sum(values) / len(values) if values else None
 
 
 def mean_phases(figures: Sequence[ValidatorFigures | None]) -> dict[str, float]:
-    """Microseconds a transaction by phase, the mean over the validators."""
+    """Return the CPU microseconds per transaction in each phase, averaged over the validators."""
     present = [one for one in figures if one is not None]
     names = list(dict.fromkeys(name for one in present for name in one.phases_us_per_tx))
     return {name: sum(one.phases_us_per_tx.get(name, 0.0) for one in present) / len(present) for name in names}

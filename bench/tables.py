@@ -1,4 +1,4 @@
-"""Tables of results, as text for a terminal and as Markdown for a report. Caliper's table first, for comparisons."""
+"""Build result tables, and format them for a terminal or as Markdown."""
 
 from collections.abc import Sequence
 
@@ -6,7 +6,7 @@ from bench.goals import Verdict, floor_of, latency_unit_ms, outside_us
 from bench.summary import PointResult, mean_of, mean_phases
 
 Table = tuple[tuple[str, ...], list[tuple[str, ...]]]
-"""Heads and rows."""
+"""Column headings and rows."""
 MISSING = "–"
 CALIPER = (
     "Name",
@@ -21,12 +21,12 @@ CALIPER = (
 
 
 def number(value: float | None, digits: int = 2) -> str:
-    """With thin groups of thousands; a dash for what was not measured."""
+    """Format a number with thousands separators, or return a dash if it was not measured."""
     return MISSING if value is None else f"{value:,.{digits}f}"
 
 
 def caliper(points: Sequence[PointResult]) -> Table:
-    """The table that Hyperledger Caliper prints, column by column."""
+    """Return a table with the same columns as Hyperledger Caliper's, for comparison with published results."""
     rows: list[tuple[str, ...]] = []
     for one in points:
         seen = one.latency
@@ -37,7 +37,7 @@ def caliper(points: Sequence[PointResult]) -> Table:
 
 
 def latencies(points: Sequence[PointResult]) -> Table:
-    """Quantiles in milliseconds to the durable reply and to the verified proof, and how late the client itself was."""
+    """Tabulate the latency to the durable reply and to the verified proof, and the client's own lateness, in ms."""
     heads = ("Name", "p50", "p95", "p99", "p50 ÷ unit", "proof p50", "proof p99", "client late p99")
     rows: list[tuple[str, ...]] = []
     for one in points:
@@ -59,7 +59,7 @@ def latencies(points: Sequence[PointResult]) -> Table:
 
 
 def resources(points: Sequence[PointResult]) -> Table:
-    """What a transaction costs each validator, beside the floor of the same run."""
+    """Tabulate what a transaction costs each validator, next to the floor of the same run."""
     heads = (
         "Name",
         "floor tx/s",
@@ -100,7 +100,7 @@ def resources(points: Sequence[PointResult]) -> Table:
 
 
 def peaks(points: Sequence[PointResult]) -> Table:
-    """What validators reach under as much load as they take, in absolute figures."""
+    """Tabulate the absolute figures at peak load."""
     heads = ("Closed loop", "tx/s", "p50 ms", "p99 ms", "CPU µs/tx", "memory MiB")
     rows: list[tuple[str, ...]] = []
     for one in points:
@@ -115,14 +115,14 @@ def peaks(points: Sequence[PointResult]) -> Table:
 
 
 def phases(points: Sequence[PointResult]) -> Table:
-    """CPU microseconds per transaction and validator by phase."""
+    """Tabulate the CPU microseconds per transaction and validator, by phase."""
     measured = [(one.name, found) for one in points if (found := mean_phases(one.validators))]
     names = list(dict.fromkeys(name for _, found in measured for name in found))
     return ("Name", *names), [(name, *(number(found.get(one), 1) for one in names)) for name, found in measured]
 
 
 def goals(verdicts: Sequence[Verdict]) -> Table:
-    """Every goal with what it asks for and what this run says."""
+    """Tabulate each goal with its bounds and this run's result."""
     heads = ("Goal", "Measure", "Must", "Aim", "This run", "Verdict")
     rows: list[tuple[str, ...]] = []
     for one in verdicts:
@@ -136,14 +136,14 @@ def goals(verdicts: Sequence[Verdict]) -> Table:
 
 
 def markdown(table: Table) -> str:
-    """As Markdown."""
+    """Format a table as Markdown."""
     heads, rows = table
     lines = ["| " + " | ".join(heads) + " |", "|" + "|".join([" --- ", *[" ---: "] * (len(heads) - 1)]) + "|"]
     return "\n".join([*lines, *("| " + " | ".join(row) + " |" for row in rows)]) + "\n"
 
 
 def plain(table: Table) -> str:
-    """In columns, the first to the left and all others to the right."""
+    """Format a table as plain text, with the first column aligned left and the others right."""
     heads, rows = table
     widths = [max(len(row[i]) for row in (heads, *rows)) for i in range(len(heads))]
 

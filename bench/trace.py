@@ -1,8 +1,8 @@
-"""`python -m bench.trace [--rate N] [--seconds S]`: what transactions wait for on their way through four validators.
+"""Show where transactions spend their time on the way through four validators.
 
-Each validator notes when a transaction reaches its client port, is checked, is sealed into a batch, and when its block
-is proposed, prepared, committed and executed there. All use the machine's monotonic clock. Printed is the time of each
-step, from the validator that took the transaction in.
+Each validator records when a transaction reaches its client port, is checked and is sealed into a batch, and when its
+block is proposed, prepared, committed and executed. All use the machine's monotonic clock. The output gives the
+duration of each step at the validator that received the transaction.
 """
 
 import argparse
@@ -21,7 +21,7 @@ from bench.scenario import Point, Scenario, Stage
 from bench.show import Show
 
 FOLDER = "BENCH_TRACE"
-"""In the environment of traced validators: where they write."""
+"""The environment variable that tells traced validators where to write."""
 STEPS = ("port", "checked", "sealed", "proposed", "prepared", "committed", "executed")
 AT_START = """
 import sys
@@ -31,13 +31,13 @@ if "start" in sys.orig_argv:
 
     trace_this_process()
 """
-"""What Python imports before the program of every process; validators are those of `p2pledger start`."""
+"""The sitecustomize module that every subprocess imports at startup. It traces only `p2pledger start`."""
 Moment = tuple[float, str, str]
-"""When, the step, and the transaction or height."""
+"""A trace event: its time, its step, and the transaction or height."""
 
 
 def trace_this_process() -> None:
-    """Have a validator note moments, and write them down when it ends."""
+    """Make this validator record trace events, and write them to a file when it exits."""
     from p2pledger.engine import proposer
     from p2pledger.engine.dissemination import Dissemination
     from p2pledger.engine.events import BlockExecuted, SignMessage
@@ -76,7 +76,7 @@ def trace_this_process() -> None:
 
 
 def steps(traces: Sequence[Sequence[Moment]]) -> list[list[float]]:
-    """For each transaction its moments in the order of STEPS, where all are known."""
+    """Return the times of each completely traced transaction, in the order of STEPS."""
     proposed = {what: at for moments in traces for at, step, what in moments if step == "proposed"}
     found = []
     for moments in traces:
@@ -97,7 +97,7 @@ def steps(traces: Sequence[Sequence[Moment]]) -> list[list[float]]:
 
 
 def table(ways: Sequence[Sequence[float]]) -> str:
-    """Milliseconds of each step."""
+    """Format the duration of each step, in milliseconds."""
     lines = [f"{len(ways)} transactions          p50 ms   p90 ms"]
     pairs = [*zip(range(6), range(1, 7), strict=True), (0, 6)]
     for earlier, later in pairs:
@@ -108,9 +108,9 @@ def table(ways: Sequence[Sequence[float]]) -> str:
 
 
 def main() -> None:
-    """Load, read what was noted, print."""
+    """Run a load with tracing, and print the durations."""
     parser = argparse.ArgumentParser(prog="python -m bench.trace", description=__doc__)
-    parser.add_argument("--rate", type=float, default=800.0, help="transactions a second; a quarter of the peak")
+    parser.add_argument("--rate", type=float, default=800.0, help="transactions per second; use about 25%% of the peak")
     parser.add_argument("--seconds", type=float, default=8.0)
     given = parser.parse_args()
     point = Point(name="light", loop="open", rate=given.rate, duration_s=given.seconds)

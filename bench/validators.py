@@ -1,4 +1,4 @@
-"""The validators of one stage: real daemons with their homes, ports, relays and counters."""
+"""Manage the validators of one stage: real daemons with their homes, ports, relays and counters."""
 
 import json
 import os
@@ -26,15 +26,15 @@ from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.wallet.keyring import OrganisationWallet
 
 NAMESPACE = "BENCH_NAMESPACE"
-"""In the environment of a run that has a network namespace of its own."""
+"""The environment variable that is set when a run has its own network namespace."""
 READY_S_MAX = 300.0
-"""A node with millions of keys reads them all before it is ready; sixteen of them share the processors."""
+"""The startup timeout. A node reads all its keys, perhaps millions, at startup, and up to 16 nodes share the cores."""
 SETTLE_S = 0.7
-"""A node brings its counters up to date every half second."""
+"""The wait for fresh counters. A node updates them every half second."""
 
 
 class Counters(msgspec.Struct, frozen=True):
-    """What one validator has counted since it began; those that it exports, and those of the kernel."""
+    """One validator's counters since it started, from its metrics and from the kernel."""
 
     cpu_s: float
     phases_s: dict[str, float]
@@ -46,14 +46,14 @@ class Counters(msgspec.Struct, frozen=True):
     height: int
     is_primary: bool
     unflushed: int = 0
-    """Transactions executed that its state store does not hold yet."""
+    """Executed transactions that are not yet in the state store."""
     map_bytes: int | None = None
-    """Of the resident bytes, those of LMDB's maps."""
+    """The part of `rss_bytes` that belongs to LMDB's memory maps."""
 
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """The validators at one moment, by seat; None for those that do not run."""
+    """The resource usage of each validator at one time. A validator that is not running has None."""
 
     at: float
     """On the machine's monotonic clock."""
@@ -61,16 +61,16 @@ class Sample:
 
 
 def verify_threads(stage: Stage, n: int) -> int:
-    """What an operator gives a validator that has so much of a machine: a thread for each processor beyond its first.
+    """Return the `verify.threads` setting for a validator's share of the cores: one thread per core after the first.
 
-    Validators that share one processor check signatures on the spot: threads would only wait for each other.
+    Validators that share a core verify signatures inline, because threads would only wait for each other.
     """
     processors = len(stage.validator_cores) or len(os.sched_getaffinity(0))
     return max(0, processors // n - 1)
 
 
 class Validators:
-    """Founds them, starts them, hurts them, reads them. Entered as a context, nothing outlives it."""
+    """A context manager that creates, starts, disrupts and monitors validators. It kills them all on exit."""
 
     def __init__(self, folder: Path, stage: Stage, n: int, seed: int) -> None:
         parameters = {"heartbeat_ms": 1_000, **stage.parameters}
@@ -92,7 +92,7 @@ class Validators:
         self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         for member in self.cluster.members.values():
-            _continue(member)  # a stopped process cannot be waited for in peace
+            _continue(member)  # Resume suspended processes before killing and waiting for them.
         self.cluster.kill(*self.names)
         if self._relay is not None and self._relay.returncode is None:
             self._relay.kill()
@@ -106,19 +106,19 @@ class Validators:
         return self.cluster.founding.tolerated_faults
 
     def wallets(self) -> list[OrganisationWallet]:
-        """The founding members' keys."""
+        """Return the founding members' wallets."""
         return [self.cluster.wallet(name) for name in self.names]
 
-    # Life and death
+    # Starting and stopping
 
     async def start(self) -> None:
-        """Start relays and validators; returns when all are ready."""
+        """Start the relay and all validators, and wait until they are ready."""
         if self.distance:
             await self._start_relay()
         await self.start_some(range(self.n))
 
     async def start_some(self, seats: Sequence[int]) -> None:
-        """Start these and wait until they are ready."""
+        """Start these validators and wait until they are ready."""
         names = [self.names[seat] for seat in seats]
         await self.cluster.start(*names, environ=self._environ)
         for name in names:
@@ -128,34 +128,34 @@ class Validators:
         await self.cluster.wait_ready(*names, timeout_s=READY_S_MAX)
 
     async def stop(self) -> None:
-        """In order; raises ProcessFailed unless each ends with status 0."""
+        """Stop all validators cleanly. Raise ProcessFailed unless each exits with status 0."""
         await self.cluster.stop(timeout_s=60)
         if self._relay is not None:
             await end(self._relay)
 
     def crash(self, seats: Sequence[int]) -> None:
-        """SIGKILL."""
+        """Kill these validators with SIGKILL."""
         self.cluster.kill(*(self.names[seat] for seat in seats))
 
     async def stop_some(self, seats: Sequence[int]) -> None:
-        """SIGTERM, and wait."""
+        """Stop these validators with SIGTERM, and wait for them to exit."""
         await self.cluster.stop(*(self.names[seat] for seat in seats), timeout_s=60)
 
     def pause(self, seat: int) -> None:
-        """SIGSTOP: it neither hears nor answers, and its connections stand."""
+        """Suspend a validator with SIGSTOP. It stops responding, but its connections stay open."""
         process = self.cluster.member(self.names[seat]).process
         if process is not None and process.poll() is None:
             process.send_signal(signal.SIGSTOP)
 
     def resume(self, seat: int) -> None:
-        """End a pause, or slowness."""
+        """End the effect of `pause` or `slow`."""
         scope = self._slow.pop(seat, None)
         if scope is not None:
             scope.cancel()
         _continue(self.cluster.member(self.names[seat]))
 
     async def slow(self, seat: int) -> None:
-        """Stopped for half of every 100 ms, until cancelled or resumed."""
+        """Suspend a validator for half of every 100 ms, until cancelled or resumed."""
         with trio.CancelScope() as scope:
             self._slow[seat] = scope
             while True:
@@ -167,7 +167,9 @@ class Validators:
     # Relays
 
     def _routed(self) -> list[tuple[int, int, int, int]]:
-        """(who dials, whom, relay's port, the other's own port); homes are told the relays' ports."""
+        """Configure the homes to dial through the relay. Return (dialler, peer, relay port, peer's port)
+        for each link.
+        """
         links = []
         members = list(self.cluster.members.values())
         for dialing, member in enumerate(members):
@@ -201,32 +203,32 @@ class Validators:
         )
         assert self._relay.stdout is not None
         if not await self._relay.stdout.receive_some(200):
-            raise Unavailable(f"{module} ended before it was ready")
+            raise Unavailable(f"{module} exited before it was ready")
 
     async def _tell_relay(self, order: dict[str, object]) -> None:
         if self._relay is None:
-            raise InvalidInput("links are cut at relays; the stage needs relays = true or wan")
+            raise InvalidInput("cutting links needs relays; set relays = true or wan in the stage")
         assert self._relay.stdin is not None
         await self._relay.stdin.send_all(json.dumps(order).encode() + b"\n")
 
     async def cut(self, seat: int) -> None:
-        """All links of this validator, in both directions."""
+        """Cut all links of this validator, in both directions."""
         indexes = [i for i, (one, other, _, _) in enumerate(self._links) if seat in (one, other)]
         await self._tell_relay({"cut": indexes})
 
     async def heal(self) -> None:
-        """All links work again."""
+        """Restore all links."""
         await self._tell_relay({"heal": True})
 
     def relay_cpu_s(self) -> float:
-        """Processor time of the relays; 0 without."""
+        """Return the relay's CPU time, or 0 if there is no relay."""
         seen = usage(self._relay.pid) if self._relay is not None else None
         return seen.cpu_s if seen else 0.0
 
-    # Reading
+    # Monitoring
 
     def sample(self) -> Sample:
-        """Processor time and memory of each, now."""
+        """Return each validator's current CPU time and memory."""
         return Sample(time.monotonic(), tuple(self._usage(name) for name in self.names))
 
     def _usage(self, name: str) -> Usage | None:
@@ -234,7 +236,7 @@ class Validators:
         return usage(process.pid) if process is not None and process.poll() is None else None
 
     async def counters(self, seat: int) -> Counters | None:
-        """One validator's, None where it does not answer."""
+        """Return one validator's counters, or None if it does not respond."""
         name = self.names[seat]
         own = self._usage(name)
         try:
@@ -247,23 +249,23 @@ class Validators:
         return msgspec.structs.replace(parse_counters(text, own), map_bytes=map_bytes(process.pid))
 
     async def all_counters(self) -> list[Counters | None]:
-        """Everybody's, once their readings are fresh."""
+        """Wait for the counters to refresh, then return those of all validators."""
         await trio.sleep(SETTLE_S)
         return [await self.counters(seat) for seat in range(self.n)]
 
     async def primary(self) -> int:
-        """The seat of the primary as the validators see themselves; raises Unavailable where nobody says so."""
+        """Return the index of the validator that reports being the primary. Raise Unavailable if none does."""
         for _ in range(50):
             for seat in range(self.n):
                 seen = await self.counters(seat)
                 if seen is not None and seen.is_primary:
                     return seat
             await trio.sleep(0.1)
-        raise Unavailable("no validator says that it is primary")
+        raise Unavailable("no validator reports being the primary")
 
 
 def parse_counters(text: str, own: Usage) -> Counters:
-    """The counters in a page of metrics; what was never counted is 0."""
+    """Extract the counters from a Prometheus metrics page. A missing counter is 0."""
     plain: dict[str, float] = {}
     labelled: dict[str, dict[str, float]] = {}
     for line in text.splitlines():
@@ -290,7 +292,7 @@ def parse_counters(text: str, own: Usage) -> Counters:
 
 
 def distance_of(stage: Stage) -> str:
-    """How links of this stage are delayed or cut: `relay`, `queue` (bench/delay.py), or not at all."""
+    """Return how this stage's links are delayed or cut: `relay`, `queue` (bench/delay.py), or "" if they are direct."""
     is_cut = any(fault.do == "cut" for point in stage.points for fault in point.faults)
     if stage.wan is not None and NAMESPACE in os.environ and not (stage.relays or is_cut):
         return "queue"
@@ -300,7 +302,7 @@ def distance_of(stage: Stage) -> str:
 def _variable(setting: str) -> str:
     section, dot, key = setting.partition(".")
     if not dot:
-        raise InvalidInput(f"setting {setting!r} is not section.key")
+        raise InvalidInput(f"setting {setting!r} does not have the form section.key")
     return f"{section}__{key}".upper()
 
 

@@ -1,7 +1,7 @@
-"""Other systems in the same run, on the same machine, with the same bytes: started here, loaded by the same clients.
+"""Benchmark other systems in the same run, on the same machine, with the same load processes and transaction bytes.
 
-Each is reached through a command that takes transactions as lines of JSON (bench/lanes.py, CommandLane), and so is any
-external system. What they leave out stands in CAVEATS and in README.md.
+Like any external system, each is reached through an adapter command that reads transactions as JSON lines
+(`CommandLane` in bench/lanes.py). CAVEATS and README.md say which work each system does not do.
 """
 
 import glob
@@ -47,12 +47,12 @@ CAVEATS = {
     "etcd": "3 nodes, crash faults only, no signatures, no TLS; fsync on; gRPC from Python",
     "postgres": "1 server, no replication, no signatures, no TLS; synchronous_commit and fsync on",
     "cometbft": "4 validators, each checks each signature once; goleveldb synced; TLS for clients; no contracts",
-    "external": "whatever the command does",
+    "external": "its guarantees depend on the adapter command",
 }
 
 
 def _program(name: str) -> str:
-    """Where a server's program is; raises Unavailable with the command that installs it."""
+    """Return the path of a server program. If it is missing, raise Unavailable with the command that installs it."""
     found = shutil.which(name) or next(iter(sorted(glob.glob(f"/usr/lib/postgresql/*/bin/{name}"), reverse=True)), None)
     if found is None:
         package = "etcd" if name == "etcd" else "postgres"
@@ -66,7 +66,7 @@ def _require_module(name: str) -> None:
 
 
 async def _cometbft_program() -> str:
-    """Built from the source beside this file; Go keeps what it has built. Raises Unavailable without Go."""
+    """Build the CometBFT program next to this file, using Go's build cache. Raise Unavailable if that fails."""
     compiler = shutil.which("go")
     if compiler is None:
         raise Unavailable(f"go is not installed: {INSTALL['cometbft']}")
@@ -75,12 +75,12 @@ async def _cometbft_program() -> str:
     built = await trio.run_process(command, cwd=COMETBFT, capture_stderr=True, check=False)
     if built.returncode:
         reason = built.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-        raise Unavailable(f"go build ended with {built.returncode}: {reason}")
+        raise Unavailable(f"go build exited with status {built.returncode}: {reason}")
     return str(program)
 
 
 def free_ports(count: int) -> list[int]:
-    """Ports of loopback that were free a moment ago."""
+    """Return loopback ports that were free a moment ago."""
     probes = [socket.socket() for _ in range(count)]
     try:
         for probe in probes:
@@ -94,7 +94,7 @@ def free_ports(count: int) -> list[int]:
 async def run_baseline(
     name: Baseline, scenario: Scenario, folder: Path, points: list[PointResult], missing: list[str], show: Show
 ) -> None:
-    """Append its result to `points`, or to `missing` what must be installed first."""
+    """Run a baseline and append its results to `points`. If it cannot run, append the reason to `missing`."""
     folder.mkdir(parents=True)
     try:
         match name:
@@ -119,19 +119,19 @@ async def run_baseline(
                     command = (program, "client", str(folder), *servers.endpoints)
                     points += await _peak_and_quarter(name, scenario, folder, show, servers, [command] * 2)
     except Unavailable as error:
-        show.step(f"{name}: left out, {error}")
+        show.step(f"{name}: skipped: {error}")
         missing.append(f"{name}: {error}")
 
 
 def _pysyncobj_commands(folder: Path) -> list[tuple[str, ...]]:
-    """Each load process starts one of the nodes and hands its own transactions in there."""
+    """Return one command per node. Each load process starts one node and submits its transactions to it."""
     ports = [str(port) for port in free_ports(SERVERS)]
     module = (sys.executable, "-m", "bench.baselines.pysyncobj_node")
     return [(*module, str(me), str(folder / f"node-{me}"), *ports) for me in range(SERVERS)]
 
 
 async def run_external(command: tuple[str, ...], scenario: Scenario, folder: Path, show: Show) -> PointResult:
-    """The workload of the scenario's first stage against the system behind a command, one load process."""
+    """Run the workload of the scenario's first stage against an adapter command, with one load process."""
     folder.mkdir(parents=True)
     return await _peak("external", scenario, folder, show, Servers(), [command])
 
@@ -139,7 +139,7 @@ async def run_external(command: tuple[str, ...], scenario: Scenario, folder: Pat
 async def _peak(
     name: str, scenario: Scenario, folder: Path, show: Show, servers: Servers, commands: Sequence[tuple[str, ...]]
 ) -> PointResult:
-    """What it reaches in a closed loop through these commands."""
+    """Measure a system's peak throughput in a closed loop through these commands."""
     planned = _payloads(scenario, folder, _peak_count(scenario))
     return await _Loading(name, scenario, folder, show, servers, commands).closed(planned)
 
@@ -147,7 +147,7 @@ async def _peak(
 async def _peak_and_quarter(
     name: str, scenario: Scenario, folder: Path, show: Show, servers: Servers, commands: Sequence[tuple[str, ...]]
 ) -> list[PointResult]:
-    """The same, and then an open loop at a quarter of it."""
+    """Measure the peak throughput, and then an open loop at a quarter of it."""
     count = _peak_count(scenario)
     planned = _payloads(scenario, folder, count + count // 4)
     loading = _Loading(name, scenario, folder, show, servers, commands)
@@ -156,13 +156,13 @@ async def _peak_and_quarter(
 
 
 def _peak_count(scenario: Scenario) -> int:
-    """Transactions that a closed loop may need."""
+    """Return the number of transactions that a closed loop may need."""
     return int(Point(name="peak").pool_tps * 1.2 * scenario.baseline_seconds)
 
 
 @dataclass(frozen=True)
 class _Loading:
-    """Loads one system through its commands, one for each load process."""
+    """The loads for one system, which has one adapter command per load process."""
 
     name: str
     scenario: Scenario
@@ -172,11 +172,11 @@ class _Loading:
     commands: Sequence[tuple[str, ...]]
 
     async def closed(self, planned: Sequence[Planned]) -> PointResult:
-        """As many transactions under way as our own peaks have."""
+        """Run a closed loop with as many transactions in flight as p2pledger's own peak measurement has."""
         return await self._run(self._point("peak"), planned, None)
 
     async def open(self, planned: Sequence[Planned], load: float, peak: float) -> PointResult:
-        """At a multiple of the peak."""
+        """Run an open loop at a multiple of the peak throughput."""
         point = msgspec.structs.replace(self._point("quarter"), loop="open", load=load)
         rng = random.Random(self.scenario.seed)
         dues = arrivals(load * peak, point.warm_up_s + point.duration_s, point.arrivals, rng)[: len(planned)]
@@ -249,7 +249,7 @@ class _Loading:
 
 
 def _payloads(scenario: Scenario, folder: Path, count: int) -> list[Planned]:
-    """What a ledger would get, signed under a genesis of their own."""
+    """Generate the transactions that p2pledger would receive, signed for a throwaway genesis."""
     cluster = Cluster.create(folder / "payloads", 4)
     stage = scenario.stages[0] if scenario.stages else None
     workload = stage.workload if stage else "minimal"

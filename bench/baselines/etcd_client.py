@@ -1,7 +1,8 @@
-"""Puts each transaction into etcd under a key of its own: `python -m bench.baselines.etcd_client HOST:PORT...`.
+"""The etcd adapter, which stores each transaction under its own key: `python -m bench.baselines.etcd_client
+HOST:PORT...`.
 
-A Put is answered after a majority has it on disk. The request is spelled here (two fields of bytes), so that no
-generated code is needed.
+etcd replies to a Put once a majority has it on disk. The request has only two byte fields, so we encode it by hand and
+need no generated code.
 """
 
 import asyncio
@@ -23,7 +24,7 @@ def _varint(value: int) -> bytes:
 
 
 def put_request(key: bytes, value: bytes) -> bytes:
-    """etcdserverpb.PutRequest with key = 1 and value = 2."""
+    """Encode an etcdserverpb.PutRequest, in which the key is field 1 and the value is field 2."""
     return b"\x0a" + _varint(len(key)) + key + b"\x12" + _varint(len(value)) + value
 
 

@@ -1,4 +1,4 @@
-"""The adapter's side of a CommandLane for asyncio libraries: lines of JSON in, lines of JSON out."""
+"""The adapter's side of a `CommandLane`, for asyncio clients: read and write JSON lines."""
 
 import asyncio
 import base64
@@ -8,18 +8,18 @@ from collections.abc import AsyncIterator
 
 
 def say(value: dict[str, object]) -> None:
-    """One line to the load process."""
+    """Send one JSON line to the load process."""
     sys.stdout.write(json.dumps(value) + "\n")
     sys.stdout.flush()
 
 
 def answer(number: int, ok: bool) -> None:
-    """That a transaction is durable, or was refused."""
+    """Report that a transaction is durable or was rejected."""
     say({"id": number, "ok": ok})
 
 
 async def transactions() -> AsyncIterator[tuple[int, bytes]]:
-    """(id, payload) of all that come; says first that it is ready."""
+    """Report readiness, then yield the id and payload of each incoming transaction."""
     reader = asyncio.StreamReader(limit=1024 * 1024)
     loop = asyncio.get_running_loop()
     await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), sys.stdin)

@@ -1,6 +1,7 @@
-"""Inserts each transaction and commits it by itself: `python -m bench.baselines.postgres_client DSN`.
+"""The PostgreSQL adapter, which commits each transaction as one insert: `python -m bench.baselines.postgres_client
+DSN`.
 
-Several connections, so that the server can group commits into one sync, as it does for real applications.
+It uses several connections, so that the server can group commits into one sync, as it does for real applications.
 """
 
 import asyncio
@@ -19,7 +20,7 @@ async def main(dsn: str) -> None:
     queue: asyncio.Queue[tuple[int, bytes]] = asyncio.Queue()
     prefix = os.urandom(8)
     first = await asyncpg.connect(dsn)
-    await first.execute("select pg_advisory_lock(7)")  # two clients may come at the same time
+    await first.execute("select pg_advisory_lock(7)")  # Two clients may start at the same time.
     await first.execute("create table if not exists ledger (id bytea primary key, payload bytea not null)")
     await first.execute("select pg_advisory_unlock(7)")
 

@@ -1,6 +1,6 @@
-"""One node of a replicated dictionary: `python -m bench.baselines.pysyncobj_node ME FOLDER PORT...`.
+"""One node of a dictionary replicated with pysyncobj: `python -m bench.baselines.pysyncobj_node ME FOLDER PORT...`.
 
-It takes transactions from its own stdin, replicates each as one command, and answers when it is applied.
+It reads transactions from stdin, replicates each as one command, and replies when that command is applied.
 """
 
 import base64
@@ -22,7 +22,7 @@ class Dictionary(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
             journalFile=str(folder / "journal"),
             autoTickPeriod=0.005,
             commandsQueueSize=1_000_000,
-            raftMinTimeout=2.0,  # its own 0.4 s calls elections on a machine whose processors are all in use
+            raftMinTimeout=2.0,  # The default of 0.4 s triggers elections when all cores are busy.
             raftMaxTimeout=3.0,
             appendEntriesPeriod=0.02,
             logCompactionMinEntries=10_000_000,  # a snapshot within so short a run would only slow it down
@@ -33,7 +33,7 @@ class Dictionary(SyncObj):  # type: ignore[misc]  # pysyncobj has no types
 
     @replicated  # type: ignore[untyped-decorator]
     def put(self, key: bytes, payload: bytes) -> int:
-        """Keep a payload."""
+        """Store a payload."""
         self._items[key] = payload
         return len(self._items)
 

@@ -1,4 +1,4 @@
-"""An earlier release of p2pledger, measured by its own bench in the same run: its tree is taken from git."""
+"""Benchmark an earlier p2pledger release in the same run, using that release's own source and benchmark from git."""
 
 import os
 import sys
@@ -18,7 +18,9 @@ CHECKOUT = Path(__file__).parents[2]
 
 
 async def run_release(scenario: Scenario, folder: Path, show: Show) -> list[PointResult]:
-    """The peak of each stage, and its quarter. Raises Unavailable where the commit is not there, or its bench fails."""
+    """Measure each stage at its peak and at a quarter of it. Raise Unavailable if the commit is missing or the run
+    fails.
+    """
     await _unpack(folder)
     plan, out = folder / "plan.toml", folder / "out"
     plan.write_text(plan_for(scenario))
@@ -28,13 +30,15 @@ async def run_release(scenario: Scenario, folder: Path, show: Show) -> list[Poin
         command, cwd=folder, env=_environment(folder), capture_stdout=True, capture_stderr=True, check=False
     )
     if done.returncode:
-        raise Unavailable(f"the bench of {RELEASE} ended with {done.returncode}: {done.stderr.decode()[-500:]}")
+        raise Unavailable(
+            f"the {RELEASE} benchmark exited with status {done.returncode}: {done.stderr.decode()[-500:]}"
+        )
     points = msgspec.json.decode((out / "results.json").read_bytes(), type=_Results).points
     return [msgspec.structs.replace(one, stage=f"{RELEASE} {one.stage}", release=RELEASE) for one in points]
 
 
 def plan_for(scenario: Scenario) -> str:
-    """A scenario file with the peak of each stage and its quarter, if any, in words that the release knows."""
+    """Return a scenario file in the release's format, with each stage's peak and its quarter load, if it has one."""
     head = f'name = "release"\nseed = {scenario.seed}\nfloor_seconds = {scenario.floor_seconds}\n'
     return head + "".join(_stage(stage, scenario.baseline_seconds) for stage in scenario.stages)
 
@@ -49,15 +53,15 @@ async def _unpack(folder: Path) -> None:
     try:
         done = await trio.run_process(command, cwd=CHECKOUT, capture_stderr=True, check=False)
     except OSError as error:
-        raise Unavailable(f"git is not installed, and release {RELEASE} comes from it") from error
+        raise Unavailable(f"git is not installed; it is needed to check out release {RELEASE}") from error
     if done.returncode:
-        raise Unavailable(f"commit {COMMIT} of release {RELEASE} is not in this checkout: git fetch --unshallow")
+        raise Unavailable(f"commit {COMMIT} of release {RELEASE} is not in this checkout; run git fetch --unshallow")
     with tarfile.open(archive) as source:
         source.extractall(folder, filter="data")
 
 
 def _environment(folder: Path) -> dict[str, str]:
-    """Its own package is found first, by its nodes too."""
+    """Return an environment in which the benchmark and its nodes import the release's package instead of ours."""
     return {**os.environ, "PYTHONPATH": str(folder)}
 
 

@@ -1,4 +1,4 @@
-"""Servers of other projects, started for one baseline and stopped with it."""
+"""Start and stop the servers of the baseline systems."""
 
 import os
 import pwd
@@ -19,7 +19,7 @@ from p2pledger.primitives.errors import Unavailable
 
 READY_S_MAX = 30.0
 POSTGRES_USER = "postgres"
-"""PostgreSQL refuses to run as root; its Debian package brings this user."""
+"""The user that Debian's PostgreSQL package creates. We need it because PostgreSQL refuses to run as root."""
 
 
 @dataclass
@@ -30,7 +30,7 @@ class Servers:
     processes: list[trio.Process] = field(default_factory=list)
 
     def cpu_s(self) -> float:
-        """Processor time of all, those that they have started included; 0 where there are none."""
+        """Return the total CPU time of the servers and their child processes, or 0 if there are none."""
         return sum(seen.cpu_s for pid in self._pids() if (seen := usage(pid)) is not None)
 
     def _pids(self) -> list[int]:
@@ -47,7 +47,7 @@ class Servers:
 
 @asynccontextmanager
 async def etcd(program: str, folder: Path, ports: Sequence[int]) -> AsyncIterator[Servers]:
-    """Three members on loopback, durable as they are by default. Raises Unavailable where they do not come up."""
+    """Run an etcd cluster on loopback with its default durability. Raise Unavailable if it does not start."""
     count = len(ports) // 2
     clients, peers = ports[:count], ports[count:]
     members = ",".join(f"m{i}=http://127.0.0.1:{peer}" for i, peer in enumerate(peers))
@@ -75,13 +75,13 @@ async def etcd(program: str, folder: Path, ports: Sequence[int]) -> AsyncIterato
 
 @asynccontextmanager
 async def cometbft(program: str, folder: Path, ports: Sequence[int]) -> AsyncIterator[Servers]:
-    """Validators on loopback, each with three of the ports. Raises Unavailable where they do not come up."""
+    """Run CometBFT validators on loopback, with three ports each. Raise Unavailable if they do not start."""
     nodes = tuple(":".join(map(str, ports[i : i + 3])) for i in range(0, len(ports), 3))
     home = folder / "home"
     home.mkdir()
     made = await trio.run_process([program, "found", str(home), *nodes], capture_stderr=True, check=False)
     if made.returncode:
-        raise Unavailable(f"cometbft found ended with {made.returncode}: {made.stderr.decode()[-500:]}")
+        raise Unavailable(f"cometbft found exited with status {made.returncode}: {made.stderr.decode()[-500:]}")
     servers = Servers(nodes)
     try:
         for i in range(len(nodes)):
@@ -95,7 +95,7 @@ async def cometbft(program: str, folder: Path, ports: Sequence[int]) -> AsyncIte
 
 @asynccontextmanager
 async def postgres(initdb: str, program: str, port: int) -> AsyncIterator[Servers]:
-    """One server on loopback with its defaults: fsync and synchronous_commit on. Raises Unavailable."""
+    """Run PostgreSQL on loopback with fsync and synchronous_commit on, the defaults. Raise Unavailable on failure."""
     user = _postgres_user()
     folder = Path(tempfile.mkdtemp(prefix="p2pledger-bench-postgres-"))
     servers = Servers((f"postgresql://bench@127.0.0.1:{port}/postgres",))
@@ -112,7 +112,7 @@ async def postgres(initdb: str, program: str, port: int) -> AsyncIterator[Server
             **_as(user),
         )
         if made.returncode:
-            raise Unavailable(f"initdb ended with {made.returncode}: {made.stderr.decode()[-500:]}")
+            raise Unavailable(f"initdb exited with status {made.returncode}: {made.stderr.decode()[-500:]}")
         command = [program, "-D", str(data), "-p", str(port), "-k", str(folder), "-c", "max_connections=100"]
         servers.processes.append(await _spawn(command, folder / "server.log", user))
         await _until_listening(servers, [port])
@@ -123,7 +123,7 @@ async def postgres(initdb: str, program: str, port: int) -> AsyncIterator[Server
 
 
 def _postgres_user() -> pwd.struct_passwd | None:
-    """Whom to run it as: None = as we are. Raises Unavailable for root without that user."""
+    """Return the user to run PostgreSQL as, or None for the current one. Raise Unavailable if root lacks that user."""
     if os.geteuid() != 0:
         return None
     try:
@@ -154,7 +154,7 @@ async def _until_listening(servers: Servers, ports: Sequence[int]) -> None:
             while True:
                 ended = next((one for one in servers.processes if one.poll() is not None), None)
                 if ended is not None:
-                    raise Unavailable(f"a server ended with status {ended.returncode} before it was ready")
+                    raise Unavailable(f"a server exited with status {ended.returncode} before it was ready")
                 try:
                     await (await trio.open_tcp_stream("127.0.0.1", port)).aclose()
                     break

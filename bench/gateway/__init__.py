@@ -1,1 +1,1 @@
-"""The FHIR gateway between the systems of a hospital, each a process of its own: for measurements and for faults."""
+"""Run the FHIR gateway with the rest of a hospital's systems as separate processes, for benchmarks and fault tests."""

@@ -1,7 +1,7 @@
-"""`python -m bench.gateway`: what the gateway adds to a search, and how much one and two of them carry.
+"""Measure the latency that the FHIR gateway adds to a search, and the throughput of one and two gateways.
 
-The FHIR server is HAPI's, which `make build/peers/classpath` fetches and builds, and the same with and without a
-ledger. Everything runs on this machine, so only ratios within a run say something about others.
+The upstream server is HAPI FHIR, which `make build/peers/classpath` downloads and builds. The same server is measured
+with and without the ledger. Everything runs on this machine, so only ratios within a run carry over to other machines.
 """
 
 import argparse
@@ -23,7 +23,7 @@ DOCTORS = 8
 
 
 def table_of(pairs: Pairs) -> str:
-    """Quantiles, and whether the goal is met."""
+    """Format the latency quantiles, and the added latency next to its goal."""
     lines = ["milliseconds                        p50    p95"]
     rows = {
         "the FHIR server alone": pairs.direct,
@@ -35,12 +35,12 @@ def table_of(pairs: Pairs) -> str:
     found = {name: [quantile(sorted(values), share) for share in (0.5, 0.95)] for name, values in rows.items()}
     lines += [f"{name:32}{p50:7.0f}{p95:7.0f}" for name, (p50, p95) in found.items()]
     over = found["added by the gateway"][1] - found["the ledger alone, until final"][1]
-    lines.append(f"added at p95, beyond finality at p95: {over:.0f} ms; the goal is below 50")
+    lines.append(f"added latency minus commit latency, both at p95: {over:.0f} ms; the goal is below 50")
     return "\n".join(lines)
 
 
 def table_of_loads(rounds: Sequence[Sequence[Point]]) -> str:
-    """Medians over the rounds."""
+    """Format the medians of the load figures over all rounds."""
     lines = [f"{'':24}{'reads/s':>9}{'p50 ms':>8}{'p99 ms':>8}{'MB':>6}{'gateway ms':>12}{'nodes ms':>10}{'failed':>8}"]
     for points in zip(*rounds, strict=True):
         name = points[0].name
@@ -54,7 +54,7 @@ def table_of_loads(rounds: Sequence[Sequence[Point]]) -> str:
 
 
 async def loads(measurement: Measurement, clients: int, seconds: float) -> list[Point]:
-    """One round, in turn."""
+    """Run one round: each configuration in turn."""
     cases = {"no ledger": [measurement.direct]}
     for mode in dict.fromkeys(MODES):
         both = [measurement.base(number) for number, one in enumerate(MODES) if one == mode]
@@ -71,7 +71,7 @@ async def run(given: argparse.Namespace) -> None:
         make = small_server if given.small else hapi
         upstream = await make(folder, charts.values())
         async with measured_hospital(folder, upstream, charts, show, DOCTORS) as measurement:
-            show.step("pairs")
+            show.step("timing single searches")
             print(table_of(await measurement.pairs(given.pairs)))
             rounds = []
             for number in range(given.rounds):
@@ -84,12 +84,12 @@ async def run(given: argparse.Namespace) -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m bench.gateway", description=__doc__)
     parser.add_argument("--patients", type=int, default=12)
-    parser.add_argument("--pairs", type=int, default=200, help="searches that are asked one at a time")
-    parser.add_argument("--rounds", type=int, default=3, help="of load; the table has medians")
-    parser.add_argument("--seconds", type=float, default=8.0, help="of each load")
-    parser.add_argument("--clients", type=int, default=8, help="that ask at once")
-    parser.add_argument("--out", help="a new folder, which stays, with the logs of all programs")
-    parser.add_argument("--small", action="store_true", help="with the demonstration's FHIR server, without Java")
+    parser.add_argument("--pairs", type=int, default=200, help="number of single searches to time")
+    parser.add_argument("--rounds", type=int, default=3, help="rounds of load; the table shows medians")
+    parser.add_argument("--seconds", type=float, default=8.0, help="duration of each load")
+    parser.add_argument("--clients", type=int, default=8, help="number of concurrent clients")
+    parser.add_argument("--out", help="a new folder in which to keep the logs of all programs")
+    parser.add_argument("--small", action="store_true", help="use the demo's FHIR server, which needs no Java")
     stop_in_order()
     trio.run(run, parser.parse_args())
 

@@ -1,4 +1,4 @@
-"""Charts for many patients: the sample ones, each copied under ids of its own."""
+"""Generate charts for many patients by copying the sample charts with new ids."""
 
 import json
 import re
@@ -11,13 +11,13 @@ _UUID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12
 
 
 def samples() -> list[str]:
-    """The Bundles that come with the package."""
+    """Return the sample Bundles that ship with the package."""
     folder = files("p2pledger") / "samples" / "bundles"
     return [path.read_text() for path in sorted(folder.iterdir(), key=str) if path.name.endswith(".json")]
 
 
 def copies(count: int) -> Iterator[tuple[str, bytes]]:
-    """So many patients: (id, Bundle)."""
+    """Yield a patient id and a Bundle for each of `count` patients."""
     known = samples()
     for number in range(count):
         text = _UUID.sub(lambda found, number=number: _other(found[0], number), known[number % len(known)])  # type: ignore[misc]

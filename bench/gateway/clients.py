@@ -1,4 +1,4 @@
-"""Clients of a FHIR server that do as little as possible themselves: one connection each, one request at a time."""
+"""Minimal HTTP clients for a FHIR server. Each has one connection and sends one request at a time."""
 
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import asynccontextmanager
@@ -14,10 +14,10 @@ ANSWER_S_MAX = 60.0
 
 @dataclass(frozen=True, slots=True)
 class Ask:
-    """A request of somebody."""
+    """An HTTP request, with the user's access token."""
 
     path: str
-    """Below the server's base."""
+    """The path relative to the server's base URL."""
     token: str = field(default="", repr=False)
     method: str = "GET"
     body: bytes = b""
@@ -26,7 +26,7 @@ class Ask:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """What came, and how long it took."""
+    """An HTTP response and its latency."""
 
     status: int
     body: bytes = field(repr=False)
@@ -35,7 +35,7 @@ class Answer:
 
 
 class Client:
-    """A connection that stays open, and is made anew where the server has closed it."""
+    """A persistent connection, which is reopened if the server has closed it."""
 
     def __init__(self, base: str) -> None:
         parts = urlsplit(base)
@@ -44,7 +44,9 @@ class Client:
         self._http = h11.Connection(h11.CLIENT)
 
     async def ask(self, wanted: Ask) -> Answer:
-        """Raises OSError, BrokenResourceError, RemoteProtocolError or TooSlowError where no whole answer comes."""
+        """Send a request. Raise OSError, BrokenResourceError, RemoteProtocolError or TooSlowError without a full
+        response.
+        """
         began = trio.current_time()
         is_fresh = self._stream is None
         try:
@@ -58,7 +60,7 @@ class Client:
             with trio.CancelScope(shield=True):
                 await self.close()
             raise
-        return await self.ask(wanted)  # it was closed while it rested
+        return await self.ask(wanted)  # The server closed the idle connection, so retry on a new one.
 
     async def close(self) -> None:
         if self._stream is not None:
@@ -96,7 +98,7 @@ class Client:
 
 @asynccontextmanager
 async def client(base: str) -> AsyncIterator[Client]:
-    """Closed after the block."""
+    """Yield a client, and close it afterwards."""
     made = Client(base)
     try:
         yield made
@@ -108,9 +110,9 @@ async def client(base: str) -> AsyncIterator[Client]:
 async def closed_loop(
     bases: Sequence[str], clients: int, seconds: float, draw: Callable[[int], Iterator[Ask]]
 ) -> list[Answer]:
-    """So many clients, spread over these servers, each with the next request as soon as the last one is answered.
+    """Run clients spread over these servers, each sending its next request as soon as the last one is answered.
 
-    `draw`: the requests of each client.
+    `draw` returns the requests for a client, given its number.
     """
     answers = list[Answer]()
 

@@ -1,6 +1,6 @@
-"""A day at a hospital, drawn from a seed: who works when, who reads what of whom, and what patients decide meanwhile.
+"""Generate a day at a hospital from a seed: the staff's shifts, what they read, and how patients change their consent.
 
-It also says what each answer must be, from the patient's last decision alone.
+The expected result of each read is derived here too, from the patient's latest decision alone.
 """
 
 import json
@@ -12,13 +12,13 @@ from typing import Any, Literal, TypeAlias
 from bench.arithmetic import Zipf
 
 STAFF = (("physician", 30), ("nurse", 60), ("pharmacist", 5), ("therapist", 5))
-"""Roles, in hundredths."""
+"""The share of each role, in per cent."""
 SHIFTS = ((6, 14, 55), (14, 22, 30), (22, 30, 15))
-"""First hour, end, and how many of a hundred work then."""
+"""Each shift's start hour, end hour, and share of the staff in per cent."""
 READS = (("Observation", 35), ("MedicationRequest", 20), ("Condition", 15), ("AllergyIntolerance", 10), ("record", 15))
-"""What is asked for, in hundredths; the rest are whole charts."""
+"""The share of each kind of read, in per cent. The remaining reads are of whole charts."""
 CHANGES, EXPORTS = 0.02, 0.01
-"""Per read."""
+"""Consent changes and exports per read."""
 _HIV = {"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}
 _LOINC, _SNOMED, _RXNORM = "http://loinc.org", "http://snomed.info/sct", "http://www.nlm.nih.gov/research/umls/rxnorm"
 
@@ -27,11 +27,11 @@ Readers: TypeAlias = Literal["staff", "physicians", "nobody"]
 
 @dataclass(frozen=True, slots=True)
 class Will:
-    """What a patient has decided."""
+    """A patient's consent decision."""
 
     readers: Readers
     sensitive: bool = False
-    """Whether they may see that as well."""
+    """Whether the permitted readers may also see sensitive records."""
 
     def lets(self, role: str) -> bool:
         return self.readers == "staff" or (self.readers == "physicians" and role == "physician")
@@ -59,7 +59,7 @@ class Chart:
         return json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
 
     def visible(self, will: Will, role: str, kind: str | None = None) -> set[str] | None:
-        """Ids of what somebody sees, of all types or one; None: is refused."""
+        """Return the ids of the records that a role may see, of one type or of all, or None if access is denied."""
         if not will.lets(role):
             return None
         return {
@@ -70,13 +70,13 @@ class Chart:
 
 
 def is_sensitive(record: Mapping[str, Any]) -> bool:
-    """As its source has marked it, or because it is the claim for what was marked."""
+    """Tell whether a record has a security label, or is the Claim for a labelled record."""
     return "meta" in record or record["resourceType"] == "Claim"
 
 
 @dataclass(frozen=True, slots=True)
 class Read:
-    """Somebody wants to see a type of records, one record, or the whole chart."""
+    """A staff member reads one type of record, one record, or a whole chart."""
 
     who: str
     role: str
@@ -87,7 +87,7 @@ class Read:
 
 @dataclass(frozen=True, slots=True)
 class Export:
-    """Somebody takes a chart along."""
+    """A staff member exports a chart."""
 
     who: str
     role: str
@@ -107,7 +107,7 @@ Event: TypeAlias = Read | Export | Decide
 
 @dataclass
 class Day:
-    """All that happens, in order."""
+    """The people, charts and events of one day."""
 
     seed: int
     people: int
@@ -115,9 +115,9 @@ class Day:
     reads: int
     charts: dict[str, Chart] = field(init=False)
     staff: dict[str, str] = field(init=False)
-    """Names with roles."""
+    """The role of each staff member, by name."""
     first: dict[str, Will] = field(init=False)
-    """What was decided before the day began."""
+    """Each patient's consent at the start of the day."""
 
     def __post_init__(self) -> None:
         rng = random.Random(self.seed)
@@ -126,7 +126,7 @@ class Day:
         self.first = {name: rng.choice(WILLS[:4] if rng.random() < 0.9 else WILLS[4:]) for name in self.charts}
 
     def events(self) -> Iterator[tuple[float, Event]]:
-        """Each with its hour."""
+        """Yield each event with its hour, in order."""
         rng = random.Random(self.seed + 1)
         names, whom = list(self.charts), Zipf(len(self.charts), 0.5)
         shifts = [(start, end) for start, end, share in SHIFTS for _ in range(share)]
@@ -154,7 +154,7 @@ class Day:
 
 
 def _drawn(rng: random.Random, shares: Sequence[tuple[str, int]]) -> str:
-    """One of these by its share in hundredths; `chart` for what they leave."""
+    """Draw a name according to its share in per cent. The remaining share draws `chart`."""
     left = rng.randrange(100)
     for name, share in shares:
         left -= share
@@ -164,7 +164,7 @@ def _drawn(rng: random.Random, shares: Sequence[tuple[str, int]]) -> str:
 
 
 def _chart(rng: random.Random, patient: str) -> Chart:
-    """About a dozen records, of which some are sensitive."""
+    """Generate a chart of about a dozen records, some of which may be sensitive."""
     subject, found = {"reference": f"Patient/{patient}"}, [{"resourceType": "Patient", "id": patient}]
 
     def add(kind: str, **more: Any) -> str:

@@ -1,6 +1,6 @@
-"""The first member's systems, each a process of its own: identity provider, FHIR server, vault service, gateways.
+"""Run the first member's systems as separate processes: identity provider, FHIR server, vault service and gateways.
 
-Everybody's keys are here, and so is the signing key of the identity provider.
+This module holds everybody's keys, including the identity provider's signing key.
 """
 
 import json
@@ -46,7 +46,7 @@ _P2PLEDGER = (sys.executable, "-m", "p2pledger")
 
 @dataclass
 class Hospital:
-    """`made` makes one; nothing runs yet."""
+    """A hospital's processes and people. Create one with `made`, then call `start`."""
 
     cluster: Cluster
     folder: Path
@@ -62,11 +62,11 @@ class Hospital:
 
     @property
     def programs(self) -> Iterator[Program]:
-        """In the order in which they need each other."""
+        """The programs, in the order in which they must start."""
         yield from (self.provider, self.upstream, self.vault, *self.gateways)
 
     async def start(self) -> None:
-        """All that do not run."""
+        """Start every program that is not running."""
         for program in self.programs:
             if program.process is None:
                 await program.start()
@@ -76,18 +76,18 @@ class Hospital:
             program.kill()
 
     def token(self, who: str, scope: str = "user/*.cruds", **claims: object) -> str:
-        """What somebody brings after signing in."""
+        """Return the access token that a user would get by signing in."""
         return self.issuer.token(who, scope, for_s=TOKEN_S, **claims)
 
     def staff(self, roles: Mapping[str, str]) -> None:
-        """The staff list: names with their roles, and the gateways."""
+        """Write the staff list, with these names and roles and an entry for the gateways."""
         rows = [f"{name},{role}," for name, role in {"gateway": "clerk", **roles}.items()]
         (self._home / "staff.csv").write_text("\n".join(["subject,role,until", *rows, ""]))
 
     # Patients
 
     async def enter(self, ledger: LedgerClient, names: Sequence[str]) -> None:
-        """Patients on the chain and in the house's table. Raises Unavailable."""
+        """Register patients on the chain and in the hospital's patient table. Raise Unavailable on failure."""
         house = self.cluster.wallet(self.member)
         fresh = {name: Wallet(secrets.token_bytes(32)).at(house.organisation) for name in names}
         await self._submitted(
@@ -99,7 +99,9 @@ class Hospital:
         self.people |= fresh
 
     async def consent(self, ledger: LedgerClient, given: Iterable[tuple[str, Record, ConsentCard | None]]) -> None:
-        """What patients decide, as they sign it themselves; the house gets the cards. Raises Unavailable."""
+        """Submit consent operations signed by the patients, and store their consent cards. Raise Unavailable on
+        failure.
+        """
         given = list(given)
         await self._submitted(ledger, [(self.people[name], operation, []) for name, operation, _ in given])
         cards = {card.pid: encode((card.dump(),)) for _, _, card in given if card is not None}
@@ -107,7 +109,7 @@ class Hospital:
             self._tables.put(CARDS, cards)
 
     async def take_in(self, charts: Mapping[str, bytes]) -> None:
-        """Bundles by their patients' ids, into the vault. Raises Rejected, Unavailable."""
+        """Ingest Bundles, keyed by patient id, into the vault. Retry until that succeeds, or raise TooSlowError."""
         cluster, organisation = self.cluster, self.cluster.wallet(self.member).organisation
         own = StaffKeys.load(self.folder / "gateway-1" / STAFF, organisation).persona("", GATEWAY)
         where = VaultAddress(self.member, "127.0.0.1", self.vault.port, cluster.address(self.member).key)
@@ -116,7 +118,7 @@ class Hospital:
             with trio.fail_after(PATIENCE_S * len(charts)):
                 for name, bundle in charts.items():
                     while not await _is_taken(office, bundle, name, self.people[name].did):
-                        await trio.sleep(0.5)  # until the members have their joint key
+                        await trio.sleep(0.5)  # The validators may not have their threshold key yet.
             nursery.cancel_scope.cancel()
 
     async def _submitted(
@@ -129,13 +131,13 @@ class Hospital:
             signed.append(sign(chain, who.signing, Nonce(nonce), ledger.expiry(), [operation], cosigners))
         for outcome in await ledger.send_all(signed):
             if not isinstance(outcome, Told | Receipt) or outcome.code:
-                raise Unavailable(f"a patient's transaction was not carried out: {outcome}")
+                raise Unavailable(f"a patient's transaction failed: {outcome}")
 
-    # Places
+    # Addresses and paths
 
     @property
     def system(self) -> str:
-        """Of the patients' ids."""
+        """The identifier system of the patients' ids."""
         return self.upstream.url + BASE
 
     @property
@@ -149,7 +151,7 @@ class Hospital:
 
 @contextmanager
 def standing(hospital: Hospital) -> Iterator[Hospital]:
-    """No process outlives the block."""
+    """Yield the hospital, and kill all its processes afterwards."""
     try:
         yield hospital
     finally:
@@ -173,10 +175,10 @@ async def made(
     settings: str = "",
     base: str = "",
 ) -> Hospital:
-    """The systems of the first member, whose FHIR server is `upstream`, with a gateway for each of the modes.
+    """Set up the first member's systems, with `upstream` as its FHIR server and one gateway for each of `modes`.
 
-    `settings`: more lines for the beginning of `gateway.toml`; `base`: by which clients know all gateways, by default
-    the first one's address.
+    `settings` is extra text for the top of `gateway.toml`. `base` is the URL under which clients know all the gateways,
+    by default the first gateway's.
     """
     member = cluster.names[0]
     ports = [await free_port() for _ in range(3 + 2 * len(modes))]
@@ -225,13 +227,13 @@ async def made(
 
 
 def _node(cluster: Cluster, member: str) -> str:
-    """As settings name it."""
+    """Return a member's node address as it is written in settings."""
     where = cluster.address(member)
     return f"{where.host}:{where.port}={member}"
 
 
 def _serving(folder: Path, issuer: Issuer, port: int) -> list[str]:
-    """The identity provider's documents as files; tokens are made here."""
+    """Write the identity provider's discovery document and keys, and return the command that serves those files."""
     (folder / ".well-known").mkdir(parents=True)
     (folder / ".well-known" / "openid-configuration").write_text(json.dumps(issuer.description()))
     (folder / "keys").write_text(json.dumps(issuer.keys()))
@@ -239,7 +241,7 @@ def _serving(folder: Path, issuer: Issuer, port: int) -> list[str]:
 
 
 async def small_server(folder: Path, bundles: Iterable[bytes], delay_s: float = 0.0) -> Program:
-    """The demonstration's FHIR server with these Bundles."""
+    """Prepare the demo's FHIR server with these Bundles."""
     port, charts = await free_port(), folder / "charts"
     charts.mkdir(exist_ok=True)
     for number, bundle in enumerate(bundles):
@@ -248,12 +250,12 @@ async def small_server(folder: Path, bundles: Iterable[bytes], delay_s: float = 
 
 
 def serving_charts(charts: Path, port: int, delay_s: float = 0.0) -> list[str]:
-    """The command of that server; `delay_s`: before each answer."""
+    """Return the command for the demo's FHIR server, which waits `delay_s` before each response."""
     return [sys.executable, "-m", "p2pledger.demo.r4_server", str(charts), str(port), str(delay_s)]
 
 
 async def hapi(folder: Path, bundles: Iterable[bytes]) -> Program:
-    """HAPI's FHIR server with these Bundles."""
+    """Prepare a HAPI FHIR server with these Bundles."""
     port, charts = await free_port(), folder / "charts"
     charts.mkdir(exist_ok=True)
     for number, bundle in enumerate(bundles):

@@ -1,4 +1,4 @@
-"""What the gateway costs: beside the same FHIR server without a ledger, in turn, within one run."""
+"""Measure the gateway's cost, by alternating with direct requests to the same FHIR server within one run."""
 
 import math
 import secrets
@@ -32,21 +32,21 @@ from p2pledger.wallet.keyring import Persona
 OVERLAY, VAULT = "overlay", "vault"
 MODES = (OVERLAY, OVERLAY, VAULT, VAULT)
 _SEARCH = "AllergyIntolerance?patient="
-"""Small answers, so that what is measured is the gateway."""
+"""A search with small results, so that the gateway dominates the measurement."""
 
 
 @dataclass(frozen=True, slots=True)
 class Pairs:
-    """One search at a time: milliseconds, in turn."""
+    """The latencies in milliseconds of single requests, which are sent one at a time and alternate in kind."""
 
     direct: list[float] = field(default_factory=list)
-    """At the FHIR server."""
+    """A search sent directly to the FHIR server."""
     final: list[float] = field(default_factory=list)
-    """An access request alone, until the own node has it in a block."""
+    """An access request alone, until the hospital's node has committed it."""
     through: list[float] = field(default_factory=list)
     """The same search through the gateway."""
     first: list[float] = field(default_factory=list)
-    """Through the gateway in a chart that nobody was reading."""
+    """The first search through the gateway in a chart that nobody has opened."""
 
     @property
     def added(self) -> list[float]:
@@ -55,28 +55,29 @@ class Pairs:
 
 @dataclass(frozen=True, slots=True)
 class Point:
-    """What a number of clients got at once."""
+    """The result of a load from several concurrent clients."""
 
     name: str
     reads_per_s: float
     p50_ms: float
     p99_ms: float
     gateway_mb: float
-    """Resident, the largest one of those that were asked."""
+    """The largest resident memory among the gateways that were used."""
     gateway_ms: float
+    """The total CPU time per read of all gateways and the vault service."""
     nodes_ms: float
-    """Both: processor time per read, of all of them together; the vault service counts as a part of the gateway."""
+    """The total CPU time per read of all nodes."""
     failed: int
-    """Answers without records."""
+    """The number of responses with a status other than 200."""
 
 
 @dataclass
 class Measurement:
-    """A hospital in which everything runs, and everybody has read once."""
+    """A running hospital in which every user has already made one request."""
 
     hospital: Hospital
     ledger: LedgerClient
-    """In the name of a physician."""
+    """A client that signs as `physician`."""
     physician: Persona
     cards: dict[str, ConsentCard]
     doctors: Sequence[str]
@@ -93,10 +94,10 @@ class Measurement:
         return self.hospital.upstream.url + BASE
 
     async def pairs(self, count: int) -> Pairs:
-        """Each patient in turn."""
+        """Measure single requests, taking the patients in turn."""
         found, token = Pairs(), self.hospital.token(self.doctors[0])
         async with client(self.direct) as direct, client(self.base(0)) as through:
-            for patient in self.patients[1:]:  # everybody has signed in with the first one
+            for patient in self.patients[1:]:  # The first chart was already opened at sign-in.
                 found.first.append(_ms(await through.ask(Ask(_SEARCH + patient, token))))
             for number in range(count):
                 patient = self.patients[number % len(self.cards)]
@@ -128,7 +129,7 @@ class Measurement:
         return took_ms
 
     async def load(self, name: str, bases: Sequence[str], clients: int, seconds: float) -> Point:
-        """Closed loops of so many clients, each with another doctor."""
+        """Measure a closed loop with this many clients, which are spread over the doctors."""
         tokens = [self.hospital.token(who) for who in self.doctors]
 
         def draw(number: int) -> Iterator[Ask]:
@@ -140,7 +141,7 @@ class Measurement:
         def each_chart(number: int) -> Iterator[Ask]:
             return islice(draw(number), len(self.cards))
 
-        await closed_loop(bases, clients, math.inf, each_chart)  # opening a chart is a figure of its own
+        await closed_loop(bases, clients, math.inf, each_chart)  # Warm up: opening a chart is measured separately.
         nodes = self.hospital.cluster.pids().values()
         before = [_cpu_s(nodes), self._gateways_s()]
         began = trio.current_time()
@@ -163,7 +164,7 @@ class Measurement:
 async def measured_hospital(
     folder: Path, upstream: Program, charts: dict[str, bytes], show: Show, doctors: int
 ) -> AsyncIterator[Measurement]:
-    """Two gateways in front of this server, and two in front of a vault with the same charts."""
+    """Run two gateways in front of this FHIR server, and two in front of a vault with the same charts."""
     names = [f"dr-{number}" for number in range(doctors + 1)]
     with Cluster.create(folder / "consortium", MEMBERS) as cluster:
         await cluster.start()
@@ -190,9 +191,9 @@ async def measured_hospital(
                     )
                     grants.append((name, grant, cards[name]))
                 await hospital.consent(ledger, grants)
-            show.step("their charts go into the vault")
+            show.step("ingesting their charts into the vault")
             await hospital.take_in(charts)
-            show.step("everybody signs in")
+            show.step("signing in all users")
             secret = folder / "gateway-1" / STAFF
             physician = StaffKeys.load(secret, house.organisation).persona(hospital.issuer.url, names[-1])
             async with open_ledger(cluster.founding, cluster.addresses(), physician.signing) as ledger:

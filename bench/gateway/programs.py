@@ -1,4 +1,4 @@
-"""Programs of a hospital that can be stopped in any way, and started again at the same address."""
+"""Run a hospital's programs as processes that can be killed or paused, and restarted at the same address."""
 
 import os
 import signal
@@ -17,14 +17,14 @@ _POLL_S = 0.02
 
 
 def stop_in_order() -> None:
-    """SIGTERM ends this run as Ctrl-C does, and so all that it has started; also where a shell runs it with `&`."""
+    """Make SIGTERM and SIGINT stop this run and all its processes cleanly, even in a shell's background job."""
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
 
 
 @dataclass
 class Program:
-    """One program; it listens at a port of this machine."""
+    """A program that listens on a local port."""
 
     name: str
     command: Sequence[str]
@@ -38,8 +38,10 @@ class Program:
         return f"http://127.0.0.1:{self.port}"
 
     async def start(self) -> None:
-        """Return when it takes connections. Raises Unavailable with its last words."""
-        assert self.process is None, f"{self.name} runs already"
+        """Start the program and wait until it accepts connections. On failure, raise Unavailable with the end of its
+        log.
+        """
+        assert self.process is None, f"{self.name} is already running"
         with self.log.open("ab") as log:
             self.process = subprocess.Popen(
                 self.command,
@@ -56,31 +58,31 @@ class Program:
                     return
                 except OSError:
                     await trio.sleep(_POLL_S)
-        raise Unavailable(f"{self.name} did not come up:\n{self.log.read_text(errors='replace')[-2_000:]}")
+        raise Unavailable(f"{self.name} did not start:\n{self.log.read_text(errors='replace')[-2_000:]}")
 
     def kill(self) -> None:
-        """As a power cut would end it; nothing happens where it does not run."""
+        """Kill the process with SIGKILL, if it is running."""
         if self.process is not None:
             self.process.kill()
             self.process.wait()
             self.process = None
 
     def pause(self) -> None:
-        """It keeps its connections, and answers nobody."""
+        """Suspend the process. Its connections stay open, but it stops responding."""
         self._signal(signal.SIGSTOP)
 
     def go_on(self) -> None:
-        """After `pause`."""
+        """Resume the process after `pause`."""
         self._signal(signal.SIGCONT)
 
     def _signal(self, number: int) -> None:
-        assert self.process is not None, f"{self.name} does not run"
+        assert self.process is not None, f"{self.name} is not running"
         self.process.send_signal(number)
 
     @property
     def usage(self) -> Usage:
-        """What it has taken so far. Raises Unavailable where it has ended."""
+        """The resources that the process has used so far. Raises Unavailable if it is not running."""
         found = None if self.process is None else usage(self.process.pid)
         if found is None:
-            raise Unavailable(f"{self.name} does not run")
+            raise Unavailable(f"{self.name} is not running")
         return found

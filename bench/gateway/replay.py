@@ -1,7 +1,8 @@
-"""`python -m bench.gateway.replay`: a day of a hospital with 2,000 people in minutes, each answer checked.
+"""Replay a day at a hospital with 2,000 staff in a few minutes, and check every response of the gateway.
 
-What an answer must be is computed from what the patient has decided, without the gateway's code. In the end each
-patient's log on the chain must have a line for each answer about them. Status 1: something was wrong.
+The expected response is computed from the patient's consent, without using the gateway's code. At the end, each
+patient's access log on the chain must have a line for every response about that patient. The exit status is 1 if any
+check fails.
 """
 
 import argparse
@@ -39,20 +40,20 @@ class Replay:
     day: Day
     hospital: Hospital
     ledger: LedgerClient
-    """In the house's name."""
+    """A client that signs as the hospital."""
     wills: dict[str, Will] = field(default_factory=dict)
     cards: dict[str, ConsentCard] = field(default_factory=dict)
     answered: Counter[str] = field(default_factory=Counter)
-    """By patient: each must be in the log."""
+    """The number of responses about each patient. Each must appear in the access log."""
     took: defaultdict[str, list[float]] = field(default_factory=lambda: defaultdict(list))
-    """Milliseconds by what was asked."""
+    """Latencies in milliseconds, by kind of request."""
     wrong: list[str] = field(default_factory=list)
     tokens: dict[str, str] = field(default_factory=dict)
 
-    # What patients decide
+    # Consent changes
 
     async def decide(self, wills: dict[str, Will]) -> None:
-        """Each withdraws the last consent and gives another one, or none."""
+        """Revoke each patient's current consent, and grant the new one unless it permits nobody."""
         over = [(name, revoke_consent(self.cards.pop(name).consent_id), None) for name in wills if name in self.cards]
         if over:
             await self.hospital.consent(self.ledger, over)
@@ -76,10 +77,10 @@ class Replay:
             scope=Scope() if will.sensitive else Scope(labels=()),
         )
 
-    # What staff does
+    # Staff requests
 
     async def live(self, one: Client, event: Event) -> None:
-        """Carry it out, and compare."""
+        """Perform an event, and compare the response with the expected one."""
         match event:
             case Decide():
                 await self.decide({event.patient: event.will})
@@ -124,7 +125,7 @@ class Replay:
 
     async def _asked(self, one: Client, event: Read | Export, path: str, what: str) -> Answer:
         answer = await one.ask(Ask(path, self._token(event.who)))
-        self.answered[event.patient] += answer.status != 404  # equal ones of those share a line
+        self.answered[event.patient] += answer.status != 404  # Identical 404 responses share one log line.
         self.took[what].append(1000 * answer.seconds)
         return answer
 
@@ -137,10 +138,13 @@ class Replay:
             self.tokens[who] = self.hospital.token(who)
         return self.tokens[who]
 
-    # In the evening
+    # Final checks
 
     async def check_logs(self) -> int:
-        """Lines of all patients' logs, as the chain proves them; some follow seconds after their answers."""
+        """Check that each patient's proven access log has enough lines, and return the total.
+
+        Some lines reach the chain a few seconds after the response, so wait for them.
+        """
         lines = dict.fromkeys(self.answered, 0)
         with trio.move_on_after(PATIENCE_S):
             while late := [name for name, answered in self.answered.items() if lines[name] < answered]:
@@ -156,7 +160,7 @@ def _ids(body: bytes) -> set[str]:
 
 
 async def lived(replay: Replay, base: str, workers: int) -> None:
-    """All events, those about one patient in their order."""
+    """Perform all events concurrently, keeping those about the same patient in order."""
     async with trio.open_nursery() as nursery:
         queues = [trio.open_memory_channel[Event](len(replay.day.staff) * 100) for _ in range(workers)]
 
@@ -175,7 +179,7 @@ async def lived(replay: Replay, base: str, workers: int) -> None:
 
 
 def table_of(replay: Replay) -> str:
-    """By what was asked."""
+    """Format the latencies by kind of request."""
     lines = [f"{'':20}{'answers':>8}{'p50 ms':>8}{'p95 ms':>8}{'p99 ms':>8}"]
     for what, took in sorted(replay.took.items()):
         ordered = sorted(took)
@@ -201,16 +205,16 @@ async def run(given: argparse.Namespace) -> int:
                     await hospital.enter(ledger, list(day.charts))
                     replay = Replay(day, hospital, ledger)
                     await replay.decide(day.first)
-                    show.step(f"{day.reads} times somebody of {len(day.staff)} reads")
+                    show.step(f"replaying {day.reads} reads by {len(day.staff)} staff")
                     began = time.monotonic()
                     await lived(replay, f"{hospital.gateways[0].url}/r4", given.at_once)
                     lasted_s = time.monotonic() - began
-                    show.step("the logs are compared")
+                    show.step("checking the access logs")
                     lines = await replay.check_logs()
         answers = sum(map(len, replay.took.values()))
         print(table_of(replay))
         print(
-            f"{answers} answers in {lasted_s / 60:.1f} minutes, {answers / lasted_s:.0f} a second; "
+            f"{answers} answers in {lasted_s / 60:.1f} minutes, {answers / lasted_s:.0f} per second; "
             f"the patients' logs have {lines} lines"
         )
         print(f"{len(replay.wrong)} were wrong", *replay.wrong[:20], sep="\n")
@@ -221,8 +225,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m bench.gateway.replay", description=__doc__)
     parser.add_argument("--people", type=int, default=2000)
     parser.add_argument("--patients", type=int, default=600)
-    parser.add_argument("--reads", type=int, default=10_000, help="of the day")
-    parser.add_argument("--at-once", type=int, default=12, help="people who ask at the same time")
+    parser.add_argument("--reads", type=int, default=10_000, help="number of reads in the day")
+    parser.add_argument("--at-once", type=int, default=12, help="number of concurrent clients")
     parser.add_argument("--seed", type=int, default=7)
     stop_in_order()
     return trio.run(run, parser.parse_args())

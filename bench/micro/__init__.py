@@ -1,5 +1,5 @@
-"""What one part costs by itself: `python -m bench.micro minimal|ten|health|shares|release`, each with its own options.
+"""Microbenchmarks, which measure one component at a time: `python -m bench.micro NAME`, each with its own options.
 
-`minimal`, `ten`, `health`: a validator's own work on blocks of such transactions. `shares`: the arithmetic of keys in
-shares. `release`: a released record from the request to the plain bytes, against its bounds.
+`minimal`, `ten` and `health` measure a validator's work on blocks of such transactions. Every other benchmark is named
+after its module.
 """

@@ -1,4 +1,4 @@
-"""Chooses the benchmark; `minimal`, `ten` and `health` are those of blocks."""
+"""Run a microbenchmark by name. `minimal`, `ten` and `health` are in blocks.py."""
 
 import sys
 from collections.abc import Callable, Sequence
@@ -18,7 +18,7 @@ BENCHMARKS: dict[str, Callable[[Sequence[str]], None]] = {
 
 
 def main() -> None:
-    """By the first argument; what follows is the benchmark's own."""
+    """Choose the benchmark by the first argument, and pass it the others."""
     name = sys.argv[1] if len(sys.argv) > 1 else ""
     chosen = BENCHMARKS.get(name)
     if chosen is not None:

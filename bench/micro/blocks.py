@@ -1,7 +1,8 @@
-"""`python -m bench.micro minimal|ten|health`: a validator's own work on blocks, in one process, without a network.
+"""Measure a validator's work on blocks, in one process and without a network.
 
-What the big benchmark cannot tell apart on a busy machine: processor time of checking batches, of executing blocks, of
-flushing state, and of executing a stored ledger again, each in microseconds a transaction and in verifications.
+This separates costs that the cluster benchmark cannot separate on a busy machine: the CPU time to check batches,
+execute blocks, flush state, and replay a stored ledger. Each is shown per transaction, in microseconds and in signature
+verifications.
 """
 
 import argparse
@@ -44,7 +45,7 @@ BLOCK = 200
 
 
 class Spent:
-    """Processor seconds of this thread by phase."""
+    """A timer that adds up this thread's CPU seconds by phase."""
 
     def __init__(self) -> None:
         self.seconds: dict[str, float] = {}
@@ -57,7 +58,7 @@ class Spent:
 
 
 class Bench:
-    """One validator's stores and executor, and the chain that it is given."""
+    """One validator's stores and executor, fed with blocks directly."""
 
     def __init__(self, folder: Path, founding: Founding, origin: SigningKey) -> None:
         self.founding = founding
@@ -73,13 +74,13 @@ class Bench:
         self._checker = Checker(Charters(founding), KNOWN)
 
     def new_state(self, name: str) -> LmdbStateStore:
-        """A state store at height 0."""
+        """Create a state store at height 0."""
         state = LmdbStateStore(self._folder / name, self.founding.chain, 8 << 30)
         state.flush(genesis_flush(KNOWN, self.founding))
         return state
 
     def run(self, transactions: Sequence[bytes]) -> list[ChainReceipt]:
-        """Seal, check, execute, append and flush one block of these."""
+        """Batch, check, execute, append and flush these transactions as one block."""
         self.transactions += len(transactions)
         batches = []
         for start in range(0, len(transactions), BATCH):
@@ -123,7 +124,7 @@ class Bench:
         )
 
     def replay(self) -> float:
-        """Processor seconds of executing the stored ledger again, from the genesis on."""
+        """Execute the stored ledger again from the genesis, and return the CPU seconds used."""
         executor = Executor(Charters(self.founding), KNOWN, self.ledger, self.new_state("again"))
         began_s = time.thread_time()
         executor.recover(self.ledger.tip())
@@ -133,7 +134,7 @@ class Bench:
 
 
 def prepare(folder: Path) -> tuple[Bench, Town]:
-    """A chain with its people on it."""
+    """Create a chain and register its people."""
     cluster = Cluster.create(folder / "consortium", 4, name="Micro")
     founders: list[OrganisationWallet] = [cluster.wallet(name) for name in cluster.names]
     origin = load_node_keys(Layout(cluster.members[cluster.names[0]].home)).node
@@ -145,7 +146,7 @@ def prepare(folder: Path) -> tuple[Bench, Town]:
 
 
 def measure(workload: Workload, operations: int, transactions: int) -> None:
-    """Print microseconds a transaction by phase."""
+    """Print the microseconds per transaction for each phase."""
     with tempfile.TemporaryDirectory() as name:
         bench, town = prepare(Path(name))
         stock = town.stock(workload, transactions, 0.0)
@@ -161,13 +162,13 @@ def measure(workload: Workload, operations: int, transactions: int) -> None:
     lines = {name: 1e6 * spent_s / transactions for name, spent_s in bench.spent.seconds.items()}
     lines["replay"] = 1e6 * replayed_s / (entered + transactions)
     print(f"{workload} x{operations}: {transactions} transactions, receipts by code {dict(codes)}")
-    print(f"  {'verify':8} {verify_us:8.1f} us; `replay` is of the whole ledger")
+    print(f"  {'verify':8} {verify_us:8.1f} us; `replay` covers the whole ledger")
     for phase, spent_us in lines.items():
         print(f"  {phase:8} {spent_us:8.1f} us/tx {spent_us / verify_us:6.2f} verifications")
 
 
 def run_all(bench: Bench, planned: Sequence[Planned]) -> Counter[int]:
-    """Run these in blocks; receipts by code."""
+    """Run these transactions in blocks, and count their receipts by code."""
     codes: Counter[int] = Counter()
     for start in range(0, len(planned), BLOCK):
         codes.update(receipt.code for receipt in bench.run([one.data for one in planned[start : start + BLOCK]]))
@@ -175,7 +176,7 @@ def run_all(bench: Bench, planned: Sequence[Planned]) -> Counter[int]:
 
 
 def main(given: Sequence[str] | None = None) -> None:
-    """Parse and measure."""
+    """Parse the arguments and run the benchmark."""
     parser = argparse.ArgumentParser(prog="python -m bench.micro", description=__doc__)
     parser.add_argument("workload", nargs="?", default="minimal", choices=("minimal", "ten", "health"))
     parser.add_argument("--transactions", type=int, default=20_000)

@@ -1,11 +1,11 @@
-"""`python -m bench.micro disk`: how much disk a validator's stores need per million transactions.
+"""Measure how much disk space a validator's stores need per million transactions.
 
-The chain is made offline, as for a prefilled stage, in one validator's home. With more validators only certificates
-grow: by 64 bytes per block and member of a quorum.
+The chain is built offline in one validator's home, as for a prefilled stage. With more validators only the certificates
+grow, by 64 bytes per block for each member of a quorum. The output shows the sizes after each tenth of the run, and
+then extrapolates to ten million transactions.
 
-With --keep-mib the validator lets old blocks go while the chain grows, as its node would with `retention.mib_max`. A
-line for each tenth says what it holds; the last one is for ten million transactions. With --budget-gb the status
-is 1 if stores and archives together take more.
+With --keep-mib, old blocks are archived as the chain grows, as with a node's `retention.mib_max`. With --budget-gb, the
+exit status is 1 if the stores and archives together exceed the budget.
 """
 
 import argparse
@@ -33,7 +33,9 @@ GOAL = 10_000_000
 def grow(
     folder: Path, workload: Workload, transactions: int, block: int, keep_mib: int | None
 ) -> Iterator[dict[str, float]]:
-    """Bytes on disk by part, and `transactions`: before the workload, and after each tenth of it."""
+    """Build the chain, yielding the bytes on disk by part and the transaction count at the start and after
+    each tenth.
+    """
     cluster = Cluster.create(folder / "consortium", 1, name="Disk")
     (name,) = cluster.names
     home = Home.load(cluster.members[name].home, {})
@@ -54,7 +56,7 @@ def grow(
 
 
 def _held(home: Home, transactions: int) -> dict[str, float]:
-    """Blocks that the files occupy: LMDB's are sparse."""
+    """Return the allocated size of each part. LMDB's files are sparse, so their length would overstate it."""
     places = (home.ledger, home.state, home.archives)
     files = [[] if place is None or not place.exists() else list(place.iterdir()) for place in places]
     sizes = [sum(path.stat().st_blocks * 512 for path in found) for found in files]
@@ -62,14 +64,14 @@ def _held(home: Home, transactions: int) -> dict[str, float]:
 
 
 def main(given: Sequence[str] | None = None) -> None:
-    """Parse, measure and print."""
+    """Parse the arguments, run the benchmark and print the results."""
     parser = argparse.ArgumentParser(prog="python -m bench.micro disk", description=__doc__)
     parser.add_argument("workload", nargs="?", default="health", choices=("minimal", "health"))
     parser.add_argument("--transactions", type=int, default=100_000)
-    parser.add_argument("--block", type=int, default=BLOCK, help="Transactions of a block.")
+    parser.add_argument("--block", type=int, default=BLOCK, help="transactions per block")
     parser.add_argument("--keep-mib", type=int)
     parser.add_argument("--budget-gb", type=float)
-    parser.add_argument("--out", type=Path, help="Where to make the chain. [default: the temporary folder]")
+    parser.add_argument("--out", type=Path, help="where to build the chain; default: a temporary folder")
     arguments = parser.parse_args(given)
     gc.set_threshold(GC_YOUNG, 20, 100)  # as in a node
     began_s, rows = time.monotonic(), list[dict[str, float]]()
@@ -85,6 +87,6 @@ def main(given: Sequence[str] | None = None) -> None:
         at_goal = last[part] + each * max(0, GOAL - last["transactions"])
         print(f"{part:8} {each / 1000:6.2f} GB per million transactions, {at_goal / 1e9:6.1f} GB at {GOAL:,}")
     most_gb = max(sum(row[part] for part in PARTS) for row in rows) / 1e9
-    print(f"together {most_gb:6.2f} GB at most")
+    print(f"total    {most_gb:6.2f} GB at the peak")
     if arguments.budget_gb is not None and most_gb > arguments.budget_gb:
-        raise SystemExit(f"{most_gb:.2f} GB are more than the budget of {arguments.budget_gb:g} GB")
+        raise SystemExit(f"{most_gb:.2f} GB exceeds the budget of {arguments.budget_gb:g} GB")

@@ -1,4 +1,4 @@
-"""`python -m bench.micro epochs`: what it costs a client to follow a chain whose members have all changed 100 times."""
+"""Measure a client's cost of following 100 complete changes of the validator set: `python -m bench.micro epochs`."""
 
 import time
 from collections.abc import Sequence
@@ -43,7 +43,7 @@ def _passage(charter: Charter, keys: Sequence[SigningKey], heirs: Sequence[Signi
 
 
 def main(_given: Sequence[str] | None = None) -> None:
-    """A line for each number of members: the best of some rounds, in processor time."""
+    """Print the proofs' size and the best CPU time of several rounds, for each number of validators."""
     for n in (4, 7):
         consortium = found(n, Parameters())
         charter, keys = first_charter(consortium.founding), consortium.consensus

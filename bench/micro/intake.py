@@ -1,6 +1,6 @@
-"""`record ingest` of files larger than memory: what a house spends on a chart that comes as one file.
+"""Measure the time and memory that `record ingest` needs for a chart that arrives as one very large file.
 
-The file is written anew for each size, a Bundle or NDJSON, and deleted afterwards. A real consortium commits to it.
+For each size, a Bundle or NDJSON file is generated, ingested with a real consortium, and deleted.
 """
 
 import argparse
@@ -31,17 +31,17 @@ PATIENT = '{"resourceType":"Patient","id":"ann"}'
 
 @dataclass(frozen=True, slots=True)
 class Taken:
-    """Of one file, by the process that took it in."""
+    """The resources that the ingesting process used for one file."""
 
     records: int
     wall_s: float
     cpu_s: float
     peak_bytes: int
-    """The most memory that it had at any time."""
+    """The process's peak resident memory."""
 
 
 def write_chart(path: Path, form: Form, bytes_min: int) -> int:
-    """A chart of Ann's, at least so long, in which every tenth record has a scan of a megabyte; how many records."""
+    """Write a chart of at least `bytes_min`, in which every tenth record has a 1 MB note. Return the record count."""
     opening, between, closing = ("", "\n", "\n")
     if form == "bundle":
         opening, between, closing = '{"resourceType":"Bundle","type":"collection","entry":[{"resource":', "", "}]}"
@@ -73,7 +73,7 @@ def _records() -> Iterator[str]:
 
 
 def measure(folder: Path, form: Form, sizes: list[int]) -> Iterator[Taken]:
-    """Files of these sizes in bytes, one after the other, each about a patient of its own."""
+    """Ingest one file of each size in bytes, each for a new patient."""
     with Cluster.create(folder / "consortium") as cluster:
         trio.run(_ready, cluster)
         for size in sizes:
@@ -91,7 +91,7 @@ async def _ready(cluster: Cluster) -> None:
 
 
 async def _registered(cluster: Cluster) -> str:
-    """Somebody new, as `--patient` has it."""
+    """Register a new patient, and return the value for `--patient`."""
     hospital = cluster.wallet(cluster.names[0])
     persona = Wallet(secrets.token_bytes(32)).at(hospital.organisation)
     async with open_ledger(cluster.founding, cluster.addresses(), persona.signing) as ledger:
@@ -110,7 +110,7 @@ def _taken_in(cluster: Cluster, file: Path, patient: str, records: int) -> Taken
         process.kill()
         raise
     process.returncode = os.waitstatus_to_exitcode(status)
-    assert process.returncode == 0, f"record ingest ended with status {process.returncode}"
+    assert process.returncode == 0, f"record ingest exited with status {process.returncode}"
     wall_s = time.perf_counter() - began_s
     return Taken(records, wall_s, spent.ru_utime + spent.ru_stime, spent.ru_maxrss * 1024)
 
@@ -125,7 +125,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
         taken = measure(Path(folder), given.form, [size * MEGABYTE for size in given.megabytes])
         for size, one in zip(given.megabytes, taken, strict=True):
             print(
-                f"{given.form} of {size} MB, {one.records} records: {one.wall_s:.0f} s, processor {one.cpu_s:.0f} s = "
+                f"{given.form} of {size} MB, {one.records} records: {one.wall_s:.0f} s, CPU {one.cpu_s:.0f} s = "
                 f"{one.cpu_s / size * 1000:.0f} ms per MB, at most {one.peak_bytes / MEGABYTE:.0f} MB of memory",
                 flush=True,
             )

@@ -1,10 +1,10 @@
-"""What many packages cost a validator: bytes per package, and the time to check one.
+"""Measure what many medicine packages cost a validator: bytes per package, and the time to check one.
 
     python -m bench.micro medicines --units 10000000
 
-One validator in one process, without a network. Every package comes in a signed transaction, which is checked, executed
-and written to the real stores with the state tree. Checkpoints are far apart, to load them sooner. Then scanned codes,
-drawn from all packages, are judged as `medicine check` does it, with the files in the page cache.
+One validator runs in one process, without a network. Every package arrives in a signed transaction, which is checked,
+executed and written to the real stores and the state tree. Checkpoints are far apart, to speed up loading. Then the
+codes of random packages are checked as `medicine check` does, with the files in the page cache.
 """
 
 import argparse
@@ -39,13 +39,13 @@ from p2pledger.storage.state_store import LmdbStateSnapshot
 
 NAMES, GTIN = PackageNames(b"n" * 32), "09504000054007"
 CASE, LOT = 200, 100_000
-"""Packages in each."""
+"""Packages per case and per lot."""
 CASES_PER_TRANSACTION, TRANSACTIONS_PER_BLOCK, BLOCKS_PER_CHECKPOINT = 10, 5, 100
 HOUR_MS = 3_600_000
 
 
 class StoredValues:
-    """Answers what `check` asks of a node."""
+    """A replacement for a ledger client that reads values directly from the state."""
 
     def __init__(self, state: LmdbStateSnapshot) -> None:
         self._state = state
@@ -55,7 +55,7 @@ class StoredValues:
 
 
 class ProvenValues:
-    """The same, and the proof of each value is made and verified."""
+    """Like `StoredValues`, but it also builds and verifies a proof for each value."""
 
     def __init__(self, state: LmdbStateSnapshot) -> None:
         self._state, self._root = state, tree.root(state.tree)
@@ -67,7 +67,7 @@ class ProvenValues:
 
 
 def operations(units: int, expires_ms: Millis) -> Iterator[Record]:
-    """A product and its cases."""
+    """Yield the operations that register a product and its cases."""
     product = NAMES.product(GTIN)
     yield ProductRegister(product)
     for first in range(0, units, CASE):
@@ -77,7 +77,7 @@ def operations(units: int, expires_ms: Millis) -> Iterator[Record]:
 
 
 def load(bench: Bench, maker: SigningKey, units: int) -> None:
-    """Put so many packages on the chain, and all of them into the tables of the state store."""
+    """Put this many packages on the chain, and flush them all into the state store's tables."""
     waiting = operations(units, Millis(bench.founding.header.time_ms + 24 * 365 * HOUR_MS))
     transactions = (
         sign(bench.founding.chain, maker, Nonce(nonce), Millis(bench.executor.last.time_ms + HOUR_MS), cases)
@@ -92,7 +92,7 @@ def load(bench: Bench, maker: SigningKey, units: int) -> None:
 
 
 async def check_us(values: StoredValues | ProvenValues, trader: Trader, serials: Sequence[int], wanted: Code) -> str:
-    """Processor time from a scanned text to its verdict."""
+    """Check these serial numbers, and describe the CPU time from scanned text to verdict."""
     spent, now_ms = [], time.time_ns() // 1_000_000
     for serial in serials:
         began = time.thread_time()
@@ -104,7 +104,7 @@ async def check_us(values: StoredValues | ProvenValues, trader: Trader, serials:
 
 
 def ask(state: LmdbStateSnapshot, trader: Trader, units: int, checks: int) -> None:
-    """Print what checks and a recall take."""
+    """Print the time that package checks and a recall query take."""
     serials = random.Random(1).choices(range(units), k=checks)
     forged = [units + serial for serial in serials]
     print(f"a genuine package: {trio.run(check_us, StoredValues(state), trader, serials, Code.OK)}")
@@ -112,11 +112,13 @@ def ask(state: LmdbStateSnapshot, trader: Trader, units: int, checks: int) -> No
     print(f"a genuine one, with state proofs: {trio.run(check_us, ProvenValues(state), trader, serials, Code.OK)}")
     began = time.thread_time()
     held = [count for _, _, count in stock.holders(NAMES.lot(GTIN, "0"), state)]
-    print(f"who holds a lot of {sum(held):,} in {len(held)} cases: {1e3 * (time.thread_time() - began):.1f} ms")
+    print(
+        f"finding the holders of a lot of {sum(held):,} in {len(held)} cases: {1e3 * (time.thread_time() - began):.1f} ms"
+    )
 
 
 def store_bytes(path: Path) -> tuple[int, int]:
-    """Of the pages that its tables use, and of all that it ever took."""
+    """Return the bytes in pages that a store's tables use, and in all pages that it has ever allocated."""
     with opened(path) as store, store.begin() as txn:
         tables = [txn.stat(store.open_db(name, txn=txn, create=False)) for name, _ in txn.cursor()]
         pages = sum(one["branch_pages"] + one["leaf_pages"] + one["overflow_pages"] for one in tables)
@@ -124,7 +126,7 @@ def store_bytes(path: Path) -> tuple[int, int]:
 
 
 def main(arguments: Sequence[str]) -> None:
-    """Load, ask, and print."""
+    """Load the packages, run the checks and print the results."""
     parser = argparse.ArgumentParser(prog="python -m bench.micro medicines")
     parser.add_argument("--units", type=int, default=10_000_000)
     parser.add_argument("--checks", type=int, default=2_000)
@@ -136,7 +138,9 @@ def main(arguments: Sequence[str]) -> None:
         bench = Bench(folder, cluster.founding, load_node_keys(Layout(cluster.members[maker].home)).node)
         trader, began = Trader(cluster.wallet(maker)), time.process_time()
         load(bench, trader.wallet.account, chosen.units)
-        print(f"{chosen.units:,} packages in cases of {CASE}: loaded in {time.process_time() - began:.0f} processor s")
+        print(
+            f"{chosen.units:,} packages in cases of {CASE}: loaded in {time.process_time() - began:.0f} s of CPU time"
+        )
         with bench.state.snapshot() as state:
             ask(state, trader, chosen.units, chosen.checks)
         bench.state.close()

@@ -1,8 +1,8 @@
-"""`python -m bench.micro port`: what taking transactions in costs a node beside its engine, and what it costs a client.
+"""Measure what submitting transactions costs a node outside its engine, and what it costs the client.
 
-One real validator with TLS, durable votes and LMDB in this process, and one session of the benchmark's own client in
-another thread, so that the processor time of each is its thread's: `node` is the node's thread without its engine
-(client port, TLS, admission's way, event loop), `client` the load's. Signatures, store and flushes have other threads.
+One real validator runs in this process, with TLS, durable votes and LMDB. The benchmark's client runs in another
+thread, so that each has its own CPU time. `node` is the node's thread without its engine (client port, TLS, admission
+and event loop), and `client` is the client's thread. Signature checks, storage and flushes run in other threads.
 """
 
 import argparse
@@ -33,7 +33,7 @@ PATIENTS = 8
 
 @dataclass
 class Session:
-    """One lane over all transactions, in order: so many under way at once."""
+    """A lane that sends all transactions in order, keeping `under_way` of them in flight."""
 
     plan: LanePlan
     home: Home
@@ -44,7 +44,7 @@ class Session:
     done: trio.Event = field(default_factory=trio.Event)
 
     async def run(self) -> None:
-        """Until everything is answered."""
+        """Send until every transaction has a reply."""
         self.lane = LedgerLane(self.plan, self.home.founding, self.book, time.monotonic, self._on_done, lambda _: False)
         for place in range(len(self.book.items)):
             self.lane.prepare(place)
@@ -76,7 +76,7 @@ def book_of(planned: Sequence[Planned]) -> Book:
 async def load(
     node: MemberNode, plan: LanePlan, entering: Sequence[Planned], planned: Sequence[Planned]
 ) -> list[float]:
-    """Processor microseconds a transaction: (the node's thread, of those its engine, the client's thread)."""
+    """Return the CPU microseconds per transaction of the node without its engine, of the engine, and of the client."""
     async with trio.open_nursery() as nursery:
         await nursery.start(node.take_part)
         host = LanePlan(plan.number, plan.seed, (("127.0.0.1", node.ports["client"], node.home.node),))
@@ -92,7 +92,7 @@ async def load(
 
 
 def measure(folder: Path, transactions: int) -> list[float]:
-    """What `load` has found, of a new chain in this folder."""
+    """Create a chain in this folder, and return the result of `load` on it."""
     cluster = Cluster.create(folder / "consortium", 1, name="Port")
     anywhere = {"P2PLEDGER_CLIENT__LISTEN": "127.0.0.1:0", "P2PLEDGER_P2P__LISTEN": "127.0.0.1:0"}
     home = Home.load(cluster.members[cluster.names[0]].home, anywhere)
@@ -105,7 +105,7 @@ def measure(folder: Path, transactions: int) -> list[float]:
 
 
 def main(given: Sequence[str] | None = None) -> None:
-    """Parse, measure and print."""
+    """Parse the arguments, run the benchmark and print the results."""
     parser = argparse.ArgumentParser(prog="python -m bench.micro port", description=__doc__)
     parser.add_argument("--transactions", type=int, default=10_000)
     arguments = parser.parse_args(given)
@@ -117,6 +117,6 @@ def main(given: Sequence[str] | None = None) -> None:
         found = measure(Path(name), arguments.transactions)
     after = loop(0.5)
     verify_us = 1e6 * (before[1] + after[1]) / (before[0] + after[0])
-    print(f"{arguments.transactions} transactions, {UNDER_WAY} under way; a verification takes {verify_us:.1f} us")
+    print(f"{arguments.transactions} transactions, {UNDER_WAY} in flight; a verification takes {verify_us:.1f} us")
     for what, spent_us in zip(("node", "engine", "client"), found, strict=True):
         print(f"  {what:8} {spent_us:8.1f} us/tx {spent_us / verify_us:6.2f} verifications")

@@ -1,8 +1,8 @@
-"""`python -m bench.micro release [--rounds 10]`: what a released record costs, against its bounds.
+"""Measure the cost of key release for encrypted records, and compare it with the goals.
 
-Two kinds of figures. The arithmetic of one record, for 4 and 16 validators, is the median processor time of many calls
-in one thread. The rest is from a ward with four real validators: processor time of whole processes, and wall time,
-which is worth something only on a quiet machine and is printed with its load.
+The cryptography for one record, with 4 and 16 validators, is measured as the median CPU time of many calls in one
+thread. The other figures come from four real validators: the CPU time of whole processes, and elapsed time. Elapsed
+time is meaningful only on an idle machine, so the load average is printed too.
 """
 
 import argparse
@@ -23,37 +23,37 @@ RECORDS = 182
 
 @dataclass(frozen=True, slots=True)
 class Bound:
-    """What is wanted of one figure."""
+    """The goal for one figure."""
 
     name: str
     unit: str
     is_met: Callable[[float, float], bool]
-    """le or ge."""
+    """`operator.le` or `operator.ge`."""
     bound: float
 
     def line(self, value: float) -> str:
-        """A row of the table."""
+        """Format a table row for this measured value."""
         sign = "≤" if self.is_met is operator.le else "≥"
         word = "met" if self.is_met(value, self.bound) else "missed"
         return f"| {self.name} | {value:,.2f} {self.unit} | {sign} {self.bound:g} {self.unit} | {word} |"
 
 
 CAPSULE = Bound("capsule", "B", operator.le, 200)
-SEALING = Bound("sealing of a record of 1 MiB, the slower cipher", "MB/s", operator.ge, 50)
-READER_4 = Bound("reader, processor time a record, n = 4", "ms", operator.le, 3)
-READER_16 = Bound("reader, processor time a record, n = 16", "ms", operator.le, 10)
-SHARE = Bound("validator, processor time of a share", "ms", operator.le, 1.2)
-VALIDATOR = Bound("validator, processor time of its whole process a record", "ms", operator.le, 1.2)
-CHART_CPU = Bound("chart of 182 records, processor time of all five processes over two processors", "s", operator.le, 1)
+SEALING = Bound("encrypting a 1 MiB record with the slower cipher", "MB/s", operator.ge, 50)
+READER_4 = Bound("reader, CPU time per record, n = 4", "ms", operator.le, 3)
+READER_16 = Bound("reader, CPU time per record, n = 16", "ms", operator.le, 10)
+SHARE = Bound("validator, CPU time per key share", "ms", operator.le, 1.2)
+VALIDATOR = Bound("validator, CPU time of the whole process per record", "ms", operator.le, 1.2)
+CHART_CPU = Bound("chart of 182 records, CPU time of all five processes divided by two cores", "s", operator.le, 1)
 CHART_WALL = Bound("chart of 182 records, wall time", "s", operator.le, 1)
-FINALITY = Bound("7 records: finality of the request ÷ shares and opening, wall time", "", operator.ge, 1)
+FINALITY = Bound("7 records: committing the request ÷ key release and decryption, wall time", "", operator.ge, 1)
 PROCESSORS = 2
-"""On which four validators and the reader are to open a chart in time."""
+"""The number of cores on which four validators and a reader must open a chart in time."""
 
 
 @dataclass(frozen=True, slots=True)
 class Figures:
-    """Everything that is judged."""
+    """All measurements that are compared with goals."""
 
     four: Row
     sixteen: Row
@@ -64,7 +64,7 @@ class Figures:
 
 
 def judged(figures: Figures) -> Iterable[tuple[Bound, float]]:
-    """Each bound with its figure."""
+    """Yield each goal with its measured value."""
     four, sixteen, opened, allergies = figures.four, figures.sixteen, figures.opened, figures.allergies
     yield CAPSULE, four["capsule, bytes"]
     yield SEALING, figures.sealing
@@ -78,15 +78,15 @@ def judged(figures: Figures) -> Iterable[tuple[Bound, float]]:
 
 
 def report(figures: Figures) -> list[str]:
-    """The table, and what its figures are made of."""
+    """Return the lines of the table, followed by the measurements behind its figures."""
     released, opened, allergies = figures.released, figures.opened, figures.allergies
     return [
         "| figure | measured | bound | |",
         "|---|---|---|---|",
         *(bound.line(value) for bound, value in judged(figures)),
         "",
-        f"a record at a validator: {released.whole_s * 1e3:.2f} ms, of it the share {released.shares_s * 1e3:.2f} ms",
-        f"a chart: four validators {opened.validators_s:.2f} s, reader {opened.reader_s:.2f} s of processor time",
+        f"per record and validator: {released.whole_s * 1e3:.2f} ms, including the share's {released.shares_s * 1e3:.2f} ms",
+        f"a chart: four validators {opened.validators_s:.2f} s, reader {opened.reader_s:.2f} s of CPU time",
         f"7 records: receipt after {allergies.finality_s * 1e3:.0f} ms, open {allergies.opening_s * 1e3:.0f} ms later",
     ]
 
@@ -97,7 +97,7 @@ async def _in_the_ward(folder: Path, rounds: int) -> tuple[Released, Opened, All
 
 
 def main(arguments: Sequence[str] | None = None) -> None:
-    """Measure and print; the load goes with it."""
+    """Run the benchmark, and print the results with the machine's load average."""
     parser = argparse.ArgumentParser(prog="python -m bench.micro release", description=__doc__)
     parser.add_argument("--rounds", type=int, default=10)
     rounds: int = parser.parse_args(arguments).rounds
@@ -106,4 +106,4 @@ def main(arguments: Sequence[str] | None = None) -> None:
     with tempfile.TemporaryDirectory() as folder:
         found = trio.run(_in_the_ward, Path(folder) / "consortium", rounds)
     lines = report(Figures(four, sixteen, record_sealing_rate(), *found))
-    print("\n".join([*lines, f"{os.cpu_count()} processors, load {before:.1f} before, {rounds} rounds"]))
+    print("\n".join([*lines, f"{os.cpu_count()} cores, load {before:.1f} before, {rounds} rounds"]))

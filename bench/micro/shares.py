@@ -1,6 +1,7 @@
-"""`python -m bench.micro shares [--repeat 50]`: what keys in shares cost, in processor time, for 4 to 16 validators.
+"""Measure the CPU time of threshold cryptography with 4 to 16 validators.
 
-The median of many calls, each measured by itself: a busy machine makes a processor slower, but not its count of time.
+Each figure is the median CPU time of many separately timed calls, which other work on the machine affects less than it
+affects elapsed time.
 """
 
 import argparse
@@ -43,7 +44,7 @@ Row = dict[str, float]
 
 
 def microseconds(work: Callable[[], object], repeat: int) -> float:
-    """The median processor time of one call."""
+    """Return the median CPU time of one call."""
     taken = []
     for _ in range(repeat):
         began_ns = time.thread_time_ns()
@@ -53,7 +54,7 @@ def microseconds(work: Callable[[], object], repeat: int) -> float:
 
 
 class Table:
-    """A ceremony of n honest seats, step by step."""
+    """A distributed key generation (DKG) among n honest validators, with its state after each step."""
 
     def __init__(self, n: int) -> None:
         self.seats = tuple(sorted(sha256(bytes([number])) for number in range(n)))
@@ -72,15 +73,15 @@ class Table:
         self.reported: Ceremony = ceremony.at(0)
 
     def ceremony_row(self, repeat: int) -> Row:
-        """What the chain and one validator compute in a ceremony."""
+        """Measure what the contracts and one validator compute during a DKG."""
         seat = self.seats[0]
         someone = self.people[seat]
         first: Deal = self.deals[1]
         return {
             "deal (validator)": microseconds(lambda: someone.deal(self.joined, seat), repeat),
-            "take a deal (contract)": microseconds(lambda: dkg.deal(self.joined, seat, first), repeat),
-            "look at all deals (validator)": microseconds(lambda: someone.cheats(self.dealt, seat, self.deals), repeat),
-            "joint key of all deals (contract)": microseconds(lambda: dkg.outcome(self.reported, self.deals), repeat),
+            "accept a deal (contract)": microseconds(lambda: dkg.deal(self.joined, seat, first), repeat),
+            "check all deals (validator)": microseconds(lambda: someone.cheats(self.dealt, seat, self.deals), repeat),
+            "derive the threshold key (contract)": microseconds(lambda: dkg.outcome(self.reported, self.deals), repeat),
             "own share (validator)": microseconds(
                 lambda: someone.holder(self.reported, seat, self.deals, {}), max(1, repeat // 5)
             ),
@@ -98,7 +99,7 @@ def one_time(n: int) -> tuple[KeyRelease, list[ShareHolder]]:
 
 
 def liar(capsule: bytes) -> bytes:
-    """Holder 1's sealed share, of another secret and with a proof of another secret: only its proof shows that."""
+    """Forge holder 1's encrypted share from a different secret. Only checking its proof reveals the forgery."""
     context = share_context(capsule, LABEL, ACCESS, 1, 0)
     secret = random_scalar(secrets.token_bytes)
     u = check_capsule(capsule, LABEL)
@@ -108,9 +109,9 @@ def liar(capsule: bytes) -> bytes:
 
 
 def record_row(release: KeyRelease, holders: list[ShareHolder], repeat: int) -> Row:
-    """What one record costs its writer, one validator and its reader.
+    """Measure what one record costs its writer, one validator and its reader.
 
-    In a request by itself: of more, all but the first save the products of one X25519 key with another.
+    The record is alone in its request. In a larger request, only the first record pays for the X25519 key agreement.
     """
     key, random = secrets.token_bytes(32), secrets.token_bytes
     capsule = release.wrap(key, LABEL, random)
@@ -132,20 +133,20 @@ def record_row(release: KeyRelease, holders: list[ShareHolder], repeat: int) -> 
             1: liar(capsule),
         }
         assert release.open(capsule, LABEL, ACCESS, READER, lied).wrong == (1,)
-        row["open in spite of a liar (reader)"] = microseconds(
+        row["open despite a forged share (reader)"] = microseconds(
             lambda: release.open(capsule, LABEL, ACCESS, BoxSecret(READER_SEED), lied), repeat
         )
     return row
 
 
 def sealing_rate() -> float:
-    """Megabytes a second that a record's content is sealed with."""
+    """Return the speed of encrypting a record's content, in megabytes per second."""
     data, key = secrets.token_bytes(1 << 20), secrets.token_bytes(32)
     return (1 << 20) / microseconds(lambda: encrypt_once(key, data, b""), 20)
 
 
 def chart_row(release: LongTerm, holders: list[ShareHolder]) -> Row:
-    """A chart of 182 records: what its custodian and its reader compute, in processor time of one thread."""
+    """Measure the single-threaded CPU time that a chart of 182 records costs its custodian and its reader."""
     custodian, patient = Custodian.of_box_seed(b"C" * 16, sha256(b"box")), Patient(b"P" * 16, READER.public)
     origin = Origin(custodian, capsules=Capsules.to_key(release.key, CHAIN))
     name = next(path for path in (files("p2pledger") / "samples" / "bundles").iterdir() if "Fidel_Bins" in path.name)
@@ -171,14 +172,14 @@ def chart_row(release: LongTerm, holders: list[ShareHolder]) -> Row:
     opened_ns = time.thread_time_ns() - began_ns
     return {
         "records": len(manifest.entries),
-        "take in: parse, seal, capsules (custodian)": taken_ns / 1_000,
+        "ingest: parse, encrypt, capsules (custodian)": taken_ns / 1_000,
         "open, decrypt, compare (reader)": opened_ns / 1_000,
-        "a record of it (reader)": opened_ns / 1_000 / len(manifest.entries),
+        "the same per record (reader)": opened_ns / 1_000 / len(manifest.entries),
     }
 
 
 def record_sealing_rate() -> float:
-    """Megabytes a second that a record of 1 MiB is sealed with, boxes and name included; the least of the ciphers."""
+    """Return the MB/s of encrypting a 1 MiB record with the slowest cipher, including its key boxes and name."""
     data, rates = secrets.token_bytes(1 << 20), []
     for algorithm in Algorithm:
         custodian = replace(Custodian.of_box_seed(b"C" * 16, sha256(b"box")), algorithm=algorithm)
@@ -194,9 +195,9 @@ def main(arguments: Sequence[str] | None = None) -> None:
     repeat: int = parser.parse_args(arguments).repeat
     tables = {n: Table(n) for n in SIZES}
     sections = {
-        "long-term secrets, a record": {n: record_row(*tables[n].long_term(), repeat) for n in SIZES},
-        "one-time secrets, a record": {n: record_row(*one_time(n), repeat) for n in SIZES},
-        "a ceremony": {n: tables[n].ceremony_row(max(1, repeat // 5)) for n in SIZES},
+        "long-term secrets, per record": {n: record_row(*tables[n].long_term(), repeat) for n in SIZES},
+        "one-time secrets, per record": {n: record_row(*one_time(n), repeat) for n in SIZES},
+        "distributed key generation": {n: tables[n].ceremony_row(max(1, repeat // 5)) for n in SIZES},
         "a chart of 182 records, long-term secrets": {n: chart_row(*tables[n].long_term()) for n in SIZES},
     }
     for title, columns in sections.items():
@@ -204,5 +205,5 @@ def main(arguments: Sequence[str] | None = None) -> None:
         print("|---" * (len(SIZES) + 1) + "|")
         for name in columns[SIZES[0]]:
             print(f"| {name} | " + " | ".join(f"{columns[n][name]:,.0f}" for n in SIZES) + " |")
-    print(f"\nsealing of content (XChaCha20-Poly1305): {sealing_rate():,.0f} MB/s")
-    print(f"sealing of a record of 1 MiB, the slower cipher: {record_sealing_rate():,.0f} MB/s")
+    print(f"\nencrypting content (XChaCha20-Poly1305): {sealing_rate():,.0f} MB/s")
+    print(f"encrypting a 1 MiB record with the slower cipher: {record_sealing_rate():,.0f} MB/s")

@@ -1,8 +1,9 @@
-"""What a gateway for vital signs costs: lines from many beds, read, written down and closed into minutes.
+"""Measure the vitals collector: parsing samples from many beds, storing them, and closing each minute.
 
     python -m bench.micro vitals --beds 2000 --minutes 3
 
-The ledger's part is one transaction a minute and gateway, whatever the number of beds. All samples come, in order.
+The ledger's share is one transaction per minute and collector, however many beds there are. All samples arrive, and in
+order.
 """
 
 import argparse
@@ -23,14 +24,14 @@ START_S = 1_790_000_000
 
 
 def second_of(beds: int, second: int) -> list[bytes]:
-    """A line from each bed."""
+    """Return one second of input: one line from each bed."""
     time = datetime.fromtimestamp(START_S + second, UTC).isoformat().replace("+00:00", "Z")
     form = '{{"device":"bed-{0}","code":"8867-4","unit":"/min","time":"{1}","value":{2},"sequence":{3}}}'
     return [form.format(bed, time, 60 + (bed * 7 + second) % 40, second).encode() for bed in range(beds)]
 
 
 def main(arguments: Sequence[str]) -> None:
-    """Print processor time, memory and bytes."""
+    """Print the CPU time, memory and storage used."""
     parser = argparse.ArgumentParser(prog="python -m bench.micro vitals")
     parser.add_argument("--beds", type=int, default=2_000)
     parser.add_argument("--minutes", type=int, default=3)
@@ -58,8 +59,8 @@ def main(arguments: Sequence[str]) -> None:
     samples_taken = chosen.beds * 60 * chosen.minutes
     days = 24 * 60 / chosen.minutes
     print(f"{chosen.beds} beds, {samples_taken:,} samples in {chosen.minutes} minutes")
-    print(f"processor time: {1e6 * cpu_s / samples_taken:.1f} us a sample, {cpu_s / chosen.minutes / 60:.1%} of one")
-    print(f"as records: {1e6 * filing_s / samples_taken:.1f} us a sample more")
-    print(f"a bed and day: {minute_bytes * days / chosen.beds / 1e3:,.0f} KB waiting, ", end="")
-    print(f"{record_bytes * days / chosen.beds / 1e3:,.0f} KB as records before sealing")
+    print(f"CPU time: {1e6 * cpu_s / samples_taken:.1f} us per sample, {cpu_s / chosen.minutes / 60:.1%} of one core")
+    print(f"converting to records: another {1e6 * filing_s / samples_taken:.1f} us per sample")
+    print(f"per bed and day: {minute_bytes * days / chosen.beds / 1e3:,.0f} KB waiting, ", end="")
+    print(f"{record_bytes * days / chosen.beds / 1e3:,.0f} KB as records before encryption")
     print(f"memory: {resource.getrusage(resource.RUSAGE_SELF).ru_maxrss / 1024:.0f} MB at most")

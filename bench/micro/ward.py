@@ -1,7 +1,8 @@
-"""A ward to read in: four real validators with a joint key, a sealed chart of 182 resources, and a physician.
+"""A setup for measuring reads: four real validators with a threshold key, an encrypted chart, and a physician.
 
-Everything goes the way that a reader's client goes: request, receipt, shares over TLS, records compared with their
-commitments. Only the sealed bytes come from the custodian's vault directly, not through its service.
+The chart has 182 records. A read follows the same steps as in a real client: access request, receipt, key shares over
+TLS, and checking the records against their commitments. The only shortcut is that the ciphertext comes directly from
+the custodian's vault instead of through the vault service.
 """
 
 import secrets
@@ -38,57 +39,57 @@ SHARES = 'p2pledger_node_cpu_seconds_total{phase="release"}'
 
 @dataclass(frozen=True, slots=True)
 class Released:
-    """Of one record, at one validator: processor time, seconds."""
+    """One validator's CPU seconds for releasing its key share of one record."""
 
     whole_s: float
-    """All of its process: TLS, judging, entries, the chain's own blocks beside it."""
+    """The time of the whole process, including TLS, checking the request, and the blocks that it handles meanwhile."""
     shares_s: float
-    """Of it, the shares themselves."""
+    """The part of `whole_s` spent on computing the share."""
 
 
 @dataclass(frozen=True, slots=True)
 class Opened:
-    """A chart of 182 records, from the request for shares to the plain bytes."""
+    """The cost of reading a chart of 182 records, from the request for key shares to the plaintext."""
 
     wall_s: float
-    """The median of the rounds."""
+    """The median elapsed time over the rounds."""
     reader_s: float
-    """Processor time of the reader's process."""
+    """The CPU time of the reader's process."""
     validators_s: float
-    """Of all four validators' processes."""
+    """The total CPU time of the four validators."""
 
 
 @dataclass(frozen=True, slots=True)
 class Allergies:
-    """Seven records, wall time, medians of the rounds."""
+    """The median elapsed times for reading seven allergy records."""
 
     finality_s: float
-    """From sending the access request to its proven receipt."""
+    """The time from sending the access request to having its proven receipt."""
     opening_s: float
-    """From there to seven records in the clear."""
+    """The time from the receipt to having all seven records decrypted."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ward:
-    """Everybody is there, and the consent is given."""
+    """A running consortium in which the patient has consented to the physician's access."""
 
     cluster: Cluster
     ledger: LedgerClient
-    """The physician's."""
+    """A client that signs as the physician."""
     physician: Persona
     vault: Vault
     index: ChartIndex
     card: ConsentCard
 
     async def allowed(self, part: ChartIndex) -> Ticket:
-        """Ask, and wait for the receipt."""
+        """Submit an access request for these records, and wait for its receipt."""
         chain, end_ms = self.cluster.founding.chain, _now_ms() + HOUR_MS
         request, ticket = ask_for(self.physician, chain, part, "TREAT", end_ms, card=self.card)
         await self.ledger.submit(request)
         return ticket
 
     async def release(self, rounds: int) -> Released:
-        """All four release the whole chart, again and again."""
+        """Measure all four validators releasing their key shares for the whole chart, `rounds` times."""
         ticket = await self.allowed(self.index)
         sealed = self.vault.sealed_records(ticket.scope)
         openings = tuple(RecordOpening(one.ref.batch_id, one.proof, one.key_epoch, one.capsule) for one in sealed)
@@ -102,7 +103,7 @@ class Ward:
         return Released((self._spent_s() - whole) / each, (await self._computing_s() - shares) / each)
 
     async def chart(self, rounds: int) -> Opened:
-        """A reader opens the whole chart, again and again."""
+        """Measure a reader decrypting the whole chart, `rounds` times."""
         ticket, source, took = await self.allowed(self.index), OwnVault(self.vault), []
         await read_records(self.ledger, source, ticket)
         await self._rest()
@@ -118,7 +119,7 @@ class Ward:
         return Opened(median(took), reader_s / rounds, (self._spent_s() - validators) / rounds)
 
     async def allergies(self, rounds: int) -> Allergies:
-        """The emergency: ask for seven records, and read them."""
+        """Measure an urgent read: request access to seven records, and decrypt them."""
         part, source = self.index.of_classes("allergy"), OwnVault(self.vault)
         assert len(part.refs) == 7
         final, opened = [], []
@@ -132,7 +133,7 @@ class Ward:
         return Allergies(median(final), median(opened))
 
     async def _rest(self) -> None:
-        """Until the validators that were not waited for have computed what they were asked for."""
+        """Wait until the validators whose shares were not needed have finished computing them."""
         before = -1.0
         while (now := await self._released()) != before:
             before = now
@@ -151,7 +152,7 @@ class Ward:
 
 @asynccontextmanager
 async def open_ward(folder: Path) -> AsyncIterator[Ward]:
-    """Found it, wait for the joint key, seal the chart, let the physician read."""
+    """Start a consortium, wait for its threshold key, encrypt the chart, and grant the physician access."""
     with Cluster.create(folder, N, params={"checkpoint_interval": 2}) as cluster:
         await cluster.start()
         await cluster.wait_ready()
@@ -176,14 +177,14 @@ async def open_ward(folder: Path) -> AsyncIterator[Ward]:
 async def _sealed(
     cluster: Cluster, custodian: LedgerClient, hospital: OrganisationWallet, patient: Persona, folder: Path
 ) -> tuple[Vault, ChartIndex]:
-    """Fidel's chart, its keys in capsules of the joint key."""
-    capsules = await _until(lambda: capsules_of(custodian), "a joint key")
+    """Ingest a sample chart, with its record keys in capsules for the threshold key."""
+    capsules = await _until(lambda: capsules_of(custodian), "the threshold key")
 
     async def all_hold() -> bool:
         held = [await cluster.metric(name, "p2pledger_sharing_holds_share") for name in cluster.names]
         return sum(held) == N
 
-    await _until(all_hold, "a share of it at each validator")
+    await _until(all_hold, "every validator's key share")
     name = next(path for path in (files("p2pledger") / "samples" / "bundles").iterdir() if "Fidel_Bins" in path.name)
     prepared = prepare_bundle(name.read_bytes(), Origin(hospital.custodian, capsules=capsules), patient.patient)
     vault = Vault(folder, hospital.custodian.box)
@@ -192,12 +193,12 @@ async def _sealed(
 
 
 async def _until(attempt: Callable[[], Awaitable[T | None]], what: str) -> T:
-    """What comes in the end; AssertionError where it does not."""
+    """Retry until the result is truthy, and return it. Raise AssertionError on timeout."""
     with trio.move_on_after(PATIENCE_S):
         while not (found := await attempt()):
             await trio.sleep(0.05)
         return found
-    raise AssertionError(f"{what} did not come within {PATIENCE_S:g} s")
+    raise AssertionError(f"timed out after {PATIENCE_S:g} s waiting for {what}")
 
 
 def _now_ms() -> int:

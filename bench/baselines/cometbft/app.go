@@ -33,12 +33,12 @@ type body struct {
 
 type id = [sha256.Size]byte
 
-// application checks each signature once, refuses duplicates, and keeps each record and an index of transactions.
+// application checks each signature once, rejects duplicates, and stores each record and an index of transactions.
 type application struct {
 	abci.BaseApplication
 	store   *leveldb.DB
 	mutex   sync.Mutex
-	checked map[id]struct{} // signatures that hold, of transactions that no block has executed yet
+	checked map[id]struct{} // transactions with a verified signature that have not been executed yet
 	height  int64
 	hash    []byte
 	batch   *leveldb.Batch
@@ -121,7 +121,7 @@ func (a *application) FinalizeBlock(
 		}
 		results[i] = &abci.ExecTxResult{Code: code}
 	}
-	if len(r.Txs) > 0 { // a hash that changes asks for another block
+	if len(r.Txs) > 0 { // a changed app hash makes CometBFT produce another block
 		sum := sha256.Sum256(append(a.hash, a.done...))
 		a.hash = sum[:]
 	}
@@ -130,7 +130,7 @@ func (a *application) FinalizeBlock(
 
 func (a *application) execute(tx []byte, index int) (uint32, error) {
 	key := sha256.Sum256(tx)
-	if !a.isValid(tx) { // known since CheckTx or ProcessProposal
+	if !a.isValid(tx) { // already cached by CheckTx or ProcessProposal
 		return 1, nil
 	}
 	a.mutex.Lock()
@@ -156,7 +156,7 @@ func (a *application) Commit(context.Context, *abci.RequestCommit) (*abci.Respon
 	a.mutex.Lock()
 	defer a.mutex.Unlock()
 	for _, reader := range a.readers {
-		reader.Write(a.done) // a client that has gone is no reason to stop
+		reader.Write(a.done) // ignore errors: the client may have disconnected
 	}
 	return &abci.ResponseCommit{}, nil
 }

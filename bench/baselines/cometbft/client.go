@@ -24,7 +24,7 @@ type order struct {
 	Payload []byte `json:"payload"`
 }
 
-// lane hands transactions to one node and hears from the same node when they are durable.
+// lane submits transactions to one node, which reports when they are durable.
 type lane struct {
 	url     string
 	news    net.Conn
@@ -50,7 +50,7 @@ func answer(numbers []int, ok bool) {
 
 func openLane(node ports) (*lane, error) {
 	l := &lane{url: "https://127.0.0.1:" + node.rpc, orders: make(chan order, 100_000), waiting: map[id]int{}}
-	// Certificates of a run are its own; nobody is to be kept out here, the cost of TLS is to be paid.
+	// The run generates its own certificate. TLS is used only to include its cost, not for security.
 	l.client = &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
 	var err error
 	l.news, err = net.Dial("tcp", "127.0.0.1:"+node.news)
@@ -73,7 +73,7 @@ func (l *lane) untilLinked(others int) error {
 	return fmt.Errorf("%s has not found %d others within 30 s", l.url, others)
 }
 
-// send makes one request of all that has come meanwhile.
+// send combines all waiting transactions into one request.
 func (l *lane) send() error {
 	for first := range l.orders {
 		orders := []order{first}
@@ -148,7 +148,7 @@ func (l *lane) listen() error {
 	}
 }
 
-// runClient serves until stdin ends, and takes the nodes in turn.
+// runClient serves until stdin ends, using the nodes in turn.
 func runClient(nodes []ports) error {
 	failed := make(chan error)
 	lanes := make([]*lane, len(nodes))

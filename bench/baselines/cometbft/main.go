@@ -2,7 +2,7 @@
 //
 //	cometbft found HOME NODE...       make keys and the genesis
 //	cometbft node HOME INDEX NODE...  run one validator until SIGTERM
-//	cometbft client HOME NODE...      take transactions as lines of JSON, hand them in, say when they are durable
+//	cometbft client HOME NODE...      submit transactions read as JSON lines, and report when they are durable
 //
 // A NODE is P2P:RPC:NEWS, its three ports on loopback.
 package main

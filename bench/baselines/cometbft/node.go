@@ -24,9 +24,9 @@ import (
 	"github.com/cometbft/cometbft/types"
 )
 
-const patience = 10 * time.Second // of each step: a crowded machine costs no rounds
+const patience = 10 * time.Second // timeout of each consensus step, long enough that a busy machine loses no rounds
 
-// settings are those by which it was fastest: no pause between blocks, gossip every 10 ms, no index of events.
+// settings returns the fastest configuration that we found: no pause between blocks, gossip every 10 ms, no index of events.
 func settings(home string, index int, own ports) *config.Config {
 	c := config.DefaultConfig()
 	c.SetRoot(filepath.Join(home, fmt.Sprint("node", index)))
@@ -77,7 +77,7 @@ func found(home string, nodes []ports) error {
 	return writeCertificate(home)
 }
 
-// writeCertificate makes the one that all nodes show to clients.
+// writeCertificate creates the TLS certificate that all nodes present to clients.
 func writeCertificate(home string) error {
 	public, private, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
