@@ -1,4 +1,4 @@
-"""Checks the sources of the pages: types, then the tests that share their vectors with Python's."""
+"""Type-check the portal's sources and run its tests, which share their test vectors with the Python code."""
 
 import os
 import sys

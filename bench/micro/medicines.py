@@ -112,9 +112,7 @@ def ask(state: LmdbStateSnapshot, trader: Trader, units: int, checks: int) -> No
     print(f"a genuine one, with state proofs: {trio.run(check_us, ProvenValues(state), trader, serials, Code.OK)}")
     began = time.thread_time()
     held = [count for _, _, count in stock.holders(NAMES.lot(GTIN, "0"), state)]
-    print(
-        f"finding the holders of a lot of {sum(held):,} in {len(held)} cases: {1e3 * (time.thread_time() - began):.1f} ms"
-    )
+    print(f"tracing a lot of {sum(held):,} in {len(held)} cases: {1e3 * (time.thread_time() - began):.1f} ms")
 
 
 def store_bytes(path: Path) -> tuple[int, int]:

@@ -85,7 +85,7 @@ def report(figures: Figures) -> list[str]:
         "|---|---|---|---|",
         *(bound.line(value) for bound, value in judged(figures)),
         "",
-        f"per record and validator: {released.whole_s * 1e3:.2f} ms, including the share's {released.shares_s * 1e3:.2f} ms",
+        f"validator, per record: {released.whole_s * 1e3:.2f} ms; key share alone: {released.shares_s * 1e3:.2f} ms",
         f"a chart: four validators {opened.validators_s:.2f} s, reader {opened.reader_s:.2f} s of CPU time",
         f"7 records: receipt after {allergies.finality_s * 1e3:.0f} ms, open {allergies.opening_s * 1e3:.0f} ms later",
     ]

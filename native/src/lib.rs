@@ -1,4 +1,4 @@
-//! Code that only saves time: `primitives/signatures.py` and `state/tree.py` come to the same without it.
+//! Optional speed-ups. `primitives/signatures.py` and `state/tree.py` give the same results without this extension.
 
 mod signatures;
 mod tree;

@@ -1,6 +1,8 @@
-//! Many Ed25519 signatures at once. `primitives/signatures.py` has both rules, and judges the same without this.
+//! Batch verification of Ed25519 signatures. `primitives/signatures.py` defines the two verification rules, and gives
+//! the same verdicts without this module.
 //!
-//! Of S·B - h·A - R, the *rest* of a signature, the exact rule wants nothing, and the other one nothing times 8.
+//! We call S·B - h·A - R the *rest* of a signature. The exact (cofactorless) rule requires the rest to be the identity.
+//! The cofactored rule requires 8 times the rest to be the identity.
 
 use std::collections::HashMap;
 
@@ -12,14 +14,14 @@ use pyo3::prelude::*;
 use pyo3::pybacked::PyBackedBytes;
 use sha2::{Digest, Sha512};
 
-/// So few are judged one by one once they did not hold together.
+/// If a batch of at most this size fails, its signatures are verified one by one.
 const FEW: usize = 8;
-/// Into how many parts many are divided then.
+/// The number of parts into which a larger batch is split if it fails.
 const PARTS: usize = 8;
 
 type Given = (PyBackedBytes, PyBackedBytes, PyBackedBytes);
 
-/// What a signature says, once its parts are well formed.
+/// The decoded values of a well-formed signature and its public key.
 struct Check {
     key: [u8; 32],
     a: EdwardsPoint,
@@ -28,9 +30,9 @@ struct Check {
     h: Scalar,
 }
 
-/// The point, unless it has another spelling, is not on the curve, or is of small order.
+/// Decodes a point. Returns `None` if it is not canonically encoded, is not on the curve, or has small order.
 fn point(bytes: &[u8; 32]) -> Option<EdwardsPoint> {
-    // Not below 2^255 - 19, the sign aside: nothing but these nineteen numbers.
+    // Ignoring the sign bit, reject the nineteen values that are not below 2^255 - 19.
     if bytes[0] >= 0xed && bytes[1..31].iter().all(|b| *b == 0xff) && bytes[31] & 0x7f == 0x7f {
         return None;
     }
@@ -53,7 +55,8 @@ impl Check {
     }
 }
 
-/// The sum of all rests, each times 128 random bits: nothing (times 8) if all hold, and by chance once in 2^128 else.
+/// Verifies a batch by summing all rests, each multiplied by a random 128-bit scalar. If all signatures are valid, 8
+/// times the sum is the identity. Otherwise that happens with a probability of 2^-128.
 fn hold_together(checks: &[&Check]) -> bool {
     let mut random = vec![[0u8; 16]; checks.len()];
     if getrandom::fill(random.as_flattened_mut()).is_err() {
@@ -78,8 +81,9 @@ fn one_by_one(checks: &[&Check]) -> Vec<bool> {
     checks.iter().map(|check| check.rest().is_small_order()).collect()
 }
 
-/// All together; if that fails, in parts. Where bad ones are in part after part, asking together is a waste of time:
-/// so forgeries cost no more than if each were looked at alone, whoever mixes them in.
+/// Verifies the signatures as one batch, and in parts if that fails. After two failing parts in a row, batching is
+/// likely to be wasted, so we verify one by one. This keeps the cost of mixed-in forgeries close to that of verifying
+/// every signature separately.
 fn judge(checks: &[&Check]) -> Vec<bool> {
     if checks.len() > 1 && hold_together(checks) {
         return vec![true; checks.len()];
@@ -97,7 +101,7 @@ fn judge(checks: &[&Check]) -> Vec<bool> {
     found
 }
 
-/// Which of (public key, message, signature) each hold; the interpreter's lock is free meanwhile.
+/// Returns whether each (public key, message, signature) is valid. Releases the GIL while it runs.
 #[pyfunction]
 pub fn judged(py: Python<'_>, given: Vec<Given>, is_exact: bool) -> Vec<bool> {
     py.detach(|| {

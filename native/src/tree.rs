@@ -1,4 +1,4 @@
-//! The inner nodes of the state tree: `InnerNodes` of `state/tree.py`, hashed without Python. The same roots and records.
+//! The inner nodes of the state tree. This is a faster `InnerNodes` of `state/tree.py`, with the same roots and records.
 
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
@@ -9,9 +9,9 @@ type Hash = [u8; 32];
 const LEVELS: usize = 6;
 const WIDTH: usize = 8;
 const BUCKETS: usize = 1 << 18;
-/// Nodes in one record.
+/// The number of nodes in one stored record.
 const ROW: usize = 64;
-/// Bytes of a key's hash and its value's.
+/// The size in bytes of a key's hash followed by its value's hash.
 const PAIR: usize = 64;
 
 fn node_hash(children: &[Hash]) -> Hash {
@@ -23,12 +23,12 @@ fn bucket_hash(record: &[u8]) -> Hash {
         .into()
 }
 
-/// The first 18 bits.
+/// Returns a key's bucket: the first 18 bits of its hash.
 fn bucket_of(key: &Hash) -> usize {
     u32::from_be_bytes([0, key[0], key[1], key[2]]) as usize >> 6
 }
 
-/// In which groups of this size these ascending numbers are, each once.
+/// Returns the distinct groups of `size` that contain these ascending numbers.
 fn above(numbers: &[usize], size: usize) -> Vec<usize> {
     let mut groups: Vec<_> = numbers.iter().map(|number| number / size).collect();
     groups.dedup();
@@ -45,13 +45,13 @@ fn row_key(level: usize, row: usize) -> [u8; 4] {
     [b'n', level as u8, a, b]
 }
 
-/// Of the stored tree; none for what is empty.
+/// Reads a record of the stored tree. A missing record is empty.
 fn record(read: &Bound<'_, PyAny>, key: [u8; 4]) -> PyResult<Vec<u8>> {
     let found = read.call1((PyBytes::new(read.py(), &key),))?;
     Ok(found.extract::<Option<&[u8]>>()?.map_or_else(Vec::new, <[u8]>::to_vec))
 }
 
-/// Set or remove a pair of hashes in a sorted record.
+/// Sets or removes a pair of hashes in a sorted record.
 fn change(record: &mut Vec<u8>, key: &Hash, value: Option<Hash>) {
     let (pairs, _) = record.as_chunks::<PAIR>();
     let place = PAIR * pairs.partition_point(|pair| pair[..32] < key[..]);
@@ -62,11 +62,11 @@ fn change(record: &mut Vec<u8>, key: &Hash, value: Option<Hash>) {
 #[pyclass]
 pub struct InnerNodes {
     key_prefix: Vec<u8>,
-    /// By level, the buckets first.
+    /// The hashes of each level. Level 0 is the buckets.
     hashes: Vec<Vec<Hash>>,
-    /// By level, what has nothing below it.
+    /// The hash of an empty subtree at each level.
     empty: Vec<Hash>,
-    /// Whether the hashes of these eight buckets were read; they are not stored.
+    /// For each group of eight buckets, whether their hashes are known. They are not stored, but computed on demand.
     known: Vec<bool>,
     noted: Py<PyDict>,
 }
@@ -138,7 +138,7 @@ impl InnerNodes {
 }
 
 impl InnerNodes {
-    /// The stored levels, and what lies between and above them.
+    /// Loads level 1 from the store, and recomputes the levels above it.
     fn take(&mut self, read: &Bound<'_, PyAny>) -> PyResult<()> {
         let mut changed = Vec::new();
         for row in 0..BUCKETS / WIDTH / ROW {
@@ -155,12 +155,12 @@ impl InnerNodes {
         Ok(())
     }
 
-    /// Whether this hash is other than before.
+    /// Sets a hash, and returns whether it changed.
     fn put(&mut self, level: usize, index: usize, hash: Hash) -> bool {
         std::mem::replace(&mut self.hashes[level][index], hash) != hash
     }
 
-    /// Hash what lies above changed nodes of the level below; those that are other than before.
+    /// Rehashes the parents of the changed nodes in the level below, and returns the parents that changed.
     fn rise(&mut self, level: usize, below: &[usize]) -> Vec<usize> {
         let mut changed = above(below, WIDTH);
         changed.retain(|index| {

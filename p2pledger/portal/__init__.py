@@ -1,1 +1,3 @@
-"""The patient's own window: pages that a browser checks the ledger with. Their sources are in `web/`."""
+"""The server side of the portal, a web application that verifies the ledger in the browser. Its sources are
+in `web/`.
+"""

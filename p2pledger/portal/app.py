@@ -1,4 +1,7 @@
-"""Serves the pages, and carries their frames to nodes. The pages believe neither this nor the nodes, only proofs."""
+"""Serve the portal's files, and relay its protocol frames to nodes.
+
+The code in the browser verifies proofs, so it does not rely on what this server or the nodes say about the chain.
+"""
 
 from collections.abc import Callable, Iterable, Sequence
 

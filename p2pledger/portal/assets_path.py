@@ -1,4 +1,4 @@
-"""Where the built pages lie, and what to do without them."""
+"""Locate the portal's built files, and check that everything needed to serve them is installed."""
 
 from importlib.util import find_spec
 from pathlib import Path
@@ -11,6 +11,6 @@ ASSETS = Path(__file__).with_name("assets")
 def require_pages(assets: Path = ASSETS) -> None:
     """Raises ConfigError naming what is missing to serve them."""
     if not (assets / "index.html").exists():
-        raise ConfigError("the pages are not here: run 'make pages' in a checkout, or install a wheel that has them")
+        raise ConfigError("the portal is not built: run 'make pages' in a checkout, or install a wheel that has it")
     if not all(map(find_spec, ("anycorn", "httpx2", "starlette"))):
-        raise ConfigError("the pages need a web server: pip install 'p2pledger[gateway]'")
+        raise ConfigError("the portal needs a web server: run pip install 'p2pledger[gateway]'")

@@ -1,4 +1,4 @@
-"""Static files that the build has compressed already: NAME.br lies beside NAME."""
+"""Serve static files that the build has already compressed with Brotli, stored as NAME.br next to NAME."""
 
 from contextlib import suppress
 

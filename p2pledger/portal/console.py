@@ -1,4 +1,4 @@
-"""What the operator's console shows, for whoever has the secret in its address. It can change nothing."""
+"""Serve the findings of `doctor` to the read-only operator console. Access requires the secret in the console's URL."""
 
 import secrets
 from collections.abc import Callable, Mapping

@@ -1,4 +1,7 @@
-"""Names of staff, signed by their employer. They never enter the chain; browsers check them against its key there."""
+"""Sign and read lists of staff names, so that the portal can show who accessed a record.
+
+The names never go on the chain. The employer signs them, and browsers verify them with the employer's key on the chain.
+"""
 
 import re
 from collections.abc import Iterable, Iterator
@@ -45,7 +48,7 @@ def people_in(table: str) -> Iterator[tuple[bytes, str]]:
     for line, (person, name) in read_rows(table, "table of names", ("id", "name")):
         where = f"table of names, line {line}"
         if not re.fullmatch("[0-9a-fA-F]{32}", person):
-            raise InvalidInput(f"{where}: an id has 32 hexadecimal digits")
+            raise InvalidInput(f"{where}: an id must have 32 hexadecimal digits")
         if len(name) > NAME_CHARACTERS_MAX or not name.isprintable():
-            raise InvalidInput(f"{where}: a name has 1 to {NAME_CHARACTERS_MAX} printable characters")
+            raise InvalidInput(f"{where}: a name must have 1 to {NAME_CHARACTERS_MAX} printable characters")
         yield bytes.fromhex(person), name

@@ -1,4 +1,6 @@
-"""The written reason of an emergency access, for its patient and its reviewer. The chain has a commitment to it."""
+"""Export the written reason for an emergency access, for the patient and the reviewer. The chain has only its
+commitment.
+"""
 
 import json
 

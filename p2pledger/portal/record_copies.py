@@ -1,4 +1,4 @@
-"""A patient's records in one file, still sealed, each with what leads it to the root on the chain."""
+"""Export a patient's records as one encrypted file, each with a Merkle proof that links it to its root on the chain."""
 
 from p2pledger.health.records.commitments import RecordProof
 from p2pledger.primitives.codec import Record, encode
@@ -29,7 +29,7 @@ def sealed_copy(vault: Vault, pid: bytes) -> bytes:
         entries = [entry for entry in manifest.entries if lineage.later(manifest.ref(entry.index)) is None]
         room -= sum(entry.size for entry in entries)
         if room < 0:
-            raise InvalidInput(f"the records have over {COPY_BYTES_MAX} bytes; use 'record handover'")
+            raise InvalidInput(f"the records exceed a copy's limit of {COPY_BYTES_MAX} bytes; use 'record handover'")
         if entries:
             prove = manifest.proofs()
             records = tuple((prove(entry.index), vault.store.get(entry.object)) for entry in entries)

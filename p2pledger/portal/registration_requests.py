@@ -1,4 +1,7 @@
-"""What a browser shows at the desk to be registered. A stranger made it, so the desk signs nothing else with it."""
+"""Parse the registration request that a person's browser shows at the registration desk.
+
+The request is untrusted input that the organisation will cosign, so it must contain one registration and nothing else.
+"""
 
 from p2pledger.client.drafts import Draft
 from p2pledger.health.identity.directory import IdentityRegister
@@ -23,7 +26,7 @@ def read_slip(text: str, chain: ChainId, organisation: bytes, kind: IdentityKind
     try:
         slip = decode(DeskSlip, bytes.fromhex(text), SLIP_CHARACTERS_MAX // 2)
     except (ValueError, InvalidInput) as error:
-        raise InvalidInput("this is not the whole code of a registration; scan it again") from error
+        raise InvalidInput("the registration code is incomplete or damaged; scan it again") from error
     sender = Draft(slip.body, slip.operations, {}).body.sender
     draft = Draft.load(Draft(slip.body, slip.operations, {sender: slip.signature}).dump())  # which checks it
     match draft.operations:
@@ -34,4 +37,4 @@ def read_slip(text: str, chain: ChainId, organisation: bytes, kind: IdentityKind
                 raise InvalidInput(f"this would register an identity of kind {entry.kind}, not {kind}")
             return draft, entry
         case _:
-            raise InvalidInput("this code asks for something else than one registration")
+            raise InvalidInput("this code contains something other than one registration, so it was not signed")

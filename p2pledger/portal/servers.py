@@ -1,4 +1,4 @@
-"""Where else a page may ask: at the other members' servers of pages, and through its own at a vault."""
+"""The other servers that the portal may contact: other members' portal servers, and vaults through its own server."""
 
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -1,4 +1,4 @@
-# Four members on one machine, to try things out: every node could read the others' keys.
+# Four members on one machine, for evaluation only: they share a volume, so every node can read the others' keys.
 #
 #   make packages && docker compose -f packages/container/compose.yml up
 name: p2pledger

@@ -1,1 +1,3 @@
-"""The server of one house's consoles. It has the organisation's keys, so it stands apart from the public pages."""
+"""The server for one organisation's staff consoles. It holds the organisation's keys, so it runs apart from
+the portal.
+"""

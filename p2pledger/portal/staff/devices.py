@@ -1,7 +1,8 @@
-"""Devices of staff: one asks, an operator approves it, and the operator or the staff list ends it.
+"""Manage staff devices. A device requests access, an operator approves it, and an operator or the staff list revokes
+it.
 
-Each device is an identity of its own on the chain, because giving an identity another key needs a second organisation
-as a witness (F-22). They have a table of their own: a person's key at the gateways is yet another identity.
+Each device is a separate identity on the chain, because giving an existing identity another key needs a second
+organisation as a witness. Devices have their own table, because a person's key at the gateways is yet another identity.
 """
 
 from contextlib import suppress
@@ -103,11 +104,11 @@ class StaffDevices:
             own, employee = await self.of(subject), await self._house.employee(subject)
             device = next((one for one in own if one.account == account and one.state == "waiting"), None)
             if device is None:
-                raise Rejected(Code.E_STATE, "this device does not wait any more")
+                raise Rejected(Code.E_STATE, "this device is no longer waiting for approval")
             if employee is None or employee.role != device.role:
                 raise Rejected(Code.E_ROLE, f"the staff list no longer has this person as {device.role}")
             if sum(one.state == "approved" for one in own) >= APPROVED_MAX:
-                raise Rejected(Code.E_TOO_LARGE, f"this person has {APPROVED_MAX} devices; end one first")
+                raise Rejected(Code.E_TOO_LARGE, f"this person already has {APPROVED_MAX} devices; end one first")
             await self._register(device)
             await self._change(replace(device, state="approved", decided_by=operator, slip=""))
             await self._see_to(device, employee)
@@ -160,7 +161,7 @@ class StaffDevices:
                 return
         known = await self._house.identity(device.did)
         if known is None or known.key != device.account:
-            raise Rejected(Code.E_STATE, "the ledger does not take this request; have the person open the page again")
+            raise Rejected(Code.E_STATE, "the ledger rejected this request; ask the person to open the page again")
 
     async def _see_to(self, device: StaffDevice, employee: ListedPerson) -> None:
         credentials = StaffCredentials(self._house.ledger, self._house.wallet().custodian)

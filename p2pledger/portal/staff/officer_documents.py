@@ -1,4 +1,7 @@
-"""What a privacy officer gets of the house: written reasons, and one patient's accounting as `audit export` has it."""
+"""Provide a privacy officer's documents: reasons for emergency accesses, and a patient's accounting of disclosures.
+
+The accounting is the same as that of `audit export`.
+"""
 
 from dataclasses import dataclass, replace
 from typing import Literal

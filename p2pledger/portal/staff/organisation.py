@@ -1,4 +1,4 @@
-"""What the consoles need of a member's home."""
+"""Give the staff consoles access to their organisation's node, keys, staff list and patient table."""
 
 import re
 from collections.abc import Callable

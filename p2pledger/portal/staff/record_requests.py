@@ -1,10 +1,11 @@
-"""A practitioner asks for records: one conversation between the browser, this server and the custodian's vault.
+"""Handle a practitioner's request for records, between the browser, this server and the custodian's vault.
 
-1. The browser says which patient, what and why, and answers the vault's challenge.
-2. The vault says what the chain would allow. For each part the server drafts a request; the browser puts in a key of
-   its own for the shares, and signs. For broken glass the house keeps the reason, then cosigns.
-3. The server passes on the sealed records of what was allowed. The browser gets the shares from the validators, so
-   nothing is open here.
+1. The browser sends the patient, the record classes and the purpose, and answers the vault's challenge.
+2. The vault lists what the chain would allow. For each part, the server drafts an access request, and the browser adds
+   its own key for receiving key shares and signs it. For an emergency access, the organisation stores the written
+   reason and then cosigns.
+3. The server forwards the encrypted records that were allowed. The browser gets the key shares from the validators, so
+   this server never decrypts a record.
 """
 
 import time

@@ -1,4 +1,6 @@
-"""What the consoles ask their server. Everything is a POST or a WebSocket, because only those tell their origin."""
+"""The HTTP API of the staff consoles. Every call is a POST or a WebSocket, because only those carry an
+Origin header.
+"""
 
 import time
 from collections.abc import Awaitable, Callable, Collection, Mapping
@@ -178,7 +180,7 @@ class StaffRoutes:
 
     def _require_operator(self, person: SignedIn) -> None:
         if person.subject not in self.door.operators:
-            raise Rejected(Code.E_ROLE, "this is for operators: those in --operator")
+            raise Rejected(Code.E_ROLE, "only operators named with --operator may do this")
 
     async def _doctor(self, person: SignedIn, request: Request) -> object:
         self._require_operator(person)

@@ -1,4 +1,4 @@
-"""Who comes in: sign-in and its cookies, and what keeps other sites from acting with them."""
+"""Manage staff sessions: the sign-in redirects, session cookies, and protection against cross-site requests."""
 
 import secrets
 from collections.abc import Collection

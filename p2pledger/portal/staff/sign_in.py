@@ -1,7 +1,7 @@
-"""Signing in at the house's identity provider: OpenID Connect's authorization code flow, with PKCE.
+"""Sign staff in at their organisation's identity provider, with OpenID Connect's authorization code flow and PKCE.
 
-The server does all of it, so a page talks to nobody else and never sees a token. State, nonce and verifier follow from
-one cookie: a sign-in that was only begun costs no memory.
+The server runs the whole flow, so the page's code contacts no other server and never sees a token. The state, nonce and
+verifier are derived from one cookie, so an unfinished sign-in uses no memory on the server.
 """
 
 import hmac
@@ -47,10 +47,10 @@ class RelyingParty:
         """Raises ConfigError."""
         for name, url in (("--base", self.base), ("--issuer", self.issuer)):
             if not is_safe(url):
-                raise ConfigError(f"{name} {url!r} is neither an https address nor one of this machine")
+                raise ConfigError(f"{name} {url!r} must be an https URL; http is allowed only for localhost")
         parts = urlsplit(self.base)
         if self.base != f"{parts.scheme}://{parts.netloc}".lower().removesuffix(":443"):
-            raise ConfigError(f"--base {self.base!r} is no origin like https://staff.example.org, without a path")
+            raise ConfigError(f"--base {self.base!r} must be an origin without a path, like https://staff.example.org")
 
 
 @dataclass(frozen=True, slots=True, repr=False)

@@ -1,4 +1,4 @@
-"""A custodian's vault service, asked in the name of a reader whose key is in a browser."""
+"""A client of a custodian's vault service that sends requests on behalf of a reader whose key is in a browser."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

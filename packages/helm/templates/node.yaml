@@ -4,7 +4,7 @@ metadata:
   name: {{ .Release.Name }}
 spec:
   type: {{ .Values.service }}
-  # Peers reach a node that is not ready, or it could never become so.
+  # Peers must be able to reach a node that is not ready, because it needs them to become ready.
   publishNotReadyAddresses: true
   selector: {app.kubernetes.io/name: p2pledger, app.kubernetes.io/instance: {{ .Release.Name | quote }}}
   ports:
@@ -16,7 +16,7 @@ kind: StatefulSet
 metadata:
   name: {{ .Release.Name }}
 spec:
-  # Never more: a key that signs on two machines counts as lying.
+  # Never run more than one replica: two nodes with the same consensus key would double-sign.
   replicas: 1
   serviceName: {{ .Release.Name }}
   selector:

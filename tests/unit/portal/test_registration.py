@@ -31,7 +31,7 @@ def test_a_scanned_registration_lacks_only_the_desks_signature() -> None:
 @pytest.mark.parametrize(
     ("said", "text"),
     [
-        ("something else", slip(ENTRY, IdentitySuspend(HOUSE))),
+        ("something other than one registration", slip(ENTRY, IdentitySuspend(HOUSE))),
         ("kind practitioner", slip(PERSON.registration("practitioner", bytes(32)))),
         ("another organisation", slip(Wallet(bytes(32)).at(bytes(16)).registration("patient", bytes(32)))),
         ("another chain", slip(ENTRY, chain=bytes(32))),
