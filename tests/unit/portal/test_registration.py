@@ -36,7 +36,7 @@ def test_a_scanned_registration_lacks_only_the_desks_signature() -> None:
         ("another organisation", slip(Wallet(bytes(32)).at(bytes(16)).registration("patient", bytes(32)))),
         ("another chain", slip(ENTRY, chain=bytes(32))),
         ("does not verify", slip(ENTRY, signer=DESK)),
-        ("not those", slip(ENTRY).strip()[:-2] + "01"),
+        ("do not match the hash in its body", slip(ENTRY).strip()[:-2] + "01"),
         ("scan it again", slip(ENTRY)[:100]),
         ("scan it again", "hello"),
     ],
