@@ -19,7 +19,7 @@ from bench.publish import publish
 from bench.report import write_report
 from bench.run import load_results, start
 from bench.scenario import SCENARIOS, load, scaled
-from bench.show import Show
+from bench.show import ProgressDisplay
 from bench.validators import NAMESPACE
 from p2pledger.primitives.errors import InvalidInput, P2PLedgerError
 
@@ -40,7 +40,7 @@ def run(arguments: argparse.Namespace) -> int:
         raise InvalidInput(f"{out} already exists; choose a new folder with --out, so that results are not mixed")
     signal.signal(signal.SIGINT, signal.default_int_handler)  # A shell's background jobs ignore SIGINT.
     signal.signal(signal.SIGTERM, _interrupt)  # Treat SIGTERM like Ctrl-C, which stops all subprocesses.
-    results = start(scenario, out, Show(), tuple(shlex.split(arguments.external or "")), arguments.minutes)
+    results = start(scenario, out, ProgressDisplay(), tuple(shlex.split(arguments.external or "")), arguments.minutes)
     report = write_report(out)
     for table in (tables.caliper(results.points), tables.latencies(results.points), tables.resources(results.points)):
         print(tables.plain(table))

@@ -15,7 +15,7 @@ import trio
 from bench.floor import loop
 from bench.history import History
 from bench.procfs import usage
-from bench.town import Town
+from bench.town import Population
 from p2pledger.client.ledger import open_ledger
 from p2pledger.demo.cluster import Cluster
 from p2pledger.engine.retention import Retention
@@ -30,7 +30,7 @@ def make(folder: Path, blocks: int, each: int, keep_mib: int | None) -> tuple[Cl
     """Create the consortium and build its chain. Return the cluster and the number of transactions on the chain."""
     cluster = Cluster.create(folder / "consortium", 4, name="Absence")
     others = cluster.names[:3]
-    town = Town(
+    town = Population(
         cluster.founding, [cluster.wallet(name) for name in others], LANES, PATIENTS, 1, cluster.founding.header.time_ms
     )
     with History([cluster.members[name].home for name in others], each) as history:

@@ -99,7 +99,7 @@ class Row(NamedTuple):
         return self.code == 0
 
 
-class Book:
+class TimingLog:
     """The timings of all transactions of one load process, indexed by their position in its plan."""
 
     def __init__(self, items: Sequence[Item]) -> None:
@@ -145,7 +145,7 @@ class Book:
 
 
 def read_rows(path: Path) -> list[Row]:
-    """Read a file written by `Book.write`."""
+    """Read a file written by `TimingLog.write`."""
     with path.open() as file:
         return [Row(*json.loads(line)) for line in file]
 

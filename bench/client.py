@@ -16,7 +16,7 @@ from pathlib import Path
 import trio
 
 from bench.arithmetic import quantile
-from bench.book import NEVER, Book, ClientPlan, ClientReport, Item, read_plan
+from bench.book import NEVER, ClientPlan, ClientReport, Item, TimingLog, read_plan
 from bench.lanes import CommandLane, Lane, LedgerLane
 from p2pledger.node.home.home import Layout, load_founding
 from p2pledger.primitives.errors import InvalidInput, P2PLedgerError, Unavailable
@@ -30,7 +30,7 @@ class Client:
 
     def __init__(self, plan: ClientPlan, items: list[Item]) -> None:
         self.plan = plan
-        self.book = Book(items)
+        self.book = TimingLog(items)
         self.start = float("inf")
         """The start of the load, on the machine's monotonic clock."""
         self.next = 0

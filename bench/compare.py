@@ -16,7 +16,7 @@ MARGIN = 0.10
 """Ratios within this margin of 1 count as unchanged. Short runs on a shared machine have about this much noise."""
 
 
-class Line(msgspec.Struct, frozen=True):
+class FigureComparison(msgspec.Struct, frozen=True):
     """One figure of one point in both runs."""
 
     point: str
@@ -67,7 +67,7 @@ FIGURES: tuple[tuple[str, Callable[[PointResult], float | None], bool], ...] = (
 )
 
 
-def compare(before: Sequence[PointResult], after: Sequence[PointResult]) -> tuple[list[Line], list[str]]:
+def compare(before: Sequence[PointResult], after: Sequence[PointResult]) -> tuple[list[FigureComparison], list[str]]:
     """Return the figures that both runs have, and the names of the points that only one run has."""
     earlier = {point.name: point for point in before}
     later = {point.name: point for point in after}
@@ -76,7 +76,7 @@ def compare(before: Sequence[PointResult], after: Sequence[PointResult]) -> tupl
         for figure, of, more_is_better in FIGURES:
             one, other = of(earlier[name]), of(later[name])
             if one and other:
-                lines.append(Line(name, figure, one, other, more_is_better))
+                lines.append(FigureComparison(name, figure, one, other, more_is_better))
     order = {name: place for place, name in enumerate(earlier)}
     lines.sort(key=lambda line: order[line.point])
     return lines, sorted(earlier.keys() ^ later.keys())

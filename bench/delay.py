@@ -57,7 +57,7 @@ def packet_ids(data: bytes) -> Iterator[int]:
 
 
 @dataclass
-class Line:
+class DelayLine:
     """A delay line. Packets leave in arrival order, and never before they are due."""
 
     one_way_s: float
@@ -112,7 +112,7 @@ def leave_queue() -> None:
     subprocess.run(["iptables", "-w", "-F", "OUTPUT"], check=True, capture_output=True)
 
 
-def serve(queue: socket.socket, line: Line) -> None:
+def serve(queue: socket.socket, line: DelayLine) -> None:
     """Delay and release packets until stdin closes."""
     while True:
         ready, _, _ = select.select([queue, sys.stdin], [], [], line.patience_s(time.monotonic()))
@@ -131,7 +131,7 @@ def serve(queue: socket.socket, line: Line) -> None:
 def main() -> int:
     """Read the plan, divert the packets, report readiness and serve."""
     plan = json.loads(sys.stdin.readline())
-    line = Line(plan["one_way_ms"] / 1000, plan["jitter_ms"] / 1000, random.Random(plan["seed"]))
+    line = DelayLine(plan["one_way_ms"] / 1000, plan["jitter_ms"] / 1000, random.Random(plan["seed"]))
     try:
         queue = open_queue()
         lead_into_queue(plan["ports"])

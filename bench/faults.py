@@ -14,7 +14,7 @@ _ENDINGS = ("restart", "resume", "heal")
 """The actions that end a fault. They apply to all affected validators, unless one is named by its index."""
 
 
-class FaultLine:
+class FaultSchedule:
     """The fault schedule of one point. `notes` records when each fault was actually injected."""
 
     def __init__(self, validators: Validators, faults: Sequence[Fault], window_start_s: float) -> None:

@@ -26,7 +26,7 @@ VALUE_BYTES = 175
 """The stored size of a record batch with one compartment."""
 
 
-class Filled:
+class GrowingStore:
     """A state store and its tree."""
 
     def __init__(self, folder: Path) -> None:
@@ -93,7 +93,7 @@ def main() -> None:
     parser.add_argument("--transactions", type=int, default=1_000_000)
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as name:
-        filled = Filled(Path(name) / "state")
+        filled = GrowingStore(Path(name) / "state")
         while filled.transactions < arguments.transactions:
             print(filled.turn(), flush=True)
         print(filled.end())

@@ -16,7 +16,7 @@ from contextlib import suppress
 import msgspec
 import trio
 
-from bench.book import NEVER, TARGET_CODE, Book, LanePlan
+from bench.book import NEVER, TARGET_CODE, LanePlan, TimingLog
 from bench.town import KINDS
 from p2pledger.chain.epoch_config import Charters
 from p2pledger.chain.genesis import Founding
@@ -56,7 +56,7 @@ class LedgerLane:
         self,
         plan: LanePlan,
         founding: Founding,
-        book: Book,
+        book: TimingLog,
         clock: Callable[[], float],
         on_done: Callable[[], None],
         wants_proof: Callable[[int], bool],
@@ -292,7 +292,9 @@ class CommandLane:
     {"id": 7, "ok": true} once that transaction is durable. Replies may come in any order.
     """
 
-    def __init__(self, command: tuple[str, ...], book: Book, clock: Callable[[], float], on_done: Callable[[], None]):
+    def __init__(
+        self, command: tuple[str, ...], book: TimingLog, clock: Callable[[], float], on_done: Callable[[], None]
+    ):
         self._command = command
         self._book = book
         self._clock = clock

@@ -24,7 +24,7 @@ Due = tuple[int, Planned, float]
 
 
 @dataclass
-class Loaded:
+class LoadResult:
     """The result of one load. The times in the rows are seconds after `start`."""
 
     start: float
@@ -71,7 +71,7 @@ async def run_load(
     cores: tuple[int, ...] = (),
     progress: Callable[[int], None] = lambda done: None,
     meanwhile: Sequence[Callable[[float], Awaitable[None]]] = (),
-) -> Loaded:
+) -> LoadResult:
     """Run each plan in its own process.
 
     The tasks in `meanwhile` are called with the start time and cancelled when the load ends. Raise Unavailable if a
@@ -102,7 +102,7 @@ async def run_load(
         rows = [row for one in processes for row in read_rows(Path(one.plan.out))]
         reports = [one.report for one in processes if one.report is not None]
     rows.sort(key=lambda row: row.number)
-    return Loaded(start, rows, reports, time.monotonic() - start)
+    return LoadResult(start, rows, reports, time.monotonic() - start)
 
 
 @asynccontextmanager

@@ -13,7 +13,7 @@ import trio
 from bench.baselines import run_baseline, run_external
 from bench.environment import describe
 from bench.scenario import Scenario
-from bench.show import Show
+from bench.show import ProgressDisplay
 from bench.stage import StageRun
 from bench.summary import PointResult
 from p2pledger.primitives.errors import P2PLedgerError
@@ -37,7 +37,7 @@ class Results(msgspec.Struct, frozen=True):
 
 
 async def run_scenario(
-    scenario: Scenario, out: Path, show: Show, external: tuple[str, ...] = (), minutes: float = math.inf
+    scenario: Scenario, out: Path, show: ProgressDisplay, external: tuple[str, ...] = (), minutes: float = math.inf
 ) -> Results:
     """Run a scenario and write its results into the new folder `out`, even after a failure or Ctrl-C.
 
@@ -82,7 +82,7 @@ async def run_scenario(
 
 
 @asynccontextmanager
-async def kept_apart(what: str, failed: list[str], show: Show) -> AsyncIterator[None]:
+async def kept_apart(what: str, failed: list[str], show: ProgressDisplay) -> AsyncIterator[None]:
     """Record a stage's failure and let the run continue. Programming errors and interrupts still propagate."""
     try:
         yield
@@ -98,7 +98,7 @@ def load_results(folder: Path) -> Results:
 
 
 def start(
-    scenario: Scenario, out: Path, show: Show, external: tuple[str, ...] = (), minutes: float = math.inf
+    scenario: Scenario, out: Path, show: ProgressDisplay, external: tuple[str, ...] = (), minutes: float = math.inf
 ) -> Results:
     """Run `run_scenario` in a new event loop. If several tasks fail, raise the first error."""
     try:

@@ -8,7 +8,7 @@ from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
 
-class Show:
+class ProgressDisplay:
     """The progress display of one run."""
 
     def __init__(self, console: Console | None = None) -> None:

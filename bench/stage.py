@@ -14,15 +14,15 @@ import trio
 from bench.arithmetic import arrivals, median
 from bench.book import NEVER, ClientPlan, LanePlan, Row
 from bench.environment import has_native_code
-from bench.faults import FaultLine
+from bench.faults import FaultSchedule
 from bench.floor import Floor, mean_floor
 from bench.floor import measure as measure_floor
 from bench.history import write_history
 from bench.load import SAMPLE_S, Due, run_load
 from bench.scenario import Point, Stage, Workload
-from bench.show import Show
+from bench.show import ProgressDisplay
 from bench.summary import CatchUp, PointResult, Window, client_figures, validator_figures, window_of
-from bench.town import Planned, Town
+from bench.town import Planned, Population
 from bench.validators import SETTLE_S, Counters, Sample, Validators
 from p2pledger.primitives.errors import Unavailable
 
@@ -34,7 +34,9 @@ QUIET_TRIES = 40
 class StageRun:
     """One run of a stage with n validators. Results are saved point by point, so that a later failure loses none."""
 
-    def __init__(self, stage: Stage, n: int, folder: Path, raw: Path, seed: int, floor_s: float, show: Show) -> None:
+    def __init__(
+        self, stage: Stage, n: int, folder: Path, raw: Path, seed: int, floor_s: float, show: ProgressDisplay
+    ) -> None:
         self.stage = stage
         self.n = n
         self._folder = folder
@@ -66,7 +68,7 @@ class StageRun:
         stage, cluster = self.stage, self._validators.cluster
         now_ms = time.time_ns() // 1_000_000
         lanes = max(stage.senders, self.n)
-        self._town = Town(cluster.founding, self._validators.wallets(), lanes, stage.patients, self._seed, now_ms)
+        self._town = Population(cluster.founding, self._validators.wallets(), lanes, stage.patients, self._seed, now_ms)
         planned = chain(self._town.entering(), self._town.plan("minimal", stage.prefill, 0.0))
         began = time.monotonic()
         with self._show.bar(f"registering people, prefilling {stage.prefill:,} tx", stage.prefill) as progress:
@@ -90,7 +92,7 @@ class StageRun:
         away = await self._take_one_away() if point.catch_up else None
         before_floor = await self._floor()
         before = await self._quiet_counters()
-        line = FaultLine(validators, point.faults, point.warm_up_s)
+        line = FaultSchedule(validators, point.faults, point.warm_up_s)
         samples: list[Sample] = []
         window = Window(point.warm_up_s, seconds)
         relay_before = validators.relay_cpu_s()

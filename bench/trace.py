@@ -18,7 +18,7 @@ from typing import Any
 from bench.arithmetic import quantile
 from bench.run import start
 from bench.scenario import Point, Scenario, Stage
-from bench.show import Show
+from bench.show import ProgressDisplay
 
 FOLDER = "BENCH_TRACE"
 """The environment variable that tells traced validators where to write."""
@@ -120,7 +120,7 @@ def main() -> None:
         (folder / "sitecustomize.py").write_text(AT_START)
         os.environ["PYTHONPATH"] = os.pathsep.join([name, str(Path(__file__).parents[1])])
         os.environ[FOLDER] = name
-        start(scenario, folder / "out", Show())
+        start(scenario, folder / "out", ProgressDisplay())
         print(table(steps([json.loads(path.read_text()) for path in folder.glob("*.json")])))
 
 

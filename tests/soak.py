@@ -16,7 +16,7 @@ from tempfile import TemporaryDirectory
 
 import trio
 
-from bench.town import Town
+from bench.town import Population
 from p2pledger.client.ledger import open_ledger
 from p2pledger.demo.cluster import Cluster
 from p2pledger.primitives.errors import Unavailable
@@ -59,7 +59,7 @@ class Soak:
         """Every time by new sessions."""
         names = self.cluster.names
         wallets, now_ms = list(map(self.cluster.wallet, names)), time.time_ns() // 1_000_000
-        town = Town(self.cluster.founding, wallets, len(names), PATIENTS, 1, now_ms)
+        town = Population(self.cluster.founding, wallets, len(names), PATIENTS, 1, now_ms)
         sending = [*town.entering(), *town.stock("health", 10 * EACH, 0.0)]
         self.began = time.monotonic()
         while self.passed_s < self.seconds:

@@ -24,9 +24,9 @@ from bench.baselines.servers import Servers, cometbft, etcd, postgres
 from bench.book import ClientPlan
 from bench.load import Due, run_load
 from bench.scenario import Baseline, Point, Scenario
-from bench.show import Show
+from bench.show import ProgressDisplay
 from bench.summary import PointResult, client_figures, window_of
-from bench.town import Planned, Town
+from bench.town import Planned, Population
 from p2pledger.demo.cluster import Cluster
 from p2pledger.primitives.errors import Unavailable
 
@@ -92,7 +92,12 @@ def free_ports(count: int) -> list[int]:
 
 
 async def run_baseline(
-    name: Baseline, scenario: Scenario, folder: Path, points: list[PointResult], missing: list[str], show: Show
+    name: Baseline,
+    scenario: Scenario,
+    folder: Path,
+    points: list[PointResult],
+    missing: list[str],
+    show: ProgressDisplay,
 ) -> None:
     """Run a baseline and append its results to `points`. If it cannot run, append the reason to `missing`."""
     folder.mkdir(parents=True)
@@ -130,14 +135,21 @@ def _pysyncobj_commands(folder: Path) -> list[tuple[str, ...]]:
     return [(*module, str(me), str(folder / f"node-{me}"), *ports) for me in range(SERVERS)]
 
 
-async def run_external(command: tuple[str, ...], scenario: Scenario, folder: Path, show: Show) -> PointResult:
+async def run_external(
+    command: tuple[str, ...], scenario: Scenario, folder: Path, show: ProgressDisplay
+) -> PointResult:
     """Run the workload of the scenario's first stage against an adapter command, with one load process."""
     folder.mkdir(parents=True)
     return await _peak("external", scenario, folder, show, Servers(), [command])
 
 
 async def _peak(
-    name: str, scenario: Scenario, folder: Path, show: Show, servers: Servers, commands: Sequence[tuple[str, ...]]
+    name: str,
+    scenario: Scenario,
+    folder: Path,
+    show: ProgressDisplay,
+    servers: Servers,
+    commands: Sequence[tuple[str, ...]],
 ) -> PointResult:
     """Measure a system's peak throughput in a closed loop through these commands."""
     planned = _payloads(scenario, folder, _peak_count(scenario))
@@ -145,7 +157,12 @@ async def _peak(
 
 
 async def _peak_and_quarter(
-    name: str, scenario: Scenario, folder: Path, show: Show, servers: Servers, commands: Sequence[tuple[str, ...]]
+    name: str,
+    scenario: Scenario,
+    folder: Path,
+    show: ProgressDisplay,
+    servers: Servers,
+    commands: Sequence[tuple[str, ...]],
 ) -> list[PointResult]:
     """Measure the peak throughput, and then an open loop at a quarter of it."""
     count = _peak_count(scenario)
@@ -167,7 +184,7 @@ class _Loading:
     name: str
     scenario: Scenario
     folder: Path
-    show: Show
+    show: ProgressDisplay
     servers: Servers
     commands: Sequence[tuple[str, ...]]
 
@@ -255,6 +272,6 @@ def _payloads(scenario: Scenario, folder: Path, count: int) -> list[Planned]:
     workload = stage.workload if stage else "minimal"
     patients = stage.patients if stage else 100
     wallets = [cluster.wallet(name) for name in cluster.names]
-    town = Town(cluster.founding, wallets, 4, patients, scenario.seed, time.time_ns() // 1_000_000)
+    town = Population(cluster.founding, wallets, 4, patients, scenario.seed, time.time_ns() // 1_000_000)
     town.stock(workload, count, 0.0)
     return list(town.plan(workload, count, 0.0))

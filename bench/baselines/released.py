@@ -9,7 +9,7 @@ import msgspec
 import trio
 
 from bench.scenario import Scenario, Stage
-from bench.show import Show
+from bench.show import ProgressDisplay
 from bench.summary import PointResult
 from p2pledger.primitives.errors import Unavailable
 
@@ -17,7 +17,7 @@ RELEASE, COMMIT = "0.1.0", "199cfdd"
 CHECKOUT = Path(__file__).parents[2]
 
 
-async def run_release(scenario: Scenario, folder: Path, show: Show) -> list[PointResult]:
+async def run_release(scenario: Scenario, folder: Path, show: ProgressDisplay) -> list[PointResult]:
     """Measure each stage at its peak and at a quarter of it. Raise Unavailable if the commit is missing or the run
     fails.
     """

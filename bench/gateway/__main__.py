@@ -17,7 +17,7 @@ from bench.gateway.charts import copies
 from bench.gateway.hospital import hapi, small_server
 from bench.gateway.measuring import MODES, Measurement, Pairs, Point, measured_hospital
 from bench.gateway.programs import stop_in_order
-from bench.show import Show
+from bench.show import ProgressDisplay
 
 DOCTORS = 8
 
@@ -63,7 +63,7 @@ async def loads(measurement: Measurement, clients: int, seconds: float) -> list[
 
 
 async def run(given: argparse.Namespace) -> None:
-    show = Show()
+    show = ProgressDisplay()
     given.out = given.out and str(Path(given.out).resolve())
     with nullcontext(given.out) if given.out else tempfile.TemporaryDirectory(prefix="p2pledger-bench-") as name:
         Path(name).mkdir(exist_ok=True)

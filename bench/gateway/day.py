@@ -26,7 +26,7 @@ Readers: TypeAlias = Literal["staff", "physicians", "nobody"]
 
 
 @dataclass(frozen=True, slots=True)
-class Will:
+class ConsentChoice:
     """A patient's consent decision."""
 
     readers: Readers
@@ -38,11 +38,11 @@ class Will:
 
 
 WILLS = (
-    Will("staff"),
-    Will("staff", sensitive=True),
-    Will("physicians"),
-    Will("physicians", sensitive=True),
-    Will("nobody"),
+    ConsentChoice("staff"),
+    ConsentChoice("staff", sensitive=True),
+    ConsentChoice("physicians"),
+    ConsentChoice("physicians", sensitive=True),
+    ConsentChoice("nobody"),
 )
 
 
@@ -58,7 +58,7 @@ class Chart:
         entries = [{"fullUrl": f"urn:uuid:{one['id']}", "resource": one} for one in self.records]
         return json.dumps({"resourceType": "Bundle", "type": "collection", "entry": entries}).encode()
 
-    def visible(self, will: Will, role: str, kind: str | None = None) -> set[str] | None:
+    def visible(self, will: ConsentChoice, role: str, kind: str | None = None) -> set[str] | None:
         """Return the ids of the records that a role may see, of one type or of all, or None if access is denied."""
         if not will.lets(role):
             return None
@@ -95,14 +95,14 @@ class Export:
 
 
 @dataclass(frozen=True, slots=True)
-class Decide:
+class ConsentChange:
     """A patient changes their mind."""
 
     patient: str
-    will: Will
+    will: ConsentChoice
 
 
-Event: TypeAlias = Read | Export | Decide
+Event: TypeAlias = Read | Export | ConsentChange
 
 
 @dataclass
@@ -116,7 +116,7 @@ class Day:
     charts: dict[str, Chart] = field(init=False)
     staff: dict[str, str] = field(init=False)
     """The role of each staff member, by name."""
-    first: dict[str, Will] = field(init=False)
+    first: dict[str, ConsentChoice] = field(init=False)
     """Each patient's consent at the start of the day."""
 
     def __post_init__(self) -> None:
@@ -140,7 +140,7 @@ class Day:
         for hour, who in sorted(moments):
             patient, role, draw = names[whom.draw(rng)], self.staff[who], rng.random()
             if draw < CHANGES:
-                yield hour, Decide(patient, rng.choice(WILLS))
+                yield hour, ConsentChange(patient, rng.choice(WILLS))
             elif draw < CHANGES + EXPORTS:
                 yield hour, Export(who, role, patient)
             yield hour, self._read(rng, who, role, patient)

@@ -16,7 +16,7 @@ from bench.gateway.clients import Answer, Ask, client, closed_loop
 from bench.gateway.hospital import Hospital, made, standing
 from bench.gateway.programs import Program
 from bench.procfs import usage
-from bench.show import Show
+from bench.show import ProgressDisplay
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.participants import DAY_MS, MEMBERS
@@ -162,7 +162,7 @@ class Measurement:
 
 @asynccontextmanager
 async def measured_hospital(
-    folder: Path, upstream: Program, charts: dict[str, bytes], show: Show, doctors: int
+    folder: Path, upstream: Program, charts: dict[str, bytes], show: ProgressDisplay, doctors: int
 ) -> AsyncIterator[Measurement]:
     """Run two gateways in front of this FHIR server, and two in front of a vault with the same charts."""
     names = [f"dr-{number}" for number in range(doctors + 1)]

@@ -18,10 +18,10 @@ import trio
 
 from bench.arithmetic import quantile
 from bench.gateway.clients import Answer, Ask, Client, client
-from bench.gateway.day import Day, Decide, Event, Export, Read, Will
+from bench.gateway.day import ConsentChange, ConsentChoice, Day, Event, Export, Read
 from bench.gateway.hospital import Hospital, made, small_server, standing
 from bench.gateway.programs import stop_in_order
-from bench.show import Show
+from bench.show import ProgressDisplay
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.participants import DAY_MS, MEMBERS, PATIENCE_S
@@ -41,7 +41,7 @@ class Replay:
     hospital: Hospital
     ledger: LedgerClient
     """A client that signs as the hospital."""
-    wills: dict[str, Will] = field(default_factory=dict)
+    wills: dict[str, ConsentChoice] = field(default_factory=dict)
     cards: dict[str, ConsentCard] = field(default_factory=dict)
     answered: Counter[str] = field(default_factory=Counter)
     """The number of responses about each patient. Each must appear in the access log."""
@@ -52,7 +52,7 @@ class Replay:
 
     # Consent changes
 
-    async def decide(self, wills: dict[str, Will]) -> None:
+    async def decide(self, wills: dict[str, ConsentChoice]) -> None:
         """Revoke each patient's current consent, and grant the new one unless it permits nobody."""
         over = [(name, revoke_consent(self.cards.pop(name).consent_id), None) for name in wills if name in self.cards]
         if over:
@@ -63,7 +63,7 @@ class Replay:
         self.cards |= {name: card for name, _, card in given}
         self.wills |= wills
 
-    def _granted(self, name: str, will: Will) -> tuple[Record, ConsentCard]:
+    def _granted(self, name: str, will: ConsentChoice) -> tuple[Record, ConsentCard]:
         person, now_ms = self.hospital.people[name], time.time_ns() // 1_000_000
         is_all = will.readers == "staff"
         return grant_consent(
@@ -82,7 +82,7 @@ class Replay:
     async def live(self, one: Client, event: Event) -> None:
         """Perform an event, and compare the response with the expected one."""
         match event:
-            case Decide():
+            case ConsentChange():
                 await self.decide({event.patient: event.will})
             case Read():
                 await self._read(one, event)
@@ -189,7 +189,7 @@ def table_of(replay: Replay) -> str:
 
 
 async def run(given: argparse.Namespace) -> int:
-    show, day = Show(), Day(given.seed, given.people, given.patients, given.reads)
+    show, day = ProgressDisplay(), Day(given.seed, given.people, given.patients, given.reads)
     with tempfile.TemporaryDirectory(prefix="p2pledger-day-") as name:
         folder = Path(name)
         with Cluster.create(folder / "consortium", MEMBERS, params=RULES) as cluster:

@@ -16,7 +16,7 @@ from typing import TypeVar
 
 from bench.floor import loop
 from bench.scenario import Workload
-from bench.town import Planned, Town
+from bench.town import Planned, Population
 from p2pledger.chain.batch import batch_id, seal
 from p2pledger.chain.block import PROTOCOL_VERSION, Header, transaction_root, unsettled_after
 from p2pledger.chain.epoch_config import Charters
@@ -44,7 +44,7 @@ BATCH = 200
 BLOCK = 200
 
 
-class Spent:
+class PhaseTimer:
     """A timer that adds up this thread's CPU seconds by phase."""
 
     def __init__(self) -> None:
@@ -62,7 +62,7 @@ class Bench:
 
     def __init__(self, folder: Path, founding: Founding, origin: SigningKey) -> None:
         self.founding = founding
-        self.spent = Spent()
+        self.spent = PhaseTimer()
         self._origin = origin
         self.transactions = 0
         self._sequence = 0
@@ -133,13 +133,13 @@ class Bench:
         return spent_s
 
 
-def prepare(folder: Path) -> tuple[Bench, Town]:
+def prepare(folder: Path) -> tuple[Bench, Population]:
     """Create a chain and register its people."""
     cluster = Cluster.create(folder / "consortium", 4, name="Micro")
     founders: list[OrganisationWallet] = [cluster.wallet(name) for name in cluster.names]
     origin = load_node_keys(Layout(cluster.members[cluster.names[0]].home)).node
     bench = Bench(folder, cluster.founding, origin)
-    town = Town(cluster.founding, founders, LANES, PATIENTS, 1, cluster.founding.header.time_ms)
+    town = Population(cluster.founding, founders, LANES, PATIENTS, 1, cluster.founding.header.time_ms)
     for planned in town.entering():
         run_all(bench, [planned])
     return bench, town

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from bench.history import BLOCK, History
 from bench.scenario import Workload
-from bench.town import Town
+from bench.town import Population
 from p2pledger.cli.node.start import GC_YOUNG
 from p2pledger.demo.cluster import Cluster
 from p2pledger.engine.retention import Retention
@@ -41,7 +41,7 @@ def grow(
     home = Home.load(cluster.members[name].home, {})
     now_ms = cluster.founding.header.time_ms
     patients = max(100, transactions // TRANSACTIONS_PER_PATIENT)
-    town = Town(cluster.founding, [cluster.wallet(name)], LANES, patients, 1, now_ms)
+    town = Population(cluster.founding, [cluster.wallet(name)], LANES, patients, 1, now_ms)
     with History([home.layout.root], block) as history:
         if keep_mib is not None:
             history.keep(Retention(bytes_max=keep_mib << 20))

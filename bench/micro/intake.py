@@ -30,7 +30,7 @@ PATIENT = '{"resourceType":"Patient","id":"ann"}'
 
 
 @dataclass(frozen=True, slots=True)
-class Taken:
+class IngestCost:
     """The resources that the ingesting process used for one file."""
 
     records: int
@@ -72,7 +72,7 @@ def _records() -> Iterator[str]:
         yield json.dumps(record, separators=(",", ":"))
 
 
-def measure(folder: Path, form: Form, sizes: list[int]) -> Iterator[Taken]:
+def measure(folder: Path, form: Form, sizes: list[int]) -> Iterator[IngestCost]:
     """Ingest one file of each size in bytes, each for a new patient."""
     with Cluster.create(folder / "consortium") as cluster:
         trio.run(_ready, cluster)
@@ -99,7 +99,7 @@ async def _registered(cluster: Cluster) -> str:
     return f"{persona.patient.pid.hex()}:{persona.patient.box.hex()}"
 
 
-def _taken_in(cluster: Cluster, file: Path, patient: str, records: int) -> Taken:
+def _taken_in(cluster: Cluster, file: Path, patient: str, records: int) -> IngestCost:
     home = cluster.homes[cluster.names[0]]
     command = [sys.executable, "-m", "p2pledger", "record", "ingest", "--without-release", str(file)]
     began_s = time.perf_counter()
@@ -112,7 +112,7 @@ def _taken_in(cluster: Cluster, file: Path, patient: str, records: int) -> Taken
     process.returncode = os.waitstatus_to_exitcode(status)
     assert process.returncode == 0, f"record ingest exited with status {process.returncode}"
     wall_s = time.perf_counter() - began_s
-    return Taken(records, wall_s, spent.ru_utime + spent.ru_stime, spent.ru_maxrss * 1024)
+    return IngestCost(records, wall_s, spent.ru_utime + spent.ru_stime, spent.ru_maxrss * 1024)
 
 
 def main(arguments: Sequence[str] | None = None) -> None:

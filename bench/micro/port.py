@@ -17,10 +17,10 @@ from pathlib import Path
 
 import trio
 
-from bench.book import Book, Item, LanePlan
+from bench.book import Item, LanePlan, TimingLog
 from bench.floor import loop
 from bench.lanes import LedgerLane
-from bench.town import Planned, Town
+from bench.town import Planned, Population
 from p2pledger.cli.node.start import GC_YOUNG, SWITCH_S
 from p2pledger.demo.cluster import Cluster
 from p2pledger.node.home.home import Home
@@ -37,7 +37,7 @@ class Session:
 
     plan: LanePlan
     home: Home
-    book: Book
+    book: TimingLog
     under_way: int
     cpu_s: float = 0.0
     next: int = 0
@@ -69,8 +69,8 @@ class Session:
             self.done.set()
 
 
-def book_of(planned: Sequence[Planned]) -> Book:
-    return Book([Item(number, 0, 0, one.account, one.nonce, one.data, 0.0) for number, one in enumerate(planned)])
+def book_of(planned: Sequence[Planned]) -> TimingLog:
+    return TimingLog([Item(number, 0, 0, one.account, one.nonce, one.data, 0.0) for number, one in enumerate(planned)])
 
 
 async def load(
@@ -97,7 +97,7 @@ def measure(folder: Path, transactions: int) -> list[float]:
     anywhere = {"P2PLEDGER_CLIENT__LISTEN": "127.0.0.1:0", "P2PLEDGER_P2P__LISTEN": "127.0.0.1:0"}
     home = Home.load(cluster.members[cluster.names[0]].home, anywhere)
     wallet = cluster.wallet(cluster.names[0])
-    town = Town(cluster.founding, [wallet], 1, PATIENTS, 1, int(time.time() * 1000))
+    town = Population(cluster.founding, [wallet], 1, PATIENTS, 1, int(time.time() * 1000))
     entering = list(town.entering())
     planned = list(town.plan("minimal", transactions, 0.0))
     with opened(home) as node:

@@ -15,8 +15,8 @@ from pathlib import Path
 
 import trio
 
-from bench.micro.shares import Row, Table, record_row, record_sealing_rate
-from bench.micro.ward import Allergies, Opened, Released, open_ward
+from bench.micro.shares import HonestDkg, Row, record_row, record_sealing_rate
+from bench.micro.ward import ChartReadCost, ReleaseCost, UrgentReadTimes, open_ward
 
 RECORDS = 182
 
@@ -58,9 +58,9 @@ class Figures:
     four: Row
     sixteen: Row
     sealing: float
-    released: Released
-    opened: Opened
-    allergies: Allergies
+    released: ReleaseCost
+    opened: ChartReadCost
+    allergies: UrgentReadTimes
 
 
 def judged(figures: Figures) -> Iterable[tuple[Bound, float]]:
@@ -91,7 +91,7 @@ def report(figures: Figures) -> list[str]:
     ]
 
 
-async def _in_the_ward(folder: Path, rounds: int) -> tuple[Released, Opened, Allergies]:
+async def _in_the_ward(folder: Path, rounds: int) -> tuple[ReleaseCost, ChartReadCost, UrgentReadTimes]:
     async with open_ward(folder) as ward:
         return await ward.release(rounds), await ward.chart(rounds), await ward.allergies(max(10, rounds))
 
@@ -102,7 +102,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     parser.add_argument("--rounds", type=int, default=10)
     rounds: int = parser.parse_args(arguments).rounds
     before = os.getloadavg()[0]
-    four, sixteen = [record_row(*Table(n).long_term(), 50) for n in (4, 16)]
+    four, sixteen = [record_row(*HonestDkg(n).long_term(), 50) for n in (4, 16)]
     with tempfile.TemporaryDirectory() as folder:
         found = trio.run(_in_the_ward, Path(folder) / "consortium", rounds)
     lines = report(Figures(four, sixteen, record_sealing_rate(), *found))

@@ -53,7 +53,7 @@ def microseconds(work: Callable[[], object], repeat: int) -> float:
     return median(taken) / 1_000
 
 
-class Table:
+class HonestDkg:
     """A distributed key generation (DKG) among n honest validators, with its state after each step."""
 
     def __init__(self, n: int) -> None:
@@ -193,7 +193,7 @@ def main(arguments: Sequence[str] | None = None) -> None:
     parser = argparse.ArgumentParser(prog="python -m bench.micro shares", description=__doc__)
     parser.add_argument("--repeat", type=int, default=50)
     repeat: int = parser.parse_args(arguments).repeat
-    tables = {n: Table(n) for n in SIZES}
+    tables = {n: HonestDkg(n) for n in SIZES}
     sections = {
         "long-term secrets, per record": {n: record_row(*tables[n].long_term(), repeat) for n in SIZES},
         "one-time secrets, per record": {n: record_row(*one_time(n), repeat) for n in SIZES},

@@ -38,7 +38,7 @@ SHARES = 'p2pledger_node_cpu_seconds_total{phase="release"}'
 
 
 @dataclass(frozen=True, slots=True)
-class Released:
+class ReleaseCost:
     """One validator's CPU seconds for releasing its key share of one record."""
 
     whole_s: float
@@ -48,7 +48,7 @@ class Released:
 
 
 @dataclass(frozen=True, slots=True)
-class Opened:
+class ChartReadCost:
     """The cost of reading a chart of 182 records, from the request for key shares to the plaintext."""
 
     wall_s: float
@@ -60,7 +60,7 @@ class Opened:
 
 
 @dataclass(frozen=True, slots=True)
-class Allergies:
+class UrgentReadTimes:
     """The median elapsed times for reading seven allergy records."""
 
     finality_s: float
@@ -88,7 +88,7 @@ class Ward:
         await self.ledger.submit(request)
         return ticket
 
-    async def release(self, rounds: int) -> Released:
+    async def release(self, rounds: int) -> ReleaseCost:
         """Measure all four validators releasing their key shares for the whole chart, `rounds` times."""
         ticket = await self.allowed(self.index)
         sealed = self.vault.sealed_records(ticket.scope)
@@ -100,9 +100,9 @@ class Ward:
             heard = await self.ledger.shares(request)
             assert len(heard.replies) == N, heard.failures
         each = N * rounds * len(openings)
-        return Released((self._spent_s() - whole) / each, (await self._computing_s() - shares) / each)
+        return ReleaseCost((self._spent_s() - whole) / each, (await self._computing_s() - shares) / each)
 
-    async def chart(self, rounds: int) -> Opened:
+    async def chart(self, rounds: int) -> ChartReadCost:
         """Measure a reader decrypting the whole chart, `rounds` times."""
         ticket, source, took = await self.allowed(self.index), OwnVault(self.vault), []
         await read_records(self.ledger, source, ticket)
@@ -116,9 +116,9 @@ class Ward:
             assert not reading.blamed
         reader_s = time.process_time() - reader
         await self._rest()
-        return Opened(median(took), reader_s / rounds, (self._spent_s() - validators) / rounds)
+        return ChartReadCost(median(took), reader_s / rounds, (self._spent_s() - validators) / rounds)
 
-    async def allergies(self, rounds: int) -> Allergies:
+    async def allergies(self, rounds: int) -> UrgentReadTimes:
         """Measure an urgent read: request access to seven records, and decrypt them."""
         part, source = self.index.of_classes("allergy"), OwnVault(self.vault)
         assert len(part.refs) == 7
@@ -130,7 +130,7 @@ class Ward:
             await read_records(self.ledger, source, ticket)
             opened.append(time.perf_counter() - final_s)
             final.append(final_s - began_s)
-        return Allergies(median(final), median(opened))
+        return UrgentReadTimes(median(final), median(opened))
 
     async def _rest(self) -> None:
         """Wait until the validators whose shares were not needed have finished computing them."""

@@ -19,7 +19,7 @@ from random import Random
 
 import trio
 
-from bench.town import Sender, Town
+from bench.town import Population, Sender
 from p2pledger.cli.common.exit_statuses import INTERRUPTED
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.client.timeouts import Patience
@@ -108,7 +108,7 @@ async def run(machines: Machines, seed: int, lasts_s: float) -> None:
     await machines.start()
     await machines.wait_ready(*founders, timeout_s=READY_S)
     wallets = [machines.wallet(name) for name in founders]
-    town = Town(machines.founding, wallets, N, PATIENTS, seed, time.time_ns() // 1_000_000)
+    town = Population(machines.founding, wallets, N, PATIENTS, seed, time.time_ns() // 1_000_000)
     async with AsyncExitStack() as stack:
         ledgers = [await stack.enter_async_context(client(machines, name)) for name in founders]
         witness, seats = Witness(ledgers, town), Seats(machines, list(voters(machines, town, ledgers)))
@@ -131,7 +131,7 @@ async def run(machines: Machines, seed: int, lasts_s: float) -> None:
     print(f"Seats have changed {len(seats.changed)} times: {'; '.join(seats.changed)}.")
 
 
-def voters(machines: Machines, town: Town, ledgers: Sequence[LedgerClient]) -> Iterator[Voter]:
+def voters(machines: Machines, town: Population, ledgers: Sequence[LedgerClient]) -> Iterator[Voter]:
     """Who speaks for each member; the later one asks others' nodes."""
     for lane, ledger in zip(town.lanes, ledgers, strict=True):
         name = next(card.name for card in machines.founding.genesis.cards if card.organisation == lane.organisation)

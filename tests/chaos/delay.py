@@ -3,7 +3,7 @@
 import random
 import sys
 
-from bench.delay import Line, open_queue, serve
+from bench.delay import DelayLine, open_queue, serve
 
 RULE = "OUTPUT -o eth0 -j NFQUEUE --queue-num 0 --queue-bypass"
 """Of iptables. While nobody serves the queue, packets pass as if there were none."""
@@ -12,4 +12,4 @@ if __name__ == "__main__":
     one_way_s = int(sys.argv[1]) / 1000
     queue = open_queue()
     print("ready", flush=True)
-    serve(queue, Line(one_way_s, one_way_s / 4, random.Random(0)))
+    serve(queue, DelayLine(one_way_s, one_way_s / 4, random.Random(0)))

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 import trio
 
-from bench.town import Planned, Town
+from bench.town import Planned, Population
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.client.verify import VerifiedLog
 from p2pledger.demo.cluster import Cluster
@@ -25,7 +25,7 @@ class Witness:
 
     ledgers: Sequence[LedgerClient]
     """Of each member, by lane: members may ask for everybody's receipts."""
-    town: Town
+    town: Population
     acknowledged: dict[bytes, Receipt] = field(default_factory=dict)
     """By transaction."""
     accesses: set[bytes] = field(default_factory=set)

@@ -11,7 +11,7 @@ import h11
 import trio
 
 from bench.gateway.clients import Answer, Ask, client
-from bench.gateway.day import Chart, Day, Will
+from bench.gateway.day import Chart, ConsentChoice, Day
 from bench.gateway.hospital import Hospital, made, small_server, standing
 from bench.gateway.replay import Replay
 from p2pledger.client.ledger import LedgerClient, open_ledger
@@ -20,7 +20,7 @@ from p2pledger.demo.gateway import RULES
 from p2pledger.demo.participants import MEMBERS
 
 PATIENCE_S = 60.0
-WILL = Will("staff")
+WILL = ConsentChoice("staff")
 _SILENCES = (OSError, trio.BrokenResourceError, trio.TooSlowError, h11.RemoteProtocolError)
 
 

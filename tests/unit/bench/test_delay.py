@@ -5,7 +5,7 @@ import struct
 
 import pytest
 
-from bench.delay import Line, message, packet_ids
+from bench.delay import DelayLine, message, packet_ids
 
 _HEAD = struct.Struct("=IHHIIBB")
 
@@ -39,7 +39,7 @@ def test_a_refusal_of_the_kernel_is_an_error() -> None:
 
 def test_packets_leave_in_order_and_none_before_its_time() -> None:
     """Jitter never lets one overtake another, because one verdict is for all up to a packet."""
-    line = Line(0.02, 0.01, random.Random(5))
+    line = DelayLine(0.02, 0.01, random.Random(5))
     for identity in range(100):
         line.take(identity, identity / 10_000)
     assert line.due(0.0199) is None
@@ -52,7 +52,7 @@ def test_packets_leave_in_order_and_none_before_its_time() -> None:
 
 def test_the_patience_is_until_the_next_one() -> None:
     """And nothing when it is overdue."""
-    line = Line(0.02, 0.0, random.Random(5))
+    line = DelayLine(0.02, 0.0, random.Random(5))
     line.take(1, 1.0)
     assert line.patience_s(1.005) == pytest.approx(0.015)
     assert line.patience_s(2.0) == 0

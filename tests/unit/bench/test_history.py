@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from bench.history import BLOCK, History
-from bench.town import Town
+from bench.town import Population
 from p2pledger.chain.batch import check_batch, parse_batch
 from p2pledger.consensus.certificates import check_certificate
 from p2pledger.demo.cluster import Cluster
@@ -23,9 +23,9 @@ def cluster(tmp_path: Path) -> Cluster:
     return Cluster.create(tmp_path / "consortium", 4)
 
 
-def town_of(cluster: Cluster) -> Town:
+def town_of(cluster: Cluster) -> Population:
     wallets = [cluster.wallet(name) for name in cluster.names]
-    return Town(cluster.founding, wallets, 5, 8, 7, cluster.founding.header.time_ms)
+    return Population(cluster.founding, wallets, 5, 8, 7, cluster.founding.header.time_ms)
 
 
 @pytest.mark.slow

@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from bench import tables
-from bench.compare import Line, compare
+from bench.compare import FigureComparison, compare
 from bench.floor import Floor, mean_floor
 from bench.goals import FIGURES, Goal, judge_all, load_goals
 from bench.summary import CatchUp, FaultNote, PointResult, latency_of
@@ -181,10 +181,10 @@ def test_more_is_better_for_throughput_only() -> None:
 @pytest.mark.parametrize(("after", "word"), [(1.09, "same"), (1.12, "better"), (0.92, "same"), (0.90, "worse")])
 def test_a_margin_holds_alike_in_both_directions(after: float, word: str) -> None:
     """What A is to B, B is to A."""
-    line = Line("p", "f", 1.0, after, True)
+    line = FigureComparison("p", "f", 1.0, after, True)
     assert line.verdict() == word
     opposite = {"same": "same", "better": "worse", "worse": "better"}[word]
-    assert Line("p", "f", after, 1.0, True).verdict() == opposite
+    assert FigureComparison("p", "f", after, 1.0, True).verdict() == opposite
     assert line.text().startswith(word)
 
 

@@ -4,7 +4,7 @@ import pytest
 import trio
 import trio.testing
 
-from bench.book import Book, Item, LanePlan
+from bench.book import Item, LanePlan, TimingLog
 from bench.lanes import LedgerLane
 from p2pledger.execution.windows import EMPTY, WINDOW
 from p2pledger.network.api import SubmitMany
@@ -40,7 +40,7 @@ async def node(stream: trio.abc.Stream, busy: dict[int, int]) -> None:
 async def test_what_found_a_node_busy_stays_in_the_window_of_nonces(busy, autojump_clock) -> None:
     """However many of its sender are due behind it, and however long it waits."""
     count, all_done = 4 * WINDOW, trio.Event()
-    book = Book([Item(place, 0, 0, b"", place + 1, b"%d" % (place + 1), 0.0) for place in range(count)])
+    book = TimingLog([Item(place, 0, 0, b"", place + 1, b"%d" % (place + 1), 0.0) for place in range(count)])
 
     def on_done() -> None:
         if book.finished == count:

@@ -7,12 +7,12 @@ import trio
 from rich.console import Console
 
 from bench.run import kept_apart
-from bench.show import Show
+from bench.show import ProgressDisplay
 from p2pledger.primitives.errors import Unavailable
 
 
-def quiet() -> Show:
-    return Show(Console(file=io.StringIO()))
+def quiet() -> ProgressDisplay:
+    return ProgressDisplay(Console(file=io.StringIO()))
 
 
 def run(error: BaseException) -> list[str]:

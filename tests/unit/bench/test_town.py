@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from bench.book import ClientPlan, LanePlan, read_plan, write_plan
-from bench.town import HEALTH_MIX, KINDS, Planned, Town
+from bench.town import HEALTH_MIX, KINDS, Planned, Population
 from p2pledger.chain.transaction import check_signatures, parse
 from p2pledger.demo.cluster import Cluster
 from p2pledger.health.consent.contracts import AccessRequest
@@ -22,9 +22,9 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Cluster:
     return Cluster.create(tmp_path_factory.mktemp("town") / "consortium", 2)
 
 
-def town_of(cluster: Cluster, patients: int = 12, seed: int = 7) -> Town:
+def town_of(cluster: Cluster, patients: int = 12, seed: int = 7) -> Population:
     wallets = [cluster.wallet(name) for name in cluster.names]
-    return Town(cluster.founding, wallets, 3, patients, seed, NOW_MS)
+    return Population(cluster.founding, wallets, 3, patients, seed, NOW_MS)
 
 
 def test_minimal_transactions_carry_as_many_records_as_asked(cluster: Cluster) -> None:
