@@ -7,6 +7,7 @@ Git host's file view. The site's navigation is made from the lists in docs/READM
 import re
 from pathlib import Path
 
+from pygments.lexers.special import TextLexer
 from sphinx.application import Sphinx
 
 from p2pledger import __version__
@@ -27,6 +28,7 @@ suppress_warnings = ["toc.not_included"]  # READMEs beside the code are reached 
 
 def setup(app: Sphinx) -> None:
     """Register the hooks below."""
+    app.add_lexer("haproxy", TextLexer)  # Pygments has no lexer for it.
     app.connect("source-read", _add_navigation)
     app.connect("build-finished", _add_start_page)
 
