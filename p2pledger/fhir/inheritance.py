@@ -1,8 +1,12 @@
 """Propagate sensitivity labels between records: from what a record refers to, and from what it is part of.
 
 A bill for a sensitive condition is as sensitive as the condition, and a scanned letter as the record that presents it.
-People and places pass on no labels, or a whole chart would be as sensitive as its patient. An encounter passes its
-labels only to records that describe it in words, since a body weight, for example, reveals nothing about the ward.
+People and places pass on no labels, or a whole chart would be as sensitive as its patient. An encounter is as sensitive
+as the diagnoses made during it. It passes its labels to its documents, prescriptions, orders, care plans and bills, but
+not to measurements and other diagnoses, since a body weight, for example, reveals nothing about the ward.
+
+`inherited` applies these rules to records that are at hand. `links` and `REFERRERS` tell a caller that has only some
+records of a chart which others it must fetch first.
 """
 
 from collections import defaultdict
@@ -12,7 +16,7 @@ from functools import cache
 from typing import Any
 from urllib.parse import parse_qs
 
-from p2pledger.fhir.resources import local_id
+from p2pledger.fhir.resources import local_id, server_of
 from p2pledger.fhir.sensitivity import Label
 from p2pledger.fhir.spans import Extracted, Resource
 
@@ -25,9 +29,26 @@ _IN_WORDS = frozenset(
     {"Composition", "DocumentReference", "DocumentManifest", "DiagnosticReport", "ClinicalImpression", "Communication"}
     | {"Binary", "Bundle"}
 )
+_OF_THE_EPISODE = frozenset(
+    {"MedicationRequest", "MedicationDispense", "MedicationAdministration", "MedicationStatement", "ServiceRequest"}
+    | {"DeviceRequest", "NutritionOrder", "RequestGroup", "CarePlan", "CareTeam", "Goal", "Task", "Provenance"}
+    | {"Claim", "ClaimResponse", "ExplanationOfBenefit", "ChargeItem", "Invoice", "Encounter"}
+)
+"""Resource types that reveal what an encounter or episode was about, even if no table knows their codes."""
 _CONTENTS = frozenset({"Binary", "Media", "Medication", "Substance"})
 """Resource types that are part of whatever refers to them, and reveal little on their own."""
-_PANELS = frozenset({"DiagnosticReport", "Observation"})
+REFERRERS: Mapping[str, Mapping[str, tuple[str, ...]]] = {
+    "Observation": {"DiagnosticReport": ("result",), "Observation": ("has-member", "derived-from", "focus")},
+    "Encounter": {"Condition": ("encounter",)},
+    "Media": {
+        "DiagnosticReport": ("media",),
+        "Observation": ("derived-from",),
+        "Condition": ("evidence-detail",),
+        "DocumentReference": ("related",),
+    },
+}
+"""For a resource type, the types that pass labels to it by referring to it, and R4's search parameters for that."""
+_REFERENCE_MEMBERS = frozenset({"id", "extension", "reference", "type", "identifier", "display"})
 _PEOPLE_AND_PLACES = frozenset(
     {"actor", "asserter", "assigner", "attester", "authenticator", "author", "beneficiary", "custodian", "enterer"}
     | {"facility", "individual", "informationSource", "insurer", "interpreter", "location", "managingOrganization"}
@@ -69,6 +90,47 @@ def sources(item: Extracted) -> frozenset[tuple[str | None, str]]:
     return frozenset((kind, name) for kind, name in record.references if _passes(kind or "", record.kind))
 
 
+@dataclass(frozen=True, slots=True)
+class Link:
+    """A reference that must be followed to label a record."""
+
+    kind: str | None
+    """The target's resource type, if the record gives it."""
+    name: str
+    """An id, or an identifier as `system|value`. Empty for a conditional reference that has neither."""
+    is_required: bool
+    """Whether the target must exist. False for an attachment's URL, and for what only resembles a Reference."""
+    server: str = ""
+    """The base URL of an absolute reference."""
+
+
+def links(item: Extracted) -> list[Link]:
+    """Return the references from which a record can inherit labels, for a caller that has to fetch their targets."""
+    found = (link for value, element in _objects(item.resource) for link in _links_in(value, element))
+    return [link for link in dict.fromkeys(found) if _passes(link.kind or "", item.resource_type)]
+
+
+def _links_in(value: Mapping[str, Any], element: str) -> Iterator[Link]:
+    """Yield the links in one JSON object. Its identifier is followed only if it has no literal reference."""
+    address, stated = value.get("reference"), value.get("type", "")
+    targets = list(_literal(value)) or list(_logical(value, element))
+    if not targets and isinstance(address, str) and "?" in address:
+        targets = [(local_id(address.partition("?")[0]), "")]
+    if not targets:
+        return
+    is_required = (
+        all(member.lstrip("_") in _REFERENCE_MEMBERS for member in value)
+        and isinstance(stated, str)
+        and not str(address).startswith("#")
+        and element != "education"  # Immunization.education.reference is the URL of a leaflet.
+    )
+    implied = local_id(stated) if stated and isinstance(stated, str) else None
+    for kind, name in targets:
+        known = kind or implied or ("Encounter" if element == "encounter" else None)
+        if known is not None or element not in _PEOPLE_AND_PLACES:
+            yield Link(known, name, is_required, server_of(address) if isinstance(address, str) else "")
+
+
 def inherited(
     records: Sequence[Related],
     own: Sequence[set[Label]],
@@ -104,8 +166,8 @@ def inherited(
 
 def _spread_here(labels: list[set[Label]], records: Sequence[Related], places: Mapping[str, list[int]]) -> set[int]:
     """Propagate labels among these records, and return the indices of those that are part of another."""
-    above: dict[int, list[int]] = defaultdict(list)
-    below: dict[int, list[int]] = defaultdict(list)
+    heirs: dict[int, list[int]] = defaultdict(list)
+    contents: dict[int, list[int]] = defaultdict(list)
     parts = set()
     for source, record in enumerate(records):
         for kind, name in record.references:
@@ -114,22 +176,22 @@ def _spread_here(labels: list[set[Label]], records: Sequence[Related], places: M
                 if kind not in (None, target_kind):
                     continue
                 if _passes(target_kind, record.kind):
-                    above[target].append(source)
-                if _is_part(target_kind, record.kind):
-                    below[source].append(target)
+                    heirs[target].append(source)
+                if target_kind not in _CONTENTS and record.kind in REFERRERS.get(target_kind, ()):
+                    heirs[source].append(target)
+                if target_kind in _CONTENTS:
+                    contents[source].append(target)
                     parts.add(target)
-    _spread(labels, above)
-    _spread(labels, below)
+    _spread(labels, heirs)
+    _spread(labels, contents)  # Last, so that a medicine does not pass one prescription's labels to another.
     return parts
 
 
 def _passes(target: str, source: str) -> bool:
     """Return whether a record of type `source` inherits the labels of a record of type `target` that it refers to."""
-    return target not in _PASS_NOTHING and (target not in _ENCOUNTERS or source in _IN_WORDS)
-
-
-def _is_part(target: str, source: str) -> bool:
-    return target in _CONTENTS or (target == "Observation" and source in _PANELS)
+    return target not in _PASS_NOTHING and (
+        target not in _ENCOUNTERS or source in _IN_WORDS or source in _OF_THE_EPISODE
+    )
 
 
 def _spread(labels: list[set[Label]], heirs: Mapping[int, Sequence[int]]) -> None:
@@ -150,21 +212,37 @@ def _by_name(earlier: Iterable[Known]) -> Mapping[str, list[tuple[str, tuple[Lab
     return known
 
 
-def _references(value: Any, element: str = "") -> Iterator[tuple[str | None, str]]:
+def _references(resource: Resource) -> Iterator[tuple[str | None, str]]:
     """Yield (type if given, id or `system|value`) for every reference in a resource, at any depth."""
+    for value, element in _objects(resource):
+        yield from _literal(value)
+        yield from _logical(value, element)
+
+
+def _objects(value: Any, element: str = "") -> Iterator[tuple[Mapping[str, Any], str]]:
+    """Yield every JSON object that could refer to a record, with the name of its element."""
     if isinstance(value, dict):
-        address = value.get("reference") or value.get("url")
-        if isinstance(address, str) and not address.startswith("#"):
-            yield from _addressed(address, is_reference="reference" in value)
-        name = _identifier(value.get("identifier"))
-        if name is not None and "resourceType" not in value and element not in _PEOPLE_AND_PLACES:
-            kind = value.get("type")
-            yield (local_id(kind) if isinstance(kind, str) else None), name
+        if "reference" in value or "url" in value or "identifier" in value:
+            yield value, element
         for member, inner in value.items():
-            yield from _references(inner, member)
+            if not isinstance(inner, str):
+                yield from _objects(inner, member)
     elif isinstance(value, list):
         for item in value:
-            yield from _references(item, element)
+            yield from _objects(item, element)
+
+
+def _literal(value: Mapping[str, Any]) -> Iterator[tuple[str | None, str]]:
+    address = value.get("reference") or value.get("url")
+    if isinstance(address, str) and not address.startswith("#"):
+        yield from _addressed(address, is_reference="reference" in value)
+
+
+def _logical(value: Mapping[str, Any], element: str) -> Iterator[tuple[str | None, str]]:
+    name = _identifier(value.get("identifier"))
+    if name is not None and "resourceType" not in value and element not in _PEOPLE_AND_PLACES:
+        kind = value.get("type")
+        yield (local_id(kind) if isinstance(kind, str) else None), name
 
 
 def _addressed(address: str, *, is_reference: bool) -> Iterator[tuple[str | None, str]]:

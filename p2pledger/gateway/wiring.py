@@ -22,7 +22,7 @@ from p2pledger.client.timeouts import Patience
 from p2pledger.custodian.client import HouseOffice
 from p2pledger.custodian.ingest.labelling import Judges
 from p2pledger.gateway.access.cached_directory import SteadyOffice
-from p2pledger.gateway.access.chart_labels import ChartContext
+from p2pledger.gateway.access.chart_labels import Labeller
 from p2pledger.gateway.access.coalescing import SharedAccesses
 from p2pledger.gateway.access.decisions import Decisions
 from p2pledger.gateway.access.handles import Marking
@@ -152,7 +152,7 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
         people = config.vault.people
         if config.mode == "overlay" and config.overlay is not None and upstream is not None:
             people = config.overlay.people or upstream.base
-        marking = Marking(office.organisation, judges, office.handles)
+        marking = Marking(office.organisation, office.handles)
         desk = FrontDesk(office, house.card.account, ledger, staff_keys, marking, people)
         nursery.start_soon(_enter, desk, staff_keys)
         ledgers = Ledgers(ledger)
@@ -162,11 +162,11 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
         base = config.base.rstrip("/")
         writer, guests = Writer(base, None if upstream is None else upstream.base), list[Routed]()
         if config.mode == "overlay" and upstream is not None:
-            context = ChartContext(upstream, judges, nursery)
-            records = OverlayReading(upstream, desk, decisions, context, SharedAccesses(decisions))
+            labeller = Labeller(upstream, judges, limits.request_s / 2)
+            records = OverlayReading(upstream, desk, decisions, labeller, SharedAccesses(decisions))
             changes = OverlayWriting(upstream, desk, records, base)
             if house.welcome:
-                guests.append(GuestDesk(upstream, desk, context, writer, house.welcome, staff_keys.offer_key()))
+                guests.append(GuestDesk(upstream, desk, labeller, writer, house.welcome, staff_keys.offer_key()))
         else:
             houses = list(_custodians(house, links, office))
             records = VaultReading(houses, desk, VaultSessions(house.founding.chain, ledgers, decisions))

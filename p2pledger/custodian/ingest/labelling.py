@@ -90,14 +90,22 @@ class Judges:
         """
         own, related, unjudged = list[set[Label]](), list[Related](), set[int]()
         for item, answer in zip(items, self.ask(items), strict=True):
-            found, is_unjudged = judge(item.resource, self.tables)
-            marked = marks(item.resource) | marks({"meta": item.around.get("meta")})
-            own.append(found | marked | set(answer or ()))
+            found, is_unjudged = self.own_labels(item, answer)
+            own.append(found)
             related.append(Related.of(item))
-            if is_unjudged and answer is None:
+            if is_unjudged:
                 unjudged.add(len(related) - 1)
         judged = inherited(related, own, earlier, identified)
         return Judged([*map(restricted, judged)], frozenset(unjudged), [*map(by_reason, judged)])
+
+    def own_labels(self, item: Extracted, answer: Labels | None) -> tuple[set[Label], bool]:
+        """Return the labels that a record has by its codes, its marks and the program's `answer`.
+
+        The second value says whether it has clinical codes that neither a table nor the program knows.
+        """
+        found, is_unjudged = judge(item.resource, self.tables)
+        marked = marks(item.resource) | marks({"meta": item.around.get("meta")})
+        return (found | marked | set(answer or ())) - {"N"}, is_unjudged and answer is None
 
     def ask(self, items: Sequence[Extracted]) -> Sequence[Labels | None]:
         """Return the program's labels for each record, or None where it does not know. Raises InvalidInput

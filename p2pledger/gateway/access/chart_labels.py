@@ -1,130 +1,375 @@
-"""What a record is sensitive by that does not stand in it: the rest of its chart.
+"""Find the sensitivity labels of upstream records, by looking up only the records that they can inherit labels from.
 
-A bill says little, and the condition that it refers to says all. So a chart's sensitive records are known before any of
-them is judged; only their types, ids and labels are kept, and not for long. While somebody goes on reading, they
-are looked up again before that time is over, and nobody waits.
+A bill says little, but the condition that it refers to says everything. The rules are in `fhir.inheritance`, and
+`record ingest` applies them too; this module fetches the part of the chart that they need. Nothing is kept between
+requests, so a record is hidden as soon as the upstream server has whatever makes it sensitive.
+
+If a reference leads nowhere, or a lookup fails or runs out of time, the records that depend on it are labelled
+`UNRESOLVED`, and the other records are not affected. No lookup ever fails a request.
 """
 
-from collections import OrderedDict
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
-from hashlib import sha256
-from typing import TypeAlias
+import re
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any, TypeAlias, TypeVar
 
 import structlog
 import trio
 
 from p2pledger.custodian.ingest.labelling import Judges
-from p2pledger.fhir.sensitivity import Label, marks, plain
+from p2pledger.fhir.code_tables import Labels, codings
+from p2pledger.fhir.inheritance import REFERRERS, Link, Related, identifiers_of, inherited, links
+from p2pledger.fhir.sensitivity import Label, restricted
 from p2pledger.fhir.spans import Extracted
-from p2pledger.gateway.http.limits import apart
-from p2pledger.gateway.r4 import OVERLAY
-from p2pledger.gateway.upstream import Upstream
+from p2pledger.gateway.http.errors import NOT_FOUND, Ended
+from p2pledger.gateway.search.definitions import patient_filter, values_at
+from p2pledger.gateway.upstream import SEARCH_REFUSED, Upstream
+from p2pledger.primitives.errors import InvalidInput
 
 _log = structlog.get_logger()
-KEPT_S = 60.0
-_PAUSE_S = 0.2
-"""Before each type of a chart that is looked up again: all at once would hold up the answers under way."""
-_HELD_BYTES_MAX = 4 * 1024 * 1024
-_CHARTS_MAX = 1_024
-Sensitive: TypeAlias = Mapping[tuple[str, str], tuple[Label, ...]]
-"""Labels by type and id; ordinary records are not in it."""
+T = TypeVar("T")
+
+UNRESOLVED = "UNRESOLVED"
+"""The label of a record that could have any label. No consent lists it, so only a consent for all labels covers it."""
+EMERGENCY_S = 1.0
+"""The time for lookups when the glass is broken. Labels then decide nothing, and only serve the patient's log."""
+_REQUESTS_MAX = 1_000
+"""The most lookups for one answer. The referrers of 5,000 observations take about half as many."""
+_REQUESTS_AT_ONCE = 4
+_NAMES_AT_ONCE = 40
+"""Ids in one search. Forty ids of the greatest length keep the URL below 4 KiB."""
+_SHORT_LIST = 499
+"""A patient's records of one type are listed if there are at most this many, which takes one page."""
+_QUICK_BYTES = 16 * 1024
+"""Records up to this total size are labelled without switching to a thread."""
+_ID = re.compile(r"(?!\.+$)[\w.-]{1,256}")
+_TYPE = re.compile(r"[A-Z][A-Za-z]{1,63}")
+_WITHOUT_PATIENT = frozenset({"Medication", "Substance"})
+_IDENTIFIED = (
+    *("AllergyIntolerance", "CarePlan", "CareTeam", "Claim", "Condition", "Coverage", "Device", "DiagnosticReport"),
+    *("DocumentReference", "Encounter", "ExplanationOfBenefit", "Goal", "ImagingStudy", "Immunization", "Observation"),
+    *("MedicationAdministration", "MedicationRequest", "MedicationStatement", "Procedure", "ServiceRequest"),
+)
+"""The types that are searched for an identifier if the reference does not give a type."""
+_CATEGORIES = (
+    *("activity", "exam", "imaging", "laboratory", "procedure", "social-history", "survey", "therapy", "vital-signs"),
+    *("cognitive-status", "disability-status", "functional-status", "sdoh"),
+)
+"""The categories of observations in R4 and US Core."""
+
+_Key: TypeAlias = tuple[str, str]
+"""A resource type, and an id or an identifier (`system|value`)."""
+
+
+@dataclass(frozen=True, slots=True)
+class Labeller:
+    """Labels the records of one upstream server."""
+
+    upstream: Upstream
+    judges: Judges
+    time_limit_s: float
+    """How long the lookups for one answer may take."""
+
+    async def begin(self, patient: str, items: Sequence[Extracted], purpose: str) -> "LabelLookup":
+        """Label a patient's records by their own content, and return the lookup that can complete these labels."""
+        limit_s = min(self.time_limit_s, EMERGENCY_S) if purpose == "BTG" else self.time_limit_s
+        lookup = LabelLookup(self.judges, _Fetcher(self.upstream, patient, limit_s, _categories(items)), items)
+        await lookup.judge_items()
+        return lookup
 
 
 @dataclass(slots=True)
-class _Known:
-    lock: trio.Lock = field(default_factory=trio.Lock)
-    until_s: float = float("-inf")
-    labels: Sensitive = field(default_factory=dict)
-    digest: bytes = b""
-    """Of the records that have these labels."""
-    is_renewed: bool = False
-    """Just now, for whoever comes later."""
+class _Record:
+    """What labelling needs to know about one record."""
+
+    key: _Key
+    related: Related
+    links: Sequence[Link]
+    own: set[Label]
+    is_unresolved: bool
+    """Whether something that its labels depend on directly is unknown."""
 
 
-class ChartContext:
-    """Of the patients whose charts are being read."""
+class LabelLookup:
+    """The labels of the records that were found for one answer."""
 
-    def __init__(
-        self,
-        upstream: Upstream,
-        judges: Judges,
-        nursery: trio.Nursery,
-        now_s: Callable[[], float] = trio.current_time,
-    ) -> None:
-        self._upstream, self._judges, self._nursery, self._now_s = upstream, judges, nursery, now_s
-        self._charts: OrderedDict[str, _Known] = OrderedDict()
-        self._held_bytes = 0
+    def __init__(self, judges: Judges, fetcher: "_Fetcher", items: Sequence[Extracted]) -> None:
+        self.items = items
+        self._judges, self._fetcher = judges, fetcher
+        self._answer: list[_Record] = []
 
-    def kept(self, patient: str) -> Sensitive | None:
-        """The same, if it is known already."""
-        known = self._charts.get(patient)
-        return known.labels if known is not None and known.until_s > self._now_s() else None
+    @property
+    def own(self) -> list[tuple[str, ...]]:
+        """The labels that each item has by its own content. It may inherit more."""
+        return [restricted(record.own) for record in self._answer]
 
-    async def of(self, patient: str) -> Sensitive:
-        """A patient's sensitive records. Raises Ended."""
-        known = self._charts.setdefault(patient, _Known())
-        self._charts.move_to_end(patient)
-        if len(self._charts) > _CHARTS_MAX:
-            self._charts.popitem(last=False)
-        async with known.lock:  # whoever asks meanwhile waits for the same answer
-            if known.until_s <= self._now_s():
-                began_s = self._now_s()
-                await self._learn(known, await self._upstream.chart(OVERLAY.chart_types, patient), began_s)
-        if known.until_s - self._now_s() < KEPT_S / 2 and not known.is_renewed:
-            known.is_renewed = True
-            self._nursery.start_soon(self._renew, patient, known)
-        return known.labels
+    @property
+    def has_failed(self) -> bool:
+        """Whether a lookup has failed, so that asking again later might resolve more."""
+        return self._fetcher.has_failed
 
-    async def _renew(self, patient: str, known: _Known) -> None:
-        try:
-            with apart():
-                began_s = self._now_s()
-                await self._learn(known, await self._slowly(patient), began_s)
-        except Exception as error:  # whoever needs it when it is over hears why
-            _log.warning("chart_not_renewed", reason=type(error).__name__)
-        finally:
-            known.is_renewed = False
+    async def judge_items(self) -> None:
+        """Find the items' own labels, without asking the upstream server."""
+        self._answer = await self._judged(self.items)
 
-    async def _slowly(self, patient: str) -> list[Extracted]:
-        """Type by type; without pauses while such charts take much of the room that requests need."""
-        items, held = list[Extracted](), 0
-        try:
-            for kind in OVERLAY.chart_types:
-                if self._held_bytes < _HELD_BYTES_MAX:
-                    await trio.sleep(_PAUSE_S)
-                more = await self._upstream.chart((kind,), patient)
-                size = sum(len(item.data) for item in more)
-                items += more
-                held += size
-                self._held_bytes += size
-        finally:
-            self._held_bytes -= held
-        return items
+    async def complete(self, places: Sequence[int]) -> list[tuple[str, ...]]:
+        """Return the full labels of the items at these places. Nothing is looked up for the other items."""
+        answer = [self._answer[place] for place in places]
+        # A record that was not found by a search may be an old version, and lacks the marks of the search's Bundle.
+        current = {self._answer[place].key for place in places if self.items[place].around.get("type") == "searchset"}
+        for record in answer:
+            if record.key not in current:
+                record.links = [*record.links, Link(*record.key, is_required=False)]
+        records, new = list(answer), answer
+        while new:
+            found = {_key(item): item for item in await self._fetcher.sources_of(new, current)}
+            new = await self._judged([item for key, item in found.items() if key not in current])
+            current.update(found)
+            records += new
+        if self.has_failed:
+            _log.warning("labels_not_resolved")
+        is_quick = len(records) <= _NAMES_AT_ONCE
+        labels = _labels(records) if is_quick else await trio.to_thread.run_sync(_labels, records)
+        return [labels[record.key] for record in answer]
 
-    async def _learn(self, known: _Known, items: Sequence[Extracted], began_s: float) -> None:
-        """Tables say the same of the same records; the house's program may not."""
-        digest = await trio.to_thread.run_sync(_digest, items)
-        labels = known.labels
-        if digest != known.digest or self._judges.program is not None:
-            labels = await trio.to_thread.run_sync(self._labels, items)
-        if began_s + KEPT_S >= known.until_s:  # or a later look has overtaken this one
-            known.labels, known.digest, known.until_s = labels, digest, began_s + KEPT_S
+    async def _judged(self, items: Sequence[Extracted]) -> list[_Record]:
+        """Label records by their own content. If the labelling program fails, they are unresolved."""
+        answers: Sequence[Labels | None] | None = [None] * len(items)
+        if items and self._judges.program is not None:
+            ask = partial(trio.to_thread.run_sync, self._judges.ask, items, abandon_on_cancel=True)
+            answers = await self._fetcher.attempt(ask)
+            self._fetcher.has_failed |= answers is None
 
-    def _labels(self, items: Sequence[Extracted]) -> Sensitive:
-        judged = self._judges.label(items)
-        return {
-            (item.resource_type, str(item.resource.get("id"))): plain(labels)
-            for item, labels in zip(items, judged.labels, strict=True)
-            if tuple(labels) != ("N",)
-        }
+        def judge() -> list[_Record]:
+            return [
+                _Record(
+                    _key(item),
+                    Related.of(item),
+                    links(item),
+                    self._judges.own_labels(item, answer)[0],
+                    is_unresolved=answers is None,
+                )
+                for item, answer in zip(items, answers or [None] * len(items), strict=True)
+            ]
+
+        return await _computed(judge, items)
 
 
-def _digest(items: Sequence[Extracted]) -> bytes:
-    """Of all that labels depend on: the records, their addresses, and the marks of the Bundles around them."""
-    found = sha256()
-    for item in items:
-        around = sorted(map(repr, marks({"meta": item.around.get("meta")})))
-        found.update(repr((item.full_url, around, len(item.data))).encode())
-        found.update(item.data)
-    return found.digest()
+def _labels(records: Sequence[_Record]) -> Mapping[_Key, tuple[str, ...]]:
+    """Return the labels by type and id. Doubt spreads as labels do, and all versions of a record share both."""
+    related = [record.related for record in records]
+    labels = inherited(related, [record.own for record in records])
+    doubts = inherited(related, [{"R"} if record.is_unresolved else set() for record in records])
+    found, unresolved = defaultdict[_Key, set[Label]](set), set[_Key]()
+    for record, own, doubt in zip(records, labels, doubts, strict=True):
+        found[record.key] |= own | doubt
+        if doubt:
+            unresolved.add(record.key)
+    return {key: (*restricted(own), *([UNRESOLVED] if key in unresolved else [])) for key, own in found.items()}
+
+
+class _Fetcher:
+    """Makes the upstream requests for one answer, within its limits, and asks for nothing twice."""
+
+    def __init__(self, upstream: Upstream, patient: str, time_limit_s: float, categories: Collection[str]) -> None:
+        self.has_failed = False
+        self._upstream, self._patient, self._categories = upstream, patient, categories
+        self._deadline = trio.current_time() + time_limit_s
+        self._requests_left, self._turn = _REQUESTS_MAX, trio.Semaphore(_REQUESTS_AT_ONCE)
+        self._named: dict[_Key, list[Extracted] | None] = {}
+        """The records with an id or identifier; None if the lookup has failed."""
+        self._referrers = defaultdict[_Key, list[tuple[str | None, Extracted]]](list)
+        """The records of a type that refer to a name, each with the type that its reference gives."""
+        self._is_listed: dict[str, bool] = {}
+        """For each type that was tried, whether all of the patient's records of that type are known."""
+
+    async def sources_of(self, records: Sequence[_Record], known: Collection[_Key]) -> list[Extracted]:
+        """Return the records that these inherit from directly, and mark those for which some cannot be found."""
+        wanted, referred = defaultdict[str, set[str]](set), defaultdict[str, list[_Record]](list)
+        for record in records:
+            for key in (key for link in record.links for key in _keys(link)):
+                if key not in known and key not in self._named:
+                    wanted[key[0]].add(key[1])
+            for kind in REFERRERS.get(record.key[0], ()):
+                referred[kind].append(record)
+        async with trio.open_nursery() as nursery:
+            for kind, targets in referred.items():
+                nursery.start_soon(self._find_referrers, kind, targets)
+            for kind, names in wanted.items():
+                for ids in _batches(name for name in names if "|" not in name):
+                    nursery.start_soon(self._find_by_id, kind, ids)
+                for identifiers in _batches(name for name in names if "|" in name):
+                    nursery.start_soon(self._find_by_identifier, kind, identifiers)
+        return [item for record in records for item in (*self._targets(record, known), *self._referring(record))]
+
+    def _targets(self, record: _Record, known: Collection[_Key]) -> Iterator[Extracted]:
+        """Yield the records that this one refers to, and mark it if a reference is left unresolved."""
+        for link in record.links:
+            keys = _keys(link)
+            found = [self._named[key] for key in keys if key not in known]
+            # A record with the same id on our server says nothing about a record on another server.
+            is_found = (len(found) < len(keys) or any(found)) and link.server in ("", self._upstream.base)
+            if None in found or (link.is_required and not is_found):
+                record.is_unresolved = True
+            yield from (item for items in found for item in items or ())
+
+    def _referring(self, record: _Record) -> Iterator[Extracted]:
+        """Yield the records that pass their labels to this one by referring to it."""
+        for kind in REFERRERS.get(record.key[0], ()):
+            for name in record.related.names:
+                referrers = self._referrers.get((kind, name), ())
+                yield from (item for target, item in referrers if target in (None, record.key[0]))
+
+    async def _find_by_id(self, kind: str, ids: Sequence[str]) -> None:
+        """Search for several records at once, and read those that the search does not return one by one."""
+        parameters = [("_id", ",".join(ids)), *([("_summary", "true")] if kind == "Binary" else [])]
+        search = replace(self._upstream, records_max=len(ids)).search  # The server might ignore `_id`.
+        found = {_key(item): item for item in await self._request(partial(search, (kind,), parameters)) or ()}
+        async with trio.open_nursery() as nursery:
+            for name in ids:
+                if (kind, name) in found:
+                    self._named[kind, name] = [found[kind, name]]
+                else:
+                    nursery.start_soon(self._read, kind, name)
+
+    async def _read(self, kind: str, name: str) -> None:
+        async def read() -> list[Extracted]:
+            try:
+                item = await self._upstream.read(kind, name)
+            except Ended as ended:
+                if ended.fault is not NOT_FOUND:
+                    raise
+                return []
+            return [item] if _key(item) == (kind, name) else []
+
+        self._named[kind, name] = found = await self._request(read)
+        self.has_failed |= found is None
+
+    async def _find_by_identifier(self, kind: str, identifiers: Sequence[str]) -> None:
+        parameters = [("identifier", _any_of(identifiers))]
+        if kind in _WITHOUT_PATIENT:
+            found = await self._request(partial(self._upstream.search, (kind,), parameters))
+        else:
+            found = await self._search_chart(kind, parameters)
+        self.has_failed |= found is None
+        named = defaultdict[str, list[Extracted]](list)
+        for item in found or ():
+            for name in identifiers_of(item.resource):
+                named[name].append(item)
+        self._named.update({(kind, name): None if found is None else named[name] for name in identifiers})
+
+    async def _find_referrers(self, kind: str, targets: Sequence[_Record]) -> None:
+        """Find the records of one type that refer to the targets, or else mark the targets as unresolved.
+
+        A short list of all such records is best: it takes one request, and also reveals references in extensions and
+        by identifier, which no search parameter finds. In a longer chart we search for the references. If the server
+        cannot do that, the full list is the last resort.
+        """
+        if kind not in self._is_listed:
+            await self._list(kind, max(_SHORT_LIST, 2 * len(targets)))
+        if self._is_listed[kind] or await self._search_referrers(kind, targets):
+            return
+        await self._list(kind, self._upstream.records_max)
+        if not self._is_listed[kind]:
+            self.has_failed = True
+            for record in targets:
+                record.is_unresolved = True
+
+    async def _list(self, kind: str, most: int) -> None:
+        found = await self._search_chart(kind, (), most)
+        self._is_listed[kind] = found is not None
+        await self._keep(found or ())
+
+    async def _search_referrers(self, kind: str, targets: Sequence[_Record]) -> bool:
+        """Search by each parameter that can refer to the targets, and return whether all searches succeeded."""
+        references = defaultdict[str, set[str]](set)
+        for record in targets:
+            for parameter in REFERRERS[record.key[0]][kind]:
+                references[parameter].add("/".join(record.key))
+        for parameter, names in references.items():
+            for batch in _batches(names):
+                found = await self._search_chart(kind, [(parameter, ",".join(batch))])
+                if found is None:
+                    return False
+                await self._keep(found)
+        return True
+
+    async def _keep(self, items: Sequence[Extracted]) -> None:
+        """Index records by their ids and by the names that they refer to."""
+        related = await _computed(lambda: [Related.of(item) for item in items], items)
+        for item, record in zip(items, related, strict=True):
+            self._named.setdefault(_key(item), [item])
+            for kind, name in record.references:
+                self._referrers[record.kind, name].append((kind, item))
+
+    async def _search_chart(
+        self, kind: str, parameters: Sequence[tuple[str, str]], most: int | None = None
+    ) -> list[Extracted] | None:
+        """Return the patient's matching records, or None if the search fails or finds more than `most`."""
+        upstream = self._upstream if most is None else replace(self._upstream, records_max=most)
+
+        async def search() -> list[Extracted]:
+            try:
+                return await upstream.search((kind,), [patient_filter(kind, self._patient), *parameters])
+            except Ended as ended:
+                if ended.fault is NOT_FOUND and not _lists_type(await upstream.stated(), kind):
+                    return []
+                if ended.fault is not SEARCH_REFUSED or kind != "Observation":
+                    raise
+            # US Core lets a server insist on a category when observations are searched.
+            category = ("category", _any_of(sorted(self._categories)))
+            return await upstream.search((kind,), [patient_filter(kind, self._patient), category, *parameters])
+
+        return await self._request(search)
+
+    async def _request(self, send: Callable[[], Awaitable[T]]) -> T | None:
+        async with self._turn:
+            self._requests_left -= 1
+            return await self.attempt(send) if self._requests_left >= 0 else None
+
+    async def attempt(self, call: Callable[[], Awaitable[T]]) -> T | None:
+        """Return the call's result, or None if it fails or the time for this answer's lookups is up."""
+        if trio.current_time() < self._deadline:
+            with trio.move_on_at(self._deadline), suppress(Ended, InvalidInput):
+                return await call()
+        return None
+
+
+def _keys(link: Link) -> list[_Key]:
+    """Return the names to look up for a link. There are none if the upstream server cannot be asked for it."""
+    if link.kind is None:
+        return [(kind, link.name) for kind in _IDENTIFIED] if "|" in link.name else []
+    is_valid = _TYPE.fullmatch(link.kind) and ("|" in link.name or _ID.fullmatch(link.name))
+    return [(link.kind, link.name)] if is_valid else []
+
+
+def _categories(items: Sequence[Extracted]) -> set[str]:
+    observations = (item.resource for item in items if item.resource_type == "Observation")
+    return {*_CATEGORIES, *(code for one in observations for _, code in codings(one.get("category")))}
+
+
+def _lists_type(statement: Mapping[str, Any], kind: str) -> bool:
+    return kind in values_at(statement, ["rest", "resource", "type"])
+
+
+def _any_of(values: Iterable[str]) -> str:
+    """Return the value of a search parameter that matches any of these values."""
+    return ",".join(re.sub(r"[\\,$]", r"\\\g<0>", value) for value in values)
+
+
+def _key(item: Extracted) -> _Key:
+    return item.resource_type, str(item.resource.get("id"))
+
+
+def _batches(names: Iterable[str]) -> Iterator[Sequence[str]]:
+    ordered = sorted(names)
+    return (ordered[start : start + _NAMES_AT_ONCE] for start in range(0, len(ordered), _NAMES_AT_ONCE))
+
+
+async def _computed(compute: Callable[[], T], items: Sequence[Extracted]) -> T:
+    """Return the result of a computation over records, in a thread if it would hold up other requests."""
+    is_quick = sum(len(item.data) for item in items) <= _QUICK_BYTES
+    return compute() if is_quick else await trio.to_thread.run_sync(compute)

@@ -1,67 +1,56 @@
-"""What a consent would call a record of the server behind: the same handles that records in a vault have.
+"""Compute the handles by which consents refer to upstream records. Records in a vault have the same handles.
 
-A consent names parts of a chart by handles that only their custodian can compute, so the house's office is asked for
-those that are not known yet. Records are judged by what came and not by what was asked for.
+Only the custodian can compute a handle, so the custodian service is asked for those that are not cached yet. Handles
+depend on the records that the upstream server returned, never on the search that found them.
 """
 
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from functools import partial
 from typing import TypeAlias
 
-import trio
-
 from p2pledger.custodian.ingest.exclusions import excluded, excluded_months
-from p2pledger.custodian.ingest.labelling import Judges
 from p2pledger.custodian.ingest.seal import compartment_name
 from p2pledger.fhir.clinical_dates import months_of
 from p2pledger.fhir.compartments import class_of
 from p2pledger.fhir.origins import Origins
-from p2pledger.fhir.sensitivity import plain, restricted
 from p2pledger.fhir.spans import Extracted
-from p2pledger.gateway.access.chart_labels import Sensitive
-from p2pledger.health.consent.contracts import Consent
+from p2pledger.gateway.access.chart_labels import UNRESOLVED
+from p2pledger.health.consent.contracts import Consent, PolicyException
 from p2pledger.health.records.commitments import AUTHORS_MAX, RecordRef
 from p2pledger.health.vocabulary import Months
 from p2pledger.primitives.crypto import sha256
+from p2pledger.primitives.errors import Rejected
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
 from p2pledger.records.manifest import LASTING, copies_name, encounter_name
 from p2pledger.vault.custodian_wire import HANDLE_NAME_MAX, HandleKind
 
 _CHARTS_MAX = 1_024
-_QUICK_BYTES = 16 * 1024
-"""So few records are not worth the way to a thread and back."""
 Names: TypeAlias = tuple[HandleKind, str]
 _SOMETHING: Names = ("class", "other")
-"""Asked for where nothing is missing: the office must not be asked more often because a record is there and hidden."""
+"""Requested when no handle is missing, so that a hidden record does not cause an extra request."""
 MakeHandles: TypeAlias = Callable[[bytes, Sequence[Names]], Awaitable[Sequence[bytes]]]
-"""Of a pid and names: the handles in their order."""
+"""Returns the handles for a pid and some names, in the order of the names."""
 
 
 class Marking:
-    """How one house tells records apart."""
+    """Computes the index entries of one organisation's records."""
 
-    def __init__(self, organisation: bytes, judges: Judges, make: MakeHandles) -> None:
-        self._organisation, self.judges, self._make = organisation, judges, make
+    def __init__(self, organisation: bytes, make: MakeHandles) -> None:
+        self._organisation, self._make = organisation, make
         self._charts: OrderedDict[bytes, dict[Names, bytes]] = OrderedDict()
         """The handles of patients' records, which never change."""
 
     async def index(
-        self, pid: bytes, items: Sequence[Extracted], consents: Sequence[Consent], known: Sensitive
+        self, pid: bytes, items: Sequence[Extracted], consents: Sequence[Consent], labels: Sequence[Sequence[str]]
     ) -> ChartIndex:
-        """Each record with its handles, in order; `known` are the chart's sensitive records.
-
-        Raises Rejected for a date that is none, and what asking the office raises.
-        """
-        earlier = [(*name, labels) for name, labels in known.items()]
-        label = partial(self.judges.label, items, lambda: earlier)
-        is_quick = self.judges.program is None and sum(len(item.data) for item in items) <= _QUICK_BYTES
-        judged = label() if is_quick else await trio.to_thread.run_sync(label)
-        labels = [_with(own, item, known) for item, own in zip(items, judged.labels, strict=True)]
+        """Return an entry for each record, in order, given their labels. Raises what the custodian service does."""
         handles = self._handles(pid)
-        marks = _Marks(handles, set(), excluded(consents), excluded_months(consents), Origins.of(items))
+        marks = _Marks(
+            handles, set(), excluded(consents), excluded_months(consents), _denials(consents), Origins.of(items)
+        )
         entries = marks.entries(items, labels, self._organisation)
         names = sorted(marks.missing) or [_SOMETHING]
         handles.update(zip(names, await self._make(pid, names), strict=True))
@@ -70,9 +59,9 @@ class Marking:
         return ChartIndex(pid, self._organisation, entries)
 
     async def of_type(self, pid: bytes, resource_type: str) -> ChartIndex:
-        """An ordinary record of a type, as if there were one: for the line of a request that finds nothing."""
+        """Return the index of an imaginary normal record, so that a request that finds nothing can be logged."""
         item = Extracted(0, resource_type.encode(), {"resourceType": resource_type})
-        return await self.index(pid, [item], (), {})
+        return await self.index(pid, [item], (), [("N",)])
 
     def _handles(self, pid: bytes) -> dict[Names, bytes]:
         found = self._charts.setdefault(pid, {})
@@ -82,19 +71,38 @@ class Marking:
         return found
 
 
-def _with(labels: Sequence[str], item: Extracted, known: Sensitive) -> Sequence[str]:
-    """What the record itself shows, and what the rest of the chart says of it."""
-    there = known.get((item.resource_type, str(item.resource.get("id"))), ())
-    return restricted({*plain(labels), *there})
+def has_readable_date(item: Extracted) -> bool:
+    """Return False if the record has a clinical date that is malformed or out of range."""
+    try:
+        months_of(item.resource)
+    except Rejected:
+        return False
+    return True
+
+
+def _months(item: Extracted) -> tuple[int, int]:
+    """Return the record's first and last month. A record without a readable date belongs to the current month."""
+    with suppress(Rejected):
+        if months := months_of(item.resource):
+            return months
+    now = datetime.now(UTC)
+    return (now.year * 100 + now.month,) * 2
+
+
+def _denials(consents: Sequence[Consent]) -> list[PolicyException]:
+    """Return the exceptions by which these consents exclude records."""
+    permits = (one.terms for one in consents if one.revoked is None and one.terms.base == "permit")
+    return [exception for terms in permits for exception in terms.exceptions]
 
 
 @dataclass(frozen=True, slots=True)
 class _Marks:
     handles: dict[Names, bytes]
     missing: set[Names]
-    """What was needed and is not among the handles: then no entry counts."""
+    """The names whose handles were needed but not cached. If there are any, the entries must be computed again."""
     excluded: Collection[bytes]
     excluded_months: Collection[Months]
+    denials: Sequence[PolicyException]
     origins: Origins
 
     def of(self, kind: HandleKind, name: str) -> bytes:
@@ -108,29 +116,33 @@ class _Marks:
     def entries(
         self, items: Sequence[Extracted], labels: Sequence[Sequence[str]], organisation: bytes
     ) -> tuple[IndexEntry, ...]:
-        """In their order; whatever is missing is collected at once."""
+        """Return the entries in order, and collect all missing names on the way."""
         return tuple(self.entry(item, own, organisation) for item, own in zip(items, labels, strict=True))
 
     def entry(self, item: Extracted, labels: Sequence[str], organisation: bytes) -> IndexEntry:
         resource = item.resource
         resource_class = class_of(resource)
-        now = datetime.now(UTC)
-        first, last = months_of(resource) or (now.year * 100 + now.month,) * 2
+        first, last = _months(item)
         authors = {self.of("author", name) for name in self.origins.authors(resource, AUTHORS_MAX)}
         compartment = self.of("compartment", compartment_name(resource_class, labels))
+        further = list(self._further(item, first, last))
+        label_handles = {self.of("label", label) for label in labels if label != "N"}
+        if UNRESOLVED in labels:  # It could have any label, so every exception for a label or compartment applies.
+            label_handles.update(one.labels[0] for one in self.denials if one.labels)
+            further += (one.compartments[0] for one in self.denials if one.compartments)
         return IndexEntry(
             ref=RecordRef(sha256(item.data)[:16], 0),
             resource_class=resource_class,
             class_handle=self.of("class", resource_class),
-            compartments=(compartment, *self._further(item, first, last)),
-            labels=tuple(sorted(self.of("label", label) for label in labels if label != "N")),
+            compartments=(compartment, *dict.fromkeys(further)),
+            labels=tuple(sorted(label_handles)),
             authors=tuple(sorted(authors)) or (organisation,),
             encounter=self.of("encounter", encounter_name(self.origins.encounter(resource))),
             month=first,
         )
 
     def _further(self, item: Extracted, first: int, last: int) -> Iterator[bytes]:
-        """Of what a consent excludes by name, and of what lasted into a time that it excludes."""
+        """Yield the extra handles of a record that is excluded by name, or that lasts into an excluded period."""
         if self.excluded:
             name = copies_name(f"{item.resource_type}/{item.resource.get('id') or ''}")
             copies = self.of("author", name)

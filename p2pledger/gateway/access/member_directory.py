@@ -21,13 +21,13 @@ from p2pledger.custodian.client import DescribedChart, HouseOffice, StaffKind
 from p2pledger.fhir.pcf import FOREVER_MS
 from p2pledger.fhir.spans import Extracted
 from p2pledger.gateway.access.cached_directory import ANSWER_S
-from p2pledger.gateway.access.chart_labels import Sensitive
 from p2pledger.gateway.access.handles import Marking
 from p2pledger.gateway.access.precheck import Chart, Colleague
 from p2pledger.gateway.auth.staff_keys import GATEWAY, StaffKeys
 from p2pledger.gateway.auth.tokens import Bearer
 from p2pledger.gateway.http.errors import DENIED, NOT_ENROLLED, Ended
 from p2pledger.health import state_keys
+from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.consent.evaluator import Reader, Setting
 from p2pledger.health.identity.directory import Organisation
 from p2pledger.primitives import limits
@@ -212,9 +212,11 @@ class FrontDesk:
         found = await self.office.chart_of(self.people, patient)
         return found.pid, deciding(found, self.ledger)
 
-    async def index(self, pid: bytes, items: Sequence[Extracted], chart: Chart, known: Sensitive) -> ChartIndex:
-        """What consents would call these records, of a chart with these sensitive ones."""
-        return await self._marking.index(pid, items, chart.consents, known)
+    async def index(
+        self, pid: bytes, items: Sequence[Extracted], consents: Sequence[Consent], labels: Sequence[Sequence[str]]
+    ) -> ChartIndex:
+        """Return the handles by which consents refer to these records, which have these labels."""
+        return await self._marking.index(pid, items, consents, labels)
 
     async def ordinary(self, pid: bytes, resource_type: str) -> ChartIndex:
         """One ordinary record, as every chart might have."""

@@ -4,16 +4,27 @@ The chain is asked for what may be shown. Where that is nothing it is asked for 
 have: so neither answer nor log tells of records that are there and hidden.
 """
 
-from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+import json
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass, replace
 
 from p2pledger.fhir.spans import Extracted
-from p2pledger.gateway.access.chart_labels import Sensitive
+from p2pledger.gateway.access.chart_labels import UNRESOLVED, LabelLookup
 from p2pledger.gateway.access.coalescing import Asked
+from p2pledger.gateway.access.handles import has_readable_date
 from p2pledger.gateway.access.member_directory import FrontDesk
-from p2pledger.gateway.access.precheck import Chart, Requester
+from p2pledger.gateway.access.precheck import Chart, Request, Requester
 from p2pledger.gateway.access.query import Slice
+from p2pledger.health.consent.contracts import Consent
 from p2pledger.records.chart_index import ChartIndex
+
+_ISSUE = {
+    "severity": "warning",
+    "code": "incomplete",
+    "details": {"text": "Records may be missing, because a lookup needed to check them against consent has failed."},
+}
+_OUTCOME = {"resourceType": "OperationOutcome", "id": "labels-unresolved", "issue": [_ISSUE]}
+_WITHHELD = Extracted(0, json.dumps(_OUTCOME).encode(), _OUTCOME)
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +38,8 @@ class ChartSelection:
     """Those of them that the answer should have."""
     total: int = 0
     """How many should be allowed on all pages."""
+    remarks: tuple[Extracted, ...] = ()
+    """A warning, if a record is withheld that might have been shown had a lookup of labels not failed."""
 
     def shown(self, decided: Collection[int]) -> list[Extracted]:
         """What may leave, by the numbers that the chain has allowed."""
@@ -60,19 +73,54 @@ class PatientChart:
         """For an answer without records."""
         return ChartSelection(Asked(self.ordinary, self.rules.plan(asker, self.ordinary)))
 
-    async def select(
-        self, asker: Requester, items: Sequence[Extracted], known: Sensitive, part: Slice
-    ) -> ChartSelection:
-        """A page of these records; `known` are the chart's sensitive ones."""
-        index = await self.desk.index(self.pid, items, self.rules, known)
+    async def select(self, asker: Requester, lookup: LabelLookup, part: Slice) -> ChartSelection:
+        """Return a page of the lookup's records that the reader should be allowed to see."""
+        places = await self._candidates(asker, lookup)
+        items, labels = [lookup.items[place] for place in places], await lookup.complete(places)
+        index = await self.desk.index(self.pid, items, deciding_consents(self.rules, asker), labels)
         requests = self.rules.plan(asker, index) if items else []
-        foreseen = sorted(frozenset[int]().union(*(one.places for one in requests if one.is_foreseen)))
+        foreseen = _foreseen(requests)
+        is_withheld = any(UNRESOLVED in own and place not in foreseen for place, own in enumerate(labels))
+        selection = self._page(asker, items, Asked(index, requests), part)
+        return replace(selection, remarks=(_WITHHELD,) if is_withheld and lookup.has_failed else ())
+
+    async def _candidates(self, asker: Requester, lookup: LabelLookup) -> list[int]:
+        """Return the places of the records that their own content does not hide.
+
+        Nothing is looked up for the others, so the time that an answer takes does not reveal them.
+        """
+        own = lookup.own
+        sensitive = [place for place, labels in enumerate(own) if labels != ("N",)]
+        items, labels = [lookup.items[place] for place in sensitive], [own[place] for place in sensitive]
+        index = await self.desk.index(self.pid, items, self.rules.consents, labels)
+        allowed = _foreseen(self.rules.plan(asker, index) if items else [])
+        hidden = {place for number, place in enumerate(sensitive) if number not in allowed}
+        return [place for place in decidable(self.rules, asker, lookup.items) if place not in hidden]
+
+    def _page(self, asker: Requester, items: Sequence[Extracted], whole: Asked, part: Slice) -> ChartSelection:
+        index, foreseen = whole.index, sorted(_foreseen(whole.requests))
         if not foreseen:
             return self.nothing(asker)
         page = part.of(foreseen)
         if not 0 < len(page) < len(foreseen):
-            return ChartSelection(Asked(index, requests), items, frozenset(page), len(foreseen))
+            return ChartSelection(whole, items, frozenset(page), len(foreseen))
         some = ChartIndex(index.pid, index.custodian, tuple(index.entries[place] for place in page))
         shown = [items[place] for place in page]
         asked = Asked(some, self.rules.plan(asker, some))
         return ChartSelection(asked, shown, frozenset(range(len(shown))), len(foreseen))
+
+
+def deciding_consents(chart: Chart, asker: Requester) -> Sequence[Consent]:
+    """Return the consents whose scopes apply to this reader's request. None do when the glass is broken."""
+    return () if asker.purpose == "BTG" else chart.consents
+
+
+def decidable(chart: Chart, asker: Requester, items: Sequence[Extracted]) -> list[int]:
+    """Return the places of all records, except those with an unreadable date if a consent depends on dates."""
+    terms = [one.terms for one in deciding_consents(chart, asker) if one.revoked is None]
+    needs_dates = any(one.months or any(part.months for part in one.exceptions) for one in terms)
+    return [place for place, item in enumerate(items) if not needs_dates or has_readable_date(item)]
+
+
+def _foreseen(requests: Iterable[Request]) -> frozenset[int]:
+    return frozenset[int]().union(*(one.places for one in requests if one.is_foreseen))

@@ -12,6 +12,7 @@ from p2pledger.fhir.clinical_dates import months_of
 from p2pledger.gateway.config import GatewayConfig, RemitSection
 from p2pledger.health.consent.purposes import Purpose, covers
 from p2pledger.health.vocabulary import Role
+from p2pledger.primitives.errors import Rejected
 
 _BY_ROLE: Mapping[Role, RemitSection] = {
     "claims": RemitSection(
@@ -41,7 +42,10 @@ class Remit:
 
     def shows(self, resource: Mapping[str, Any]) -> bool:
         """The same of a resource; one without a date is as of now. Raises Rejected for a date that is none."""
-        months = months_of(dict(resource)) if self.first_month else None
+        try:
+            months = months_of(dict(resource)) if self.first_month else None
+        except Rejected:  # A record with an unreadable date might be too old.
+            return False
         return self.has(str(resource.get("resourceType")), self.first_month if months is None else months[0])
 
     def serves(self, purpose: Purpose) -> bool:

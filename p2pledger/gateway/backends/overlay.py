@@ -12,14 +12,14 @@ import trio
 from p2pledger.custodian.service.patient_index import identifiers_in
 from p2pledger.fhir.spans import Extracted
 from p2pledger.gateway.access.break_glass import refusal, requester
-from p2pledger.gateway.access.chart_labels import ChartContext, Sensitive
+from p2pledger.gateway.access.chart_labels import Labeller
 from p2pledger.gateway.access.coalescing import Asked, SharedAccesses
 from p2pledger.gateway.access.decisions import AccessOutcome, Decisions
 from p2pledger.gateway.access.member_directory import FrontDesk, Practitioner
 from p2pledger.gateway.access.precheck import Chart, Requester
 from p2pledger.gateway.access.query import Enquiry, Slice, Visible
 from p2pledger.gateway.access.timing import DecisionPace
-from p2pledger.gateway.access.visible import PatientChart
+from p2pledger.gateway.access.visible import PatientChart, decidable, deciding_consents
 from p2pledger.gateway.http.errors import NOT_FOUND, STRANGERS, Ended
 from p2pledger.gateway.r4 import OVERLAY, finds
 from p2pledger.gateway.requests import NOBODY
@@ -36,7 +36,7 @@ class OverlayReading:
     upstream: Upstream
     desk: FrontDesk
     decisions: Decisions
-    context: ChartContext
+    labeller: Labeller
     accesses: SharedAccesses
     pace: DecisionPace = field(default_factory=DecisionPace)
 
@@ -82,12 +82,15 @@ class OverlayReading:
             return Visible(tuple(items), len(items))
         pid, chart = await self._chart_of(member, patient if is_theirs else None, kind)
         assert member is not None, "patients have no other chart"
-        asker, known = requester(enquiry, member, self.desk, _ACCESS_MS), self.context.kept(patient)
+        asker = requester(enquiry, member, self.desk, _ACCESS_MS)
+        items = [items[place] for place in decidable(chart, asker, items)]
+        if not items:
+            await self._chart_of(member, None, kind)
         with self.accesses.coming(asker, pid):
-            if known is None:  # what hides itself is not told by the rest of its chart, which takes longer
-                await self._planned(chart, asker, pid, items, {})
-                known = await self.context.of(patient)
-            asked = await self._planned(chart, asker, pid, items, known)
+            lookup = await self.labeller.begin(patient, items, asker.purpose)
+            # Refuse a record that its own labels hide before any lookup, which would take time and so reveal it.
+            await self._planned(chart, asker, pid, items, lookup.own)
+            asked = await self._planned(chart, asker, pid, items, await lookup.complete(range(len(items))))
         decided = await self._decided(enquiry, asker, chart, asked)
         shown = tuple(items[place] for place in sorted(decided.places))
         if not shown:
@@ -95,10 +98,10 @@ class OverlayReading:
         return Visible(shown, len(shown), decided.is_journalled)
 
     async def _planned(
-        self, chart: Chart, asker: Requester, pid: bytes, items: Sequence[Extracted], known: Sensitive
+        self, chart: Chart, asker: Requester, pid: bytes, items: Sequence[Extracted], labels: Sequence[Sequence[str]]
     ) -> Asked:
         """Raises NOT_FOUND where nothing of it may be seen; the patient's log has that soon after the answer."""
-        index = await self.desk.index(pid, items, chart, known)
+        index = await self.desk.index(pid, items, deciding_consents(chart, asker), labels)
         requests = chart.plan(asker, index)
         if not any(one.is_foreseen for one in requests):
             await self.decisions.later(asker, requests)
@@ -158,14 +161,14 @@ class OverlayReading:
             if is_open:
                 items = await self._found(resource_types, patient, parameters)
                 items = [item for item in items if enquiry.caller.scopes.show(item.resource)]
-                selection = await chart.select(asker, items, await self.context.of(patient), part)
+                selection = await chart.select(asker, await self.labeller.begin(patient, items, asker.purpose), part)
             else:
                 selection = chart.nothing(asker)
         decided = await self._decided(enquiry, asker, chart.rules, selection.asked)
         if not is_open:
             raise refusal(enquiry, member)
         shown = selection.shown(decided.places)
-        return Visible(tuple(shown), selection.left(len(shown)), decided.is_journalled)
+        return Visible(tuple(shown), selection.left(len(shown)), decided.is_journalled, remarks=selection.remarks)
 
     async def _found(
         self, resource_types: Sequence[str], patient: str, parameters: Sequence[tuple[str, str]]

@@ -17,7 +17,7 @@ from starlette.routing import Route
 
 from p2pledger.client.encryption import seal_to
 from p2pledger.fhir.spans import Extracted
-from p2pledger.gateway.access.chart_labels import ChartContext
+from p2pledger.gateway.access.chart_labels import Labeller
 from p2pledger.gateway.access.member_directory import FrontDesk
 from p2pledger.gateway.access.precheck import Requester
 from p2pledger.gateway.access.query import Slice
@@ -34,7 +34,7 @@ from p2pledger.gateway.federation.wire import (
     SealedPage,
     read_question,
 )
-from p2pledger.gateway.http.errors import DENIED, STRANGERS, Ended
+from p2pledger.gateway.http.errors import DENIED, NO_UPSTREAM, STRANGERS, Ended
 from p2pledger.gateway.http.middleware import Gate, HttpReply
 from p2pledger.gateway.r4 import OVERLAY
 from p2pledger.gateway.requests import parse
@@ -65,7 +65,7 @@ class GuestDesk:
 
     upstream: Upstream
     desk: FrontDesk
-    context: ChartContext
+    labeller: Labeller
     writer: Writer
     welcome: frozenset[bytes]
     """Organisations whose people may ask."""
@@ -107,8 +107,10 @@ class GuestDesk:
         chart = await PatientChart.of(self.desk, question.pid, question.types[0])
         if chart.is_open_to(asker):
             items, patient = await self._found(question)
-            known = {} if patient is None else await self.context.of(patient)
-            selection = await chart.select(asker, items, known, Slice(question.start, question.count))
+            lookup = await self.labeller.begin(patient or "", items, asker.purpose)
+            selection = await chart.select(asker, lookup, Slice(question.start, question.count))
+            if selection.remarks:  # An offer cannot say that it is incomplete.
+                raise Ended(NO_UPSTREAM)
         else:
             selection = chart.nothing(asker)
         parts = tuple(

@@ -199,7 +199,7 @@ class Exports:
             return
         waiting = replace(enquiry, may_wait=False)  # care goes on without the chain, and bulk export waits for it
         shown = await self._records.search(waiting, types, patient, (), WHOLE)
-        yield [(item, None) for item in shown.items]
+        yield [(item, None) for item in (*shown.remarks, *shown.items)]
 
 
 def _proof(item: Extracted, opened: OpenedRecord, line: bytes) -> bytes:

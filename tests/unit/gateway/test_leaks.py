@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from p2pledger.gateway.access import chart_labels
 from p2pledger.gateway.access.timing import DecisionPace
 from p2pledger.gateway.health import ops_app
 from tests.unit.gateway.place import Place, observation
@@ -46,8 +45,6 @@ def requests(kind: str, deeds: set[str]) -> list[tuple[str, str, Any]]:
 
 @pytest.mark.slow
 async def test_hidden_records_leave_no_trace_in_any_interaction(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(chart_labels, "KEPT_S", 3600)  # however long the test takes
-
     async def wait(_: DecisionPace) -> None:
         place.node.asked["waited as long as a decision"] += 1
 

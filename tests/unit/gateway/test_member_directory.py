@@ -5,7 +5,6 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.custodian.ingest.labelling import Judges
 from p2pledger.gateway.access.handles import Marking
 from p2pledger.gateway.access.member_directory import FrontDesk
 from p2pledger.gateway.auth.staff_keys import StaffKeys
@@ -29,7 +28,7 @@ async def test_staff_is_enrolled_by_the_key_that_the_house_has_now(tmp_path: Pat
     house.ward.chain.tick()
     house.wallet = replace(house.wallet, account=new)
     async with house.open() as office:
-        keys, marking = StaffKeys(bytes(32), id16("Berg")), Marking(office.organisation, Judges(), office.handles)
+        keys, marking = StaffKeys(bytes(32), id16("Berg")), Marking(office.organisation, office.handles)
         desk = FrontDesk(office, AccountKey(BERG.public), house.ledger, keys, marking, "urn:berg:patients")
         persona = keys.persona("https://login.berg.example", "dr-weber")
         assert (await desk.enrol(persona, "dr-weber", bytes(32))).did == persona.did

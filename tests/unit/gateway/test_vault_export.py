@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 import trio
 
-from p2pledger.custodian.ingest.labelling import Judges
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.gateway.access.decisions import Decisions
@@ -51,7 +50,7 @@ async def test_each_record_of_a_vault_comes_with_its_proof(tmp_path: Path) -> No
         ward.reader(ward.holders(), account=GATEWAY) as ledger,
         trio.open_nursery() as nursery,
     ):
-        marking, keys = Marking(office.organisation, Judges(), office.handles), StaffKeys(bytes(32), id16("Berg"))
+        marking, keys = Marking(office.organisation, office.handles), StaffKeys(bytes(32), id16("Berg"))
         desk = FrontDesk(office, AccountKey(BERG.public), ledger, keys, marking, SYSTEM)
         ledgers = Ledgers(ledger)
         decisions = Decisions(ledgers, Journal(tmp_path / "journal"), ledger.nodes[0])

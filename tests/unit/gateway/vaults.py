@@ -12,7 +12,6 @@ import trio
 from prometheus_client import CollectorRegistry
 
 from p2pledger.custodian.client import HouseOffice
-from p2pledger.custodian.ingest.labelling import Judges
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.gateway import free_port, served
@@ -102,7 +101,7 @@ async def vault_place(folder: Path, rules: int = 2) -> AsyncIterator[VaultPlace]
         client(20) as http,
         trio.open_nursery() as nursery,
     ):
-        marking, ledgers = Marking(office.organisation, Judges(), office.handles), Ledgers(ledger)
+        marking, ledgers = Marking(office.organisation, office.handles), Ledgers(ledger)
         desk = FrontDesk(office, AccountKey(BERG.public), ledger, keys, marking, SYSTEM)
         decisions = Decisions(ledgers, Journal(folder / "journal"), ledger.nodes[0])
         reading = VaultReading(
