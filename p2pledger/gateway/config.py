@@ -1,5 +1,6 @@
 """The gateway's settings, read from `gateway.toml` in its folder. Paths in the file are relative to that folder."""
 
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Any, Literal
@@ -17,6 +18,7 @@ from p2pledger.primitives.errors import ConfigError, InvalidInput
 
 FILE = "gateway.toml"
 _KNOWN = Literal["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512", "Ed25519"]
+_ORIGIN = re.compile(r"\*|(?!https://.*:443$|http://.*:80$)[a-z][a-z0-9+.-]*://([a-z0-9._-]+|\[[0-9a-f:]+\])(:\d+)?")
 Seconds = Annotated[float, Meta(gt=0, le=3600)]
 
 
@@ -48,6 +50,33 @@ class TokensSection(_Section, frozen=True):
     """The claim that names a person as the staff list does, such as `oid` for Entra ID or `upn` for AD FS. Choose one
     that users cannot edit. Changing it gives all staff new identities on the ledger.
     """
+    smart_capabilities: tuple[Annotated[str, Meta(pattern="^[!-~]+$")], ...] = ()
+    """SMART capabilities that your provider has but does not list in its discovery document, such as
+    `launch-standalone` and `context-standalone-patient`. The gateway announces them to applications.
+    """
+
+
+class OAuthSection(_Section, frozen=True):
+    """How the gateway gets tokens for the upstream server (OAuth client credentials). Give a secret or a key."""
+
+    token_url: str
+    """The URL of the token endpoint."""
+    client_id: str
+    """The gateway's client id there."""
+    client_secret: str = ""
+    """A file with the client secret."""
+    auth_method: Literal["client_secret_basic", "client_secret_post"] = "client_secret_basic"
+    """Whether the secret is sent in the Authorization header or in the body."""
+    private_key: str = ""
+    """A file with an RSA or EC private key for `private_key_jwt`, as PEM or JWK. For Entra ID and AD FS, put the
+    certificate into the same PEM file.
+    """
+    key_id: str = ""
+    """The `kid` under which the public key is registered. Empty: the JWK's own, or else the key's thumbprint."""
+    algorithm: Literal["", "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512"] = ""
+    """The signature algorithm. Empty: the JWK's own, or else RS384 or the one that suits the key's curve."""
+    scope: str = ""
+    """The scopes to ask for, separated by spaces, such as `system/*.cruds`."""
 
 
 class OverlaySection(_Section, frozen=True):
@@ -58,7 +87,14 @@ class OverlaySection(_Section, frozen=True):
     people: str = ""
     """The identifier system under which its patient ids are listed in your identifier table. Empty: its base URL."""
     authorization: str = ""
-    """A file with the value of the Authorization header to send to the upstream server."""
+    """A file with the value of the Authorization header to send to the upstream server. It is read again every few
+    seconds and after a 401, so another program can renew the token.
+    """
+    oauth: OAuthSection | None = None
+    test_patient: str = ""
+    """The upstream id of a test patient. `gateway check` reads this chart, and `/readyz` its Patient resource; neither
+    shows or logs the records. Empty: they search for an id that does not exist.
+    """
     welcome: tuple[str, ...] = ()
     """Members whose staff may read here through their own gateways. Consents decide what they see."""
 
@@ -113,7 +149,7 @@ class LimitsSection(_Section, frozen=True):
     requests: Annotated[int, Meta(ge=1, le=10_000)] = 200
     """Requests in progress at one time, from all callers together."""
     requests_of_one: Annotated[int, Meta(ge=1, le=10_000)] = 8
-    """Requests in progress at one time from a single caller."""
+    """Requests in progress at one time from a single caller. Further ones wait their turn, for up to `request_s`."""
     records: Annotated[int, Meta(ge=1, le=100_000)] = 5_000
     """The most records that the upstream server may return for one search."""
     memory_mib: Annotated[int, Meta(ge=16, le=65_536)] = 128
@@ -151,6 +187,10 @@ class GatewayConfig(_Section, frozen=True):
     """Whether browsers can reach the nodes in `ledger.nodes` through the gateway, by a WebSocket at `/ledger/NODE`."""
     subscriptions: tuple[str, ...] = ()
     """The hosts that FHIR Subscriptions may notify, as `https://HOST` or `https://HOST:PORT`."""
+    cors_origins: tuple[str, ...] = ()
+    """The origins whose browser applications may call the gateway, as `https://HOST` or `https://HOST:PORT`, or `*` for
+    all. They still need a token. The two discovery documents are open to every origin.
+    """
     listen: str = "127.0.0.1:8443"
     """The address of the FHIR interface. It must be loopback unless `certificate` is set."""
     ops_listen: str = "127.0.0.1:7425"
@@ -190,11 +230,18 @@ def checked(settings: dict[str, Any], source: str) -> GatewayConfig:
     _check_url("base", config.base, ("https", "http"))
     if config.overlay is not None:
         _check_url("overlay.upstream", config.overlay.upstream, ("https", "http"))
+        _check_credentials(config.overlay)
     elif config.mode == "overlay":
         raise ConfigError("overlay.upstream is missing: set it to the base URL of your FHIR server")
     _check_url("tokens.issuer", config.tokens.issuer, ("https",))
     for name, house in config.houses.items():
         _check_url(f"houses.{name}.base", house.base, ("https",))
+    for origin in config.cors_origins:
+        if not _ORIGIN.fullmatch(origin):
+            raise ConfigError(
+                f"cors_origins has {origin!r}; write an origin as browsers send it, such as https://app.example.org: "
+                "in lower case, without a path, a trailing slash or the default port"
+            )
     for place in config.subscriptions:
         _check_url("subscriptions", place, ("https",))
     for name, remit in (*_named("services", config.services), *_named("roles", config.roles)):
@@ -205,6 +252,17 @@ def checked(settings: dict[str, Any], source: str) -> GatewayConfig:
     if not Address.parse(config.ops_listen).is_loopback:
         raise ConfigError(f"ops_listen = {config.ops_listen!r}: the ops port has no authentication; use loopback")
     return config
+
+
+def _check_credentials(overlay: OverlaySection) -> None:
+    if overlay.oauth is None:
+        return
+    if overlay.authorization:
+        raise ConfigError("overlay.authorization and overlay.oauth are both set; remove one of them")
+    if bool(overlay.oauth.client_secret) == bool(overlay.oauth.private_key):
+        raise ConfigError("overlay.oauth needs either client_secret or private_key, but not both")
+    # A token endpoint may have a query (RFC 6749, section 3.2).
+    _check_url("overlay.oauth.token_url", overlay.oauth.token_url.partition("?")[0], ("https",))
 
 
 def _named(table: str, remits: Mapping[Any, RemitSection]) -> Iterator[tuple[str, RemitSection]]:

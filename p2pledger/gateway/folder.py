@@ -15,6 +15,7 @@ _TEXT = """\
 base = {base}
 listen = "127.0.0.1:8443"      # with a certificate also 0.0.0.0:8443
 # certificate = "tls.pem"
+cors_origins = ["*"]           # or only the origins of your browser applications; all of them need a token
 
 [tokens]
 issuer = {issuer}

@@ -1,9 +1,10 @@
-"""Whether a gateway can serve, for load balancers and for `p2pledger gateway check`; and its metrics.
+"""Check whether a gateway can serve, for load balancers and `p2pledger gateway check`, and publish its metrics.
 
-Without a quorum it stays ready: a balancer that took it out would end care.
+A gateway stays ready without a quorum, and while the staff list is unusable: a load balancer that took every gateway
+out of service would stop patient care.
 """
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 
 import httpx2
@@ -16,18 +17,21 @@ from starlette.routing import Route
 
 from p2pledger.gateway.federation.client import NO_HOUSE
 from p2pledger.gateway.http.client import client, get
-from p2pledger.gateway.http.errors import FHIR_JSON, Ended
+from p2pledger.gateway.http.errors import FHIR_JSON, NO_UPSTREAM, NOT_FOUND, Ended
+from p2pledger.gateway.upstream import SEARCH_REFUSED, Upstream
 from p2pledger.gateway.wiring import GatewaySetup, Running, office_of, opened
 from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.vault.custodian_wire import AllowedReply, ListAllowed
 from p2pledger.vault.wire import AskStandIn
 
-_CHECK_S = 3.0
+_CHECK_S, _CHART_S = 3.0, 60.0
+_NOBODY = "p2pledger-check"
+"""The patient id that is searched for if no test patient is configured."""
 Check = Callable[[], Awaitable[object]]
 
 
 def checks(running: Running) -> Mapping[str, Check]:
-    """By what is checked; each raises what is wrong."""
+    """Return the readiness checks by name. Each raises an error that says what is wrong."""
     found: dict[str, Check] = {
         "identity provider (tokens.issuer)": running.fhir.provider.described,
         "own node (ledger.nodes)": partial(running.ledger.status, running.ledger.nodes[0]),
@@ -35,26 +39,63 @@ def checks(running: Running) -> Mapping[str, Check]:
         "journal": partial(trio.to_thread.run_sync, running.journal.check),
     }
     if running.upstream is not None:
-        found["server behind (overlay.upstream)"] = partial(running.upstream.read, "metadata")
+        found["server behind (overlay.upstream)"] = partial(_read_patient, running.upstream, running.test_patient)
     return found
 
 
 async def findings(running: Running, beside: Mapping[str, Check] | None = None) -> dict[str, str]:
-    """What each check says: `ok`, or what is wrong."""
-    found = {}
-    for name, check in {**checks(running), **(beside or {})}.items():
-        found[name] = "no answer in time"
-        with trio.move_on_after(_CHECK_S):
-            try:
-                await check()
-                found[name] = "ok"
-            except (P2PLedgerError, Ended, OSError) as error:
-                found[name] = str(error.__cause__ or error) or type(error).__name__
-    return found
+    """Run the readiness checks and those `beside` them. Return `ok`, or what is wrong, for each."""
+    return {name: await _finding(check, _CHECK_S) for name, check in {**checks(running), **(beside or {})}.items()}
+
+
+async def _finding(check: Check, timeout_s: float) -> str:
+    with trio.move_on_after(timeout_s):
+        try:
+            await check()
+        except Ended as ended:
+            return ended.reason or str(ended.__cause__ or "") or ended.fault.text
+        except (P2PLedgerError, OSError) as error:
+            return str(error.__cause__ or error) or type(error).__name__
+        return "ok"
+    return "no answer in time"
+
+
+async def _read_patient(upstream: Upstream, patient: str) -> None:
+    """Make the first requests of any application. `metadata` alone would not test the credentials: it is public."""
+    try:
+        await _read_metadata(upstream)
+        found = await upstream.records_of(["Patient"], patient or _NOBODY)
+    except Ended as ended:
+        # Other gateways are throttled just the same, and some servers refuse an id that they did not issue.
+        if ended.fault.status == 429 or (ended.fault is SEARCH_REFUSED and not patient):
+            return
+        raise
+    if patient and not found.items:
+        raise Ended(NOT_FOUND, "the upstream server has no patient with the id in overlay.test_patient")
+
+
+async def _read_metadata(upstream: Upstream) -> None:
+    try:
+        await upstream.read("metadata")
+    except Ended as ended:
+        if ended.fault in (NOT_FOUND, SEARCH_REFUSED):
+            raise Ended(NO_UPSTREAM, f"{upstream.base}/metadata is not served; is this the FHIR base URL?") from ended
+        raise
+
+
+async def _read_chart(upstream: Upstream, resource_types: Sequence[str], patient: str) -> None:
+    """Search for every type of a chart, through all pages, and name the types that the server refuses."""
+    found = await upstream.records_of(resource_types, patient or _NOBODY)
+    if found.warnings:
+        hint = [] if patient else ["This was a made-up patient id; set overlay.test_patient to try a real one."]
+        raise Ended(NO_UPSTREAM, " ".join([*found.warnings, *hint]))
 
 
 async def check_house(house: GatewaySetup) -> dict[str, str]:
-    """The same of a gateway that does not run yet, and whether other houses answer it. Raises ConfigError."""
+    """Check a gateway that need not be running: its readiness, the staff list, other members, and a whole chart.
+
+    Raise ConfigError.
+    """
     async with opened(house) as running, office_of(house) as office, client(_CHECK_S) as http:
         others: dict[str, Check] = {
             f"another house (houses.{one.name})": partial(_answers, http, one.base) for one in house.houses
@@ -70,7 +111,11 @@ async def check_house(house: GatewaySetup) -> dict[str, str]:
             others[f"stand-in (vault.{name}stand_in)"] = partial(
                 links.ask, where, AskStandIn(whose, nothing), AllowedReply
             )
-        return await findings(running, others)
+        found = await findings(running, others)
+        if running.upstream is not None and house.config.mode == "overlay":
+            read = partial(_read_chart, running.upstream, running.fhir.interface.chart_types, running.test_patient)
+            found["a whole chart (overlay.test_patient)"] = await _finding(read, _CHART_S)
+        return found
 
 
 async def _answers(http: httpx2.AsyncClient, base: str) -> None:
@@ -80,7 +125,7 @@ async def _answers(http: httpx2.AsyncClient, base: str) -> None:
 
 
 def ops_app(running: Running) -> Starlette:
-    """For this machine only: it asks nobody who they are."""
+    """Build the application for the ops port. It has no authentication, so it is for this machine only."""
     registry = running.registry
     Gauge("p2pledger_gateway_degraded", "1 while the chain gives no decisions.", registry=registry).set_function(
         lambda: float(running.decisions.is_degraded)

@@ -10,6 +10,7 @@ from anycorn.config import Config as ServerConfig
 from p2pledger.gateway.access.journal_sender import send_always
 from p2pledger.gateway.config import GatewayConfig
 from p2pledger.gateway.health import ops_app
+from p2pledger.gateway.http.cors import CrossOrigin
 from p2pledger.gateway.http.limits import Bounded, Room
 from p2pledger.gateway.http.middleware import Gate
 from p2pledger.gateway.http.server import serve_at
@@ -73,7 +74,7 @@ def public_app(house: GatewaySetup, running: Running) -> Bounded:
     app = running.fhir.app(config.path, Gate(config.limits, running.registry))
     if config.relay:
         app.router.routes.append(BrowserRelay(house.nodes).route())
-    return Bounded(app, Room(config.limits.memory_mib * 1024 * 1024))
+    return Bounded(CrossOrigin(app, config.path, config.cors_origins), Room(config.limits.memory_mib * 1024 * 1024))
 
 
 def _server(listen: str, settings: GatewayConfig, *, is_open: bool) -> ServerConfig:

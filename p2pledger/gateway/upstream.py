@@ -40,6 +40,7 @@ _FAULTS = {
     429: _THROTTLED,
     503: _UNAVAILABLE,
 }
+_UNAUTHORISED = "the upstream server refuses the gateway's credentials; check overlay.oauth or overlay.authorization"
 _PAGE = 500
 _SEARCHES_AT_ONCE = 4
 _BYTES_MAX = 256 * 1024 * 1024
@@ -92,9 +93,9 @@ class Upstream:
     """A client for one upstream FHIR server. All requests raise Ended if they fail."""
 
     http: httpx2.AsyncClient
+    """Adds the gateway's credentials to each request."""
     base: str
     """The base URL, without a trailing slash."""
-    authorization: str | None
     records_max: int
     _stated: _Stated = field(default_factory=_Stated)
 
@@ -245,6 +246,8 @@ class Upstream:
             status, headers, body = await self._request(url)
             if status == 200:
                 return body
+            if status == 401:
+                raise Ended(NO_UPSTREAM, _UNAUTHORISED)
             if status not in _REDIRECTS:
                 raise Ended(upstream_fault(status, headers))
             url = urljoin(url, headers.get("location", ""))
@@ -255,7 +258,6 @@ class Upstream:
     async def _request(self, url: str) -> tuple[int, Mapping[str, str], bytes]:
         # Ask the server to refuse parameters that it would otherwise ignore, and not to reuse an earlier result.
         headers = {"Accept": FHIR_JSON, "Prefer": "handling=strict", "Cache-Control": "no-cache"}
-        headers |= {"Authorization": self.authorization} if self.authorization else {}
         return await get_with_headers(self.http, url, headers, NO_UPSTREAM)
 
 

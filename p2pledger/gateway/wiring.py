@@ -33,6 +33,7 @@ from p2pledger.gateway.access.query import RecordReading
 from p2pledger.gateway.auth.role_limits import Remits
 from p2pledger.gateway.auth.staff_keys import GATEWAY, StaffKeys
 from p2pledger.gateway.auth.tokens import Provider
+from p2pledger.gateway.auth.upstream_credentials import upstream_auth
 from p2pledger.gateway.backends.failover import Failover, FailoverLinks
 from p2pledger.gateway.backends.overlay import OverlayReading
 from p2pledger.gateway.backends.overlay_write import OverlayWriting
@@ -40,7 +41,7 @@ from p2pledger.gateway.backends.vault_read import VaultHouse, VaultReading
 from p2pledger.gateway.backends.vault_sessions import VaultSessions
 from p2pledger.gateway.backends.vault_write import ChainRules, VaultWriting
 from p2pledger.gateway.bundles import Cursors, Writer
-from p2pledger.gateway.config import GatewayConfig, OverlaySection
+from p2pledger.gateway.config import GatewayConfig
 from p2pledger.gateway.federation.client import OtherHouse, OtherHouseReading
 from p2pledger.gateway.federation.server import GuestDesk
 from p2pledger.gateway.folder import LABELS, STAFF
@@ -59,7 +60,7 @@ from p2pledger.gateway.routes.summary import EmergencyDesk
 from p2pledger.gateway.routes.write import Routed
 from p2pledger.gateway.upstream import Upstream
 from p2pledger.node.home.home import load_seed
-from p2pledger.primitives.errors import ConfigError, P2PLedgerError
+from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.vault.connection import VaultAddress
 from p2pledger.vault.links import VaultLinks
 from p2pledger.wallet.consents import ConsentCard
@@ -107,14 +108,15 @@ class GatewaySetup:
         """Raises InvalidInput for a table of labels that is none."""
         return Judges.of_folder(self.folder / LABELS)
 
-    def upstream(self, http: httpx2.AsyncClient, settings: OverlaySection) -> Upstream:
-        """The server behind; raises ConfigError for a file that cannot be read."""
-        authorization, name = None, settings.authorization
-        try:
-            authorization = (self.folder / name).read_text().strip() if name else None
-        except OSError as error:
-            raise ConfigError(f"overlay.authorization = {name!r} cannot be read: {error.strerror}") from error
-        return Upstream(http, settings.upstream.rstrip("/"), authorization, self.config.limits.records)
+    @asynccontextmanager
+    async def upstream(self, http: httpx2.AsyncClient) -> AsyncIterator[Upstream | None]:
+        """Open a client with credentials for the upstream server, if there is one. Raise ConfigError."""
+        settings, limits = self.config.overlay, self.config.limits
+        if settings is None:
+            yield None
+            return
+        async with client(limits.upstream_s, upstream_auth(self.folder, settings, http, self.now_s)) as own:
+            yield Upstream(own, settings.upstream.rstrip("/"), limits.records)
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,6 +133,7 @@ class Running:
     registry: CollectorRegistry
     exports: Exports
     teller: Teller
+    test_patient: str = ""
 
 
 @asynccontextmanager
@@ -144,11 +147,11 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
     async with (
         open_ledger(house.founding, house.nodes, own.signing, hasty, house.now_s, epochs=epochs) as ledger,
         client(limits.upstream_s) as http,
+        house.upstream(http) as upstream,
         trio.open_nursery() as nursery,
     ):
         links = FailoverLinks(nursery, house.founding.chain, own.signing)
         office = SteadyOffice(links, house.office, house.card.organisation)
-        upstream = None if config.overlay is None else house.upstream(http, config.overlay)
         people = config.vault.people
         if config.mode == "overlay" and config.overlay is not None and upstream is not None:
             people = config.overlay.people or upstream.base
@@ -193,10 +196,13 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
             started=datetime.now(UTC).isoformat(timespec="seconds"),
             now_s=house.now_s,
             remits=Remits.of(config),
+            smart_capabilities=config.tokens.smart_capabilities,
+            has_cors=bool(config.cors_origins),
         )
         beside += [_elsewhere(fhir, one, OtherHouseReading(one, desk, decisions, http)) for one in house.houses]
         fhir = replace(fhir, beside=beside)
-        yield Running(fhir, desk, ledger, journal, decisions, upstream, CollectorRegistry(), exports, teller)
+        patient = "" if config.overlay is None else config.overlay.test_patient
+        yield Running(fhir, desk, ledger, journal, decisions, upstream, CollectorRegistry(), exports, teller, patient)
         nursery.cancel_scope.cancel()
 
 

@@ -1,6 +1,10 @@
-"""Where clients get tokens, as SMART App Launch has it: from the provider's own document, and no promise beyond it."""
+"""Tell SMART applications where to get tokens and how they can be launched (SMART App Launch).
 
-from collections.abc import Mapping
+The identity provider does the launching, so the gateway promises only what the provider's discovery document or the
+settings say.
+"""
+
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 _TAKEN_OVER = (
@@ -22,14 +26,16 @@ _CLIENTS = {
     "client_secret_basic": "client-confidential-symmetric",
     "private_key_jwt": "client-confidential-asymmetric",
 }
-"""What clients may be, by how they sign in."""
+"""The kind of client that each way of authenticating at the token endpoint allows."""
+_OF_PROVIDER = ("launch-", "context-", "authorize-", "client-", "sso-", "permission-offline", "permission-online")
+"""The capabilities that depend on the provider alone, by prefix."""
 _OURS = ("permission-v1", "permission-v2", "permission-patient", "permission-user")
 _SERVICES = "http://terminology.hl7.org/CodeSystem/restful-security-service"
 _OAUTH_URIS = "http://fhir-registry.smarthealthit.org/StructureDefinition/oauth-uris"
 
 
-def configuration(described: Mapping[str, Any]) -> dict[str, Any]:
-    """`.well-known/smart-configuration`."""
+def configuration(described: Mapping[str, Any], declared: Sequence[str] = ()) -> dict[str, Any]:
+    """Build `.well-known/smart-configuration` from the provider's document and the capabilities in the settings."""
     found = {name: described[name] for name in _TAKEN_OVER if name in described}
     found["code_challenge_methods_supported"] = [
         one for one in described.get("code_challenge_methods_supported", ()) if one != "plain"
@@ -38,12 +44,15 @@ def configuration(described: Mapping[str, Any]) -> dict[str, Any]:
     found["capabilities"] = [*_OURS, *(said for method, said in _CLIENTS.items() if method in methods)]
     if "fhirUser" in (*described.get("claims_supported", ()), *described.get("scopes_supported", ())):
         found["capabilities"].append("sso-openid-connect")
+    listed = described.get("capabilities")
+    theirs = [one for one in listed if str(one).startswith(_OF_PROVIDER)] if isinstance(listed, list) else []
+    found["capabilities"] = [*dict.fromkeys([*found["capabilities"], *theirs, *declared])]
     return found
 
 
-def security(described: Mapping[str, Any]) -> dict[str, Any]:
-    """The same for the CapabilityStatement, where older clients look; `described` is empty where nobody says it."""
+def security(described: Mapping[str, Any], has_cors: bool = False) -> dict[str, Any]:
+    """Build the CapabilityStatement's `security`, where older clients look. `described` may be empty."""
     named = {"token": "token_endpoint", "authorize": "authorization_endpoint"}
     found = [{"url": url, "valueUri": described[name]} for url, name in named.items() if name in described]
     extension = {"extension": [{"url": _OAUTH_URIS, "extension": found}]} if found else {}
-    return {**extension, "cors": False, "service": [{"coding": [{"system": _SERVICES, "code": "SMART-on-FHIR"}]}]}
+    return {**extension, "cors": has_cors, "service": [{"coding": [{"system": _SERVICES, "code": "SMART-on-FHIR"}]}]}

@@ -212,8 +212,7 @@ class OverlayWriting:
         return Stored(None if made is None else made[1], tag if _VERSION.fullmatch(tag) else None)
 
     def _headers(self) -> dict[str, str]:
-        own = {"Authorization": self.upstream.authorization} if self.upstream.authorization else {}
-        return {"Content-Type": FHIR_JSON, "Accept": FHIR_JSON, "Prefer": "return=minimal", **own}
+        return {"Content-Type": FHIR_JSON, "Accept": FHIR_JSON, "Prefer": "return=minimal"}
 
 
 def _responses(data: bytes, most: int) -> Sequence[dict[str, str]]:

@@ -18,9 +18,9 @@ def _trusted() -> ssl.SSLContext:
     return ssl.create_default_context()
 
 
-def client(timeout_s: float) -> httpx2.AsyncClient:
-    """One pool of connections."""
-    return httpx2.AsyncClient(timeout=timeout_s, follow_redirects=False, trust_env=False, verify=_trusted())
+def client(timeout_s: float, auth: httpx2.Auth | None = None) -> httpx2.AsyncClient:
+    """Create a client with its own pool of connections."""
+    return httpx2.AsyncClient(auth=auth, timeout=timeout_s, follow_redirects=False, trust_env=False, verify=_trusted())
 
 
 async def get(http: httpx2.AsyncClient, url: str, headers: dict[str, str], failure: Fault) -> tuple[int, bytes]:

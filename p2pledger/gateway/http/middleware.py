@@ -3,7 +3,6 @@
 The log has the route, the status and the time. It never has an address, a query, an id or a body.
 """
 
-from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from hashlib import blake2b
@@ -16,8 +15,8 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response
 
 from p2pledger.gateway.config import LimitsSection
+from p2pledger.gateway.http.admission import Admission
 from p2pledger.gateway.http.errors import (
-    BUSY,
     FHIR_JSON,
     NO_FORMAT,
     NO_METHOD,
@@ -53,7 +52,7 @@ class Gate:
 
     def __init__(self, limits: LimitsSection, registry: CollectorRegistry) -> None:
         self._limits = limits
-        self._open: Counter[bytes] = Counter()
+        self._admission = Admission(limits)
         self._seconds = Histogram(
             "p2pledger_gateway_request_seconds", "Time to answer a request.", ("route", "status"), registry=registry
         )
@@ -77,22 +76,16 @@ class Gate:
 
     async def _answered(self, handler: Handler, request: Request, also: Sequence[str]) -> HttpReply:
         who = blake2b(request.headers.get("authorization", "").encode(), digest_size=16).digest()
-        if self._open.total() >= self._limits.requests or self._open[who] >= self._limits.requests_of_one:
-            return _refusal(BUSY)
-        self._open[who] += 1
         try:
-            with trio.move_on_after(self._limits.request_s):
-                _require_json(request, also)
-                return await handler(request)
+            async with self._admission.admit(who):
+                with trio.move_on_after(self._limits.request_s):
+                    _require_json(request, also)
+                    return await handler(request)
             return _refusal(TOO_SLOW)
         except ClientDisconnect:
             return _refusal(_GONE)
         except Exception as error:
             return _refusal(self._told(error))
-        finally:
-            self._open[who] -= 1
-            if not self._open[who]:
-                del self._open[who]
 
     @staticmethod
     def _told(error: Exception) -> Fault:

@@ -57,6 +57,8 @@ class Fhir:
     beside: Sequence[Routed] = ()
     """Whatever else is answered."""
     remits: Remits = field(default_factory=Remits)
+    smart_capabilities: Sequence[str] = ()
+    has_cors: bool = False
 
     def app(self, path: str, door: Gate) -> Starlette:
         """Everything below a path."""
@@ -92,7 +94,7 @@ class Fhir:
         with suppress(Ended), trio.move_on_after(_PROVIDER_S):
             described = await self.provider.described()
         interface = await self._offered()
-        return HttpReply(interface.capability_statement(self.base, self.started, security(described)))
+        return HttpReply(interface.capability_statement(self.base, self.started, security(described, self.has_cors)))
 
     async def _offered(self) -> Interface:
         """What works now."""
@@ -100,7 +102,7 @@ class Fhir:
 
     async def smart_configuration(self, request: Request) -> HttpReply:
         """From the provider's own document: where clients get a token."""
-        found = configuration(await self.provider.described())
+        found = configuration(await self.provider.described(), self.smart_capabilities)
         return HttpReply(json.dumps(found).encode(), media_type="application/json")
 
     # With one

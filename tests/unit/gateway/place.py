@@ -115,6 +115,7 @@ class Place:
     """A port where subscribers may listen; nobody does."""
     people: dict[str, Persona] = field(default_factory=dict)
     """Patients by their ids at the server behind."""
+    setup: GatewaySetup | None = None
 
     @property
     def home(self) -> Home:
@@ -210,6 +211,7 @@ def _settings(base: str, issuer: str, upstream: str, told_at: int) -> GatewayCon
             "ledger": {"nodes": ["127.0.0.1:1=here"], "office": "127.0.0.1:1=here"},
             "limits": {"decision_s": 1.0},
             "relay": True,
+            "cors_origins": ["https://app.example"],
             "services": {"payer": {"types": ["Claim"], "months": 24, "purposes": ["HPAYMT"]}},
             "subscriptions": [f"http://127.0.0.1:{told_at}"],
         },
@@ -255,7 +257,7 @@ async def place_in(folder: Path, other: str | None = None, provider: str | None 
         house = GatewaySetup(own, settings, home.founding, home.card, nodes, office, welcome=welcome, now_s=now_s)
         async with opened(house) as running:
             url = await served(nursery, public_app(house, running), own_port) + house.config.path
-            place = Place(own, homes, chain, node, behind, issuer, http, running, url, told_at)
+            place = Place(own, homes, chain, node, behind, issuer, http, running, url, told_at, setup=house)
             place.staff("dr-weber,physician,", "clerk,clerk,", "audit,auditor,")
             yield place
         nursery.cancel_scope.cancel()

@@ -2,10 +2,14 @@
 
 import json
 import sys
+from collections.abc import Callable, Mapping
+from dataclasses import replace
 
 import pytest
 import trio
 
+from p2pledger.gateway.health import check_house, findings
+from p2pledger.gateway.upstream import Upstream
 from tests.unit.gateway.place import Place
 
 
@@ -22,3 +26,44 @@ async def test_check_names_what_is_wrong(place: Place) -> None:
     bad = await trio.run_process(command, capture_stdout=True, capture_stderr=True, check=False)
     wrong = [row["checked"] for row in json.loads(bad.stdout) if row["says"] != "ok"]
     assert (bad.returncode, wrong) == (1, ["server behind (overlay.upstream)", "another house (houses.next)"])
+
+
+async def test_check_reads_a_chart_and_the_staff_list(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Neither a forbidden type nor a doubtful row makes the gateway unready, but `gateway check` names both."""
+    refuse(monkeypatch, lambda url: 403 if "/Goal?" in url else None)
+    place.staff("dr-weber,physician,soon")
+    found = await check_house(place.setup)
+    assert "refuses to list Goal records" in found.pop("a whole chart (overlay.test_patient)")
+    assert "line 3: the column 'until'" in found.pop("staff list (vault.staff there)")
+    assert {*found.values()} == {*(await findings(place.running)).values()} == {"ok"}
+
+
+@pytest.mark.parametrize(
+    ("status", "patient", "says"),
+    [
+        (None, "ann", "ok"),
+        (None, "ben", "has no patient with the id in overlay.test_patient"),
+        (401, "", "refuses the gateway's credentials"),
+        (400, "", "ok"),
+        (400, "ann", "refuses this search"),
+        (429, "ann", "ok"),
+    ],
+)
+async def test_readiness_needs_more_than_the_public_metadata(
+    place: Place, monkeypatch: pytest.MonkeyPatch, status: int | None, patient: str, says: str
+) -> None:
+    place.behind.put({"resourceType": "Patient", "id": "ann"})
+    refuse(monkeypatch, lambda url: None if url.endswith("/metadata") else status)
+    found = await findings(replace(place.running, test_patient=patient))
+    assert says in found["server behind (overlay.upstream)"]
+
+
+def refuse(monkeypatch: pytest.MonkeyPatch, status_for: Callable[[str], int | None]) -> None:
+    """Make the upstream server answer some URLs with an error."""
+    request = Upstream._request
+
+    async def answer(upstream: Upstream, url: str) -> tuple[int, Mapping[str, str], bytes]:
+        status = status_for(url)
+        return await request(upstream, url) if status is None else (status, {}, b"")
+
+    monkeypatch.setattr(Upstream, "_request", answer)

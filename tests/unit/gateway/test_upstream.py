@@ -13,7 +13,7 @@ BASE = "http://fhir.internal/r4"
 
 
 def upstream(answer: Callable[[httpx2.Request], httpx2.Response]) -> Upstream:
-    return Upstream(httpx2.AsyncClient(transport=httpx2.MockTransport(answer)), BASE, None, 100)
+    return Upstream(httpx2.AsyncClient(transport=httpx2.MockTransport(answer)), BASE, 100)
 
 
 def page(*resources: dict[str, Any], following: str | None = None) -> httpx2.Response:
