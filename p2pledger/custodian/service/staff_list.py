@@ -19,6 +19,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, date, datetime
 from typing import Any, get_args
+from unicodedata import normalize
 
 from p2pledger.health.vocabulary import Role
 from p2pledger.primitives.errors import InvalidInput
@@ -121,7 +122,12 @@ def _folded(subject: str) -> str:
 
 
 def _is_no(text: str) -> bool:
-    return _NO.fullmatch(" ".join(text.casefold().split()).rstrip(".!")) is not None
+    return _NO.fullmatch(_keyword(text)) is not None
+
+
+def _keyword(text: str) -> str:
+    """Return a word such as a role without differences of case, character width, spacing or final punctuation."""
+    return " ".join(normalize("NFKC", text).casefold().split()).rstrip(".!")
 
 
 # CSV
@@ -139,7 +145,7 @@ def _of_csv(row: Mapping[str, str]) -> tuple[str, ListedPerson | None]:
         raise _BadRow("it has more values than the header has columns; put a value that contains a comma in quotes")
     if not _is_active(row):
         return "", None
-    role = _ROLES.get(row["role"].casefold())
+    role = _ROLES.get(_keyword(row["role"]))
     if role is None:
         return row["subject"], None
     ends = [_instant(row[name], name, _DAY_MS) for name in _ENDS if row.get(name)]
@@ -150,12 +156,12 @@ def _of_csv(row: Mapping[str, str]) -> tuple[str, ListedPerson | None]:
 
 def _is_active(row: Mapping[str, str]) -> bool:
     for name in _ACTIVE:
-        if name in row and row[name].casefold() not in _YES:
-            if row[name] and (_is_no(row[name]) or _GONE.search(row[name].casefold())):
+        if name in row and _keyword(row[name]) not in _YES:
+            if row[name] and (_is_no(row[name]) or _GONE.search(_keyword(row[name]))):
                 return False
             raise _BadRow(f"the column {name!r} must say yes or no")
     is_blocked = any(not _is_no(row.get(name, "")) for name in _BLOCKED)
-    return not is_blocked and not any(_GONE.search(row.get(name, "").casefold()) for name in _STATUS)
+    return not is_blocked and not any(_GONE.search(_keyword(row.get(name, ""))) for name in _STATUS)
 
 
 def _instant(text: str, column: str, into_day_ms: int) -> int:
@@ -206,7 +212,7 @@ def _of_scim(resource: object) -> tuple[str, ListedPerson | None]:
     subject, listed = user.get("externalid") or user.get("username") or "", user.get("roles") or []
     if not isinstance(subject, str | int) or not isinstance(listed, list):
         raise _BadRow("externalId and userName must be strings, and roles must be an array")
-    names = [str(one if isinstance(one, str) else _attributes(one).get("value")).strip().casefold() for one in listed]
+    names = [_keyword(str(one if isinstance(one, str) else _attributes(one).get("value"))) for one in listed]
     role = next((_ROLES[name] for name in names if name in _ROLES), None)
     group = _EMERGENCY if _EMERGENCY in names else None
     return str(subject), None if role is None else ListedPerson(role, None, group)

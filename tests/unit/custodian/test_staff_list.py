@@ -26,7 +26,9 @@ def anna(column: str, value: str) -> ListedPerson | None:
     return read_staff(f"subject,role,until,{column}\nanna,nurse,,{value}\n").employee("anna", NOW_MS)
 
 
-@pytest.mark.parametrize("value", ["", "no", "No.", "FALSE", "0", "N", "none", "-", "n/a", "not allowed", "Nein"])
+@pytest.mark.parametrize(
+    "value", ["", "no", "No.", "FALSE", "0", "N", "none", "-", "n/a", "not allowed", "\uff4e\uff4f"]
+)
 def test_no_is_not_an_emergency_group(value: str) -> None:
     assert anna("emergency", value) == NURSE
 
@@ -54,7 +56,7 @@ def test_further_columns_can_deny_access(column: str, admits: str, denies: str) 
 
 def test_unknown_columns_and_letter_case_do_not_matter() -> None:
     staff = read_staff(
-        'Name,SUBJECT,Role,Emergency contact,Until\n"A, B",Anna@City.example,Nurse,Ben,\nC,Bea,NURSE,,\n'
+        'Name,SUBJECT,Role,Emergency contact,Until\n"A, B",Anna@City.example,Nurse,Ben,\nC,Bea,NURSE.,,\n'
     )
     assert [staff.employee(name, NOW_MS) for name in ("anna@city.example", "Bea", "bea")] == [NURSE, NURSE, None]
 
