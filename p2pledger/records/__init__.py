@@ -1,1 +1,1 @@
-"""Sealed records: how a house takes them in, keeps, hands out, copies and erases them, and how they are read."""
+"""Encrypted records: their format, how a vault stores and serves them, and how readers and patients decrypt them."""

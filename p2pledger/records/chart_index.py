@@ -1,8 +1,8 @@
-"""A chart's table of contents: what a reader must know of records to ask for them, and nothing that they say.
+"""A chart's table of contents: what a reader needs in order to request records, without any of their content.
 
-The custodian or the patient writes it and gives it away beside the consent card. It names each record with the handles
-that stand in its leaf, so that a request declares exactly what the validators will compare (F-05); of names only the
-class and the labels. It is nobody's proof: a wrong entry is refused by the validators, which see the leaf.
+The custodian or the patient hands it out with the consent card. It lists each record with the handles in its Merkle
+leaf, so that a request can declare exactly what the validators will check. The only readable name is the record's
+class. The index proves nothing: validators check the real leaf, and refuse a request that is based on a wrong entry.
 """
 
 import json
@@ -28,7 +28,7 @@ class IndexEntry:
 
     ref: RecordRef
     resource_class: str
-    """Its name; the handle is `class_handle`."""
+    """The class's name. Its handle is `class_handle`."""
     class_handle: bytes
     compartments: tuple[bytes, ...]
     labels: tuple[bytes, ...]
@@ -40,7 +40,7 @@ class IndexEntry:
 
 @dataclass(frozen=True, slots=True)
 class ChartIndex:
-    """Records of one patient at one custodian."""
+    """An index of one patient's records at one custodian."""
 
     pid: bytes
     custodian: bytes
@@ -48,13 +48,13 @@ class ChartIndex:
 
     @staticmethod
     def of(manifests: Sequence[Manifest], *, with_earlier: bool = False) -> "ChartIndex":
-        """Of all records of these batches that have capsules, each in its last version, or in all.
+        """Index the records of these batches that have capsules: their latest versions, or all with `with_earlier`.
 
-        Raises InvalidInput for batches of several charts.
+        Raises InvalidInput unless all batches belong to one chart.
         """
         owners = {(manifest.pid, manifest.custodian) for manifest in manifests}
         if len(owners) != 1:
-            raise InvalidInput(f"{len(manifests)} batches of {len(owners)} charts; an index is of one")
+            raise InvalidInput(f"{len(manifests)} batches of {len(owners)} charts; an index covers exactly one chart")
         ((pid, custodian),) = owners
         lineage = Lineage(manifests)
         entries = (entry for manifest in manifests for entry in _entries(manifest))
@@ -63,7 +63,7 @@ class ChartIndex:
         )
 
     def of_classes(self, *classes: str) -> "ChartIndex":
-        """The part of these classes; raises InvalidInput for one without a record."""
+        """Return an index of only these classes. Raises InvalidInput if one of them has no records."""
         found = {entry.resource_class for entry in self.entries}
         missing = sorted(set(classes) - found)
         if missing:
@@ -72,7 +72,7 @@ class ChartIndex:
         return ChartIndex(self.pid, self.custodian, chosen)
 
     def of_records(self, refs: Iterable[RecordRef]) -> "ChartIndex":
-        """The part with these records; raises InvalidInput for one that is not listed."""
+        """Return an index of only these records. Raises InvalidInput if one of them is not listed."""
         by_ref = {(entry.ref.batch_id, entry.ref.index): entry for entry in self.entries}
         wanted = list(refs)
         missing = [str(ref) for ref in wanted if (ref.batch_id, ref.index) not in by_ref]
@@ -86,7 +86,7 @@ class ChartIndex:
         return tuple(entry.ref for entry in self.entries)
 
     def dump(self) -> str:
-        """The index as JSON, always spelled the same."""
+        """Serialise the index as canonical JSON."""
         document = {
             "format": _FORMAT,
             "pid": self.pid.hex(),
@@ -97,7 +97,7 @@ class ChartIndex:
 
     @staticmethod
     def load(text: str) -> "ChartIndex":
-        """The index in a text; raises InvalidInput naming what is wrong."""
+        """Parse an index. Raises InvalidInput."""
         if len(text) > CHARACTERS_MAX:
             raise InvalidInput(f"chart index of {len(text)} characters, the limit is {CHARACTERS_MAX}")
         try:

@@ -1,7 +1,7 @@
-"""A FHIR Consent as a grant on the chain: references become commitments and handles, or the consent is refused.
+"""Translate a FHIR Consent into an on-chain grant, replacing its references with commitments and handles.
 
-The names file (`names`) says who and what a reference means. One without a name is refused with its element: a consent
-is never granted with a part left out.
+The names file (see `consent_names.py`) resolves the references. If one cannot be resolved, the whole consent is
+rejected and the element is named: a consent is never granted with a part left out.
 """
 
 import secrets
@@ -26,30 +26,30 @@ from p2pledger.wallet.consent_replacement import mark_of
 from p2pledger.wallet.consents import ConsentCard
 
 _RECORDS_MAX, _NAMED_MAX, _EXCEPTIONS_MAX = 256, 64, 16
-"""What a consent holds: records; authors or encounters, and anything in an exception; exceptions."""
+"""A consent's limits on records; on authors, encounters and each list in an exception; and on exceptions."""
 _LASTING_MAX = _NAMED_MAX * (_EXCEPTIONS_MAX - 2)
-"""Beside the time itself and the mark of later ones."""
+"""How many multi-month records can be named. Two exceptions are reserved for the period itself and for its mark."""
 T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
 class Granted:
-    """A consent that is ready to be submitted, and the cards for those whom it means."""
+    """A consent that is ready to submit, with a consent card for each reader that it names."""
 
     operation: ConsentGrant
     cards: tuple[ConsentCard, ...]
     name: str | None = None
-    """What the versions of the document have in common."""
+    """The name that all versions of the document share."""
     unopened: tuple[str, ...] = ()
-    """Which sensitive records it names by their labels and does not open, in sentences."""
+    """Warnings about sensitive labels that the consent names but does not actually give access to."""
 
 
 @dataclass(frozen=True, slots=True)
 class ConsentingPatient:
-    """Whom a consent document is about on this chain."""
+    """The patient of a consent document, as identified in FHIR and on the chain."""
 
     reference: str
-    """As the resource names the patient."""
+    """The reference by which the resource names the patient."""
     pid: bytes
     custodian: bytes
 
@@ -63,12 +63,12 @@ def grant_of_document(
     is_guardian: bool = False,
     secret: bytes | None = None,
 ) -> Granted:
-    """The grant that says what the Consent resource says, to be sent by whoever performed it (F-05, F-07).
+    """Build the grant that is equivalent to a FHIR Consent. The consent's performer sends it.
 
-    With a `secret` of the author's, `succession.versions_of` finds it when the next version of the resource comes.
+    If the author passes a `secret`, `consent_replacement.versions_of` can find this grant when a new version arrives.
 
-    Raises InvalidInput for what is no Consent or about another patient, Rejected(E_CONSENT_INCOMPLETE) and
-    Rejected(E_UNENFORCEABLE) naming the element.
+    Raises InvalidInput if the data is not a Consent or is about another patient, and Rejected(E_CONSENT_INCOMPLETE) or
+    Rejected(E_UNENFORCEABLE) with the offending element.
     """
     read = read_consent(data)
     document = text_of(data, "the consent", BYTES_MAX)
@@ -108,7 +108,7 @@ def grant_of_document(
 def _card(
     operation: ConsentGrant, custodian: bytes, opening: ActorOpening | None, salt: bytes, document: str
 ) -> ConsentCard:
-    """For one of those whom the consent means."""
+    """Build the consent card for one of the consent's readers."""
     return ConsentCard(
         consent_id=operation.consent_id,
         pid=operation.pid,
@@ -136,15 +136,16 @@ def _exceptions(read: PcfConsent, names: Names, openings: Mapping[str, ActorOpen
 
 
 def _copies(one: Provision, names: Names) -> tuple[bytes, ...]:
-    """The handles that later copies of the named records get, where the custodian has names for them."""
+    """Return the handles that future copies of the named records will get, if the names file has them."""
     keys = [copies_name(datum.reference) for datum in one.data if datum.kind == "record"]
     return tuple(sorted({names.handles[key] for key in keys if key in names.handles}))
 
 
 def _parts(scope: dict[str, Any], copies: tuple[bytes, ...]) -> list[dict[str, Any]]:
-    """A denial as several that deny the same together.
+    """Split a denial into several exceptions that together deny the same records.
 
-    One exception holds so many records, authors and encounters, and denies what lies in its compartments *and* in them.
+    One exception holds a limited number of records, authors and encounters. It also matches only records that are both
+    among these *and* in its compartments, so future copies need an exception of their own.
     """
     named = ("records", "authors", "encounters")
     nothing: dict[str, Any] = dict.fromkeys(named, ())
@@ -156,7 +157,7 @@ def _parts(scope: dict[str, Any], copies: tuple[bytes, ...]) -> list[dict[str, A
 
 
 def _lasting(scope: dict[str, Any], names: Names, element: str) -> Iterator[dict[str, Any]]:
-    """What a denial of a time denies beside the records that began in it: those that lasted into it."""
+    """Yield the extra exceptions that deny records which began before an excluded period and lasted into it."""
     if scope["months"] is None:
         return
     first, last = scope["months"]
@@ -164,9 +165,9 @@ def _lasting(scope: dict[str, Any], names: Names, element: str) -> Iterator[dict
     if len(found) > _LASTING_MAX:
         raise unenforceable(
             element,
-            f"{len(found)} records that had begun before lasted into this time, a consent can name {_LASTING_MAX}. "
-            "Exclude their authors, encounters or classes instead. On chains of rules 2 their custodian can prepare "
-            "the time: 'p2pledger record reseal --excluding MONTHS', and then a new names file",
+            f"{len(found)} records that had begun before lasted into this period; the limit is {_LASTING_MAX}. "
+            "Exclude their authors, encounters or classes instead. With protocol version 2, the custodian can mark "
+            "them with 'p2pledger record reseal --excluding MONTHS' and then write a new names file",
         )
     for at in range(0, len(found), _NAMED_MAX):
         some = found[at : at + _NAMED_MAX]
@@ -181,7 +182,7 @@ def _lasting(scope: dict[str, Any], names: Names, element: str) -> Iterator[dict
 
 def _at_most(most: int, parts: tuple[T, ...], element: str) -> tuple[T, ...]:
     if len(parts) > most:
-        raise unenforceable(element, f"with all copies it has {len(parts)} parts, the chain takes {most}")
+        raise unenforceable(element, f"with all copies it has {len(parts)} parts, the limit is {most}")
     return parts
 
 
@@ -191,7 +192,7 @@ def _new_id(name: str | None, secret: bytes | None) -> bytes:
 
 
 def _openings(read: PcfConsent, names: Names) -> dict[str, ActorOpening]:
-    """One for each actor that the consent names anywhere, so that one card serves all its parts."""
+    """Create one salted opening per actor, so that one consent card covers every provision that names the actor."""
     parts = (read.whole.actors, read.btg_actors, *(one.actors for one in read.exceptions))
     found: dict[str, ActorOpening] = {}
     for named in (one for actors in parts for one in actors):
@@ -209,7 +210,7 @@ def _purposes(one: Provision, element: str) -> tuple[Purpose, ...]:
     known: dict[str, Purpose] = {purpose: purpose for purpose in get_args(Purpose)}
     for purpose in one.purposes:
         if purpose not in known:
-            raise unenforceable(f"{element}.purpose", f"{purpose!r} is no purpose of use")
+            raise unenforceable(f"{element}.purpose", f"{purpose!r} is not a purpose of use")
     return tuple(known[purpose] for purpose in dict.fromkeys(one.purposes))
 
 
@@ -244,10 +245,10 @@ def _scope(one: Provision, names: Names, element: str, *, is_denied: bool = Fals
 
 
 def _meant_too(kind: str, references: Sequence[str], names: Names, *, is_denied: bool) -> set[bytes]:
-    """What goes with authors and encounters, where the custodian has names for it (`fhir.origins`).
+    """Return the extra handles that naming these authors or encounters implies (see `fhir.origins`).
 
-    A denial extends to what nobody can tell, and to those who wrote in an organisation's name. A permission for
-    somebody holds in whoever's name that person wrote.
+    A denial also covers records whose author or encounter is unknown, and those written on a named organisation's
+    behalf. A permission for an author applies on whoever's behalf the author wrote.
     """
     of_roles = f"{kind}/{IN_THE_NAME_OF}"
     if is_denied:

@@ -1,16 +1,16 @@
-"""The names file: what the references and words of a consent stand for on the chain.
+"""The names file, which maps the references and codes in a FHIR Consent to ids and handles on the chain.
 
-Only patient and custodian know. The custodian writes its part down with `p2pledger consent names`; it is JSON without
-secrets:
+Only the patient and the custodian know this mapping. The custodian writes its part with `p2pledger consent names`. The
+file is JSON and contains no secrets:
 
     {"format": "p2pledger/names/1",
      "actors": {"Practitioner/7": "<did>", "Organization/1": "<id>", "Group/er": "<handle>"},
      "handles": {"label/PSY": "…", "class/allergy": "…", "record/Observation/9": ["…", "…"],
                  "author/Practitioner/7": "…", "encounter/Encounter/3": "…"}}
 
-A record has a handle for each copy; `copies/Observation/9` is what later ones are excluded by. "lasting" lists those
-that lasted longer than the month in which they began (`lasting`), with the handles that say what they are; the handle
-`lasting` is the key of the marks by which later ones are excluded.
+A record has one handle per copy, and `copies/Observation/9` is the handle that excludes future copies. The optional
+"lasting" list describes the records that span several months, and the handle `lasting` is the key for the marks that
+exclude future records of that kind (see `multi_month.py`).
 """
 
 import json
@@ -35,54 +35,54 @@ from p2pledger.records.version_history import Lineage
 from p2pledger.wallet.keyring import Custodian
 
 SEVERAL = "several/"
-"""Before a name that each of several servers gives to something else: nobody can tell which a FHIR reference means."""
+"""The prefix of a name that several source servers use for different things, which makes a reference ambiguous."""
 _EVERYWHERE = re.compile(r"/[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$", re.IGNORECASE)
-"""An id that means the same everywhere, for nobody draws it twice."""
+"""Matches a UUID, which identifies the same thing on every server."""
 _FORMAT = "p2pledger/names/1"
 NAMES_CHARACTERS_MAX = 64 * 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
 class Names:
-    """What references and words of a consent stand for on the chain."""
+    """The on-chain ids and handles for the references and codes in a consent."""
 
     actors: Mapping[str, bytes]
-    """FHIR reference to a did, an organisation's id or a group's handle."""
+    """The did, organisation id or group handle for each FHIR reference."""
     handles: Mapping[str, bytes]
-    """`kind/name` to a handle; kinds are label, class, record, author and encounter."""
+    """The handle for each `kind/name`. The kinds are label, class, record, author and encounter."""
     others: Mapping[str, tuple[bytes, ...]] = field(default_factory=dict)
-    """Further handles of a name, such as those of a record that has been taken in several times."""
+    """Additional handles of a name, for example of a record that was ingested several times."""
     lasting: tuple[Lasting, ...] = ()
-    """Records that lasted longer than a month."""
+    """The records that span more than one month."""
 
     def actor(self, named: NamedReference) -> bytes:
-        """Raises Rejected(E_UNENFORCEABLE) naming the element."""
+        """Return an actor's id. Raises Rejected(E_UNENFORCEABLE), naming the element, if it is unknown."""
         if named.reference not in self.actors:
             raise _unnamed(named.element, named.reference)
         return self.actors[named.reference]
 
     def handle(self, kind: str, name: str, element: str) -> bytes:
-        """Raises Rejected(E_UNENFORCEABLE) naming the element."""
+        """Return a name's first handle. Raises Rejected(E_UNENFORCEABLE), naming the element, if it is unknown."""
         key = f"{kind}/{name}"
         if key not in self.handles:
             raise _unnamed(element, key)
         return self.handles[key]
 
     def every(self, kind: str, name: str, element: str) -> tuple[bytes, ...]:
-        """All handles of a name; raises as `handle` does."""
+        """Return all handles of a name. Raises like `handle`."""
         return (self.handle(kind, name, element), *self.others.get(f"{kind}/{name}", ()))
 
     def labels(self, codes: Iterable[str], element: str, *, is_denied: bool) -> tuple[bytes, ...]:
-        """The handles by which a consent permits or denies these labels; raises as `handle` does."""
+        """Return the handles that a consent needs to permit or deny these labels. Raises like `handle`."""
         meant = list(codes)
         if "R" in meant:  # names files of 0.1.0 have only the first labels, each beside an R
             meant = [name for name in meant if name in FIRST or f"label/{name}" in self.handles]
-        if meant and not is_denied:  # which open nothing by themselves
+        if meant and not is_denied:  # implied labels grant nothing by themselves
             meant += [name for name in IMPLIED if f"label/{name}" in self.handles]
         return tuple(sorted(self.handle("label", name, element) for name in meant))
 
     def dump(self) -> str:
-        """The names file, always spelled the same."""
+        """Serialise the names file as canonical JSON."""
         actors = {name: value.hex() for name, value in sorted(self.actors.items())}
         handles: dict[str, Any] = {name: value.hex() for name, value in sorted(self.handles.items())}
         handles |= {name: [handles[name], *(one.hex() for one in more)] for name, more in self.others.items() if more}
@@ -93,7 +93,7 @@ class Names:
 
     @staticmethod
     def load(text: str) -> "Names":
-        """The names in a file; raises InvalidInput naming what is wrong."""
+        """Parse a names file. Raises InvalidInput."""
         if len(text) > NAMES_CHARACTERS_MAX:
             raise InvalidInput(f"names file of {len(text)} characters, the limit is {NAMES_CHARACTERS_MAX}")
         parts = read_json(text, "a names file")
@@ -102,7 +102,7 @@ class Names:
         actors, handles = _handles_in(parts, "actors"), _handles_in(parts, "handles")
         for name, found in actors.items():
             if len(found) > 1:
-                raise InvalidInput(f"names file: actors {name!r} is {len(found)} readers, and a name stands for one")
+                raise InvalidInput(f"names file: actors {name!r} lists {len(found)} readers; it must list one")
         lasting = parts.get("lasting", [])
         return Names(
             {name: found[0] for name, found in actors.items()},
@@ -120,10 +120,10 @@ def names_of(
     *,
     tells_reasons: bool = False,
 ) -> Names:
-    """What a custodian can say about a patient's chart: labels and classes, records, authors and encounters.
+    """Build the names of a chart's labels, classes, records, authors and encounters.
 
-    `lasting` are its records that lasted longer than a month, as the function of that name finds them. `tells_reasons`:
-    the chain's rules know labels that a record has only because of its others.
+    `lasting` is the result of `multi_month.lasting`. Set `tells_reasons` if the chain's protocol version distinguishes
+    the labels that a record has only as a consequence of its other labels.
     """
     handle = partial(custodian.handle, pid)
     found = {f"label/{label}": [handle("label", label)] for label in ("R", *sorted(SENSITIVE))}
@@ -134,7 +134,7 @@ def names_of(
         for entry in manifest.entries:
             if entry.fhir_id is not None:
                 record = f"record/{entry.resource_type}/{entry.fhir_id}"
-                first = lineage.first(manifest.ref(entry.index))  # all versions go by its handle
+                first = lineage.first(manifest.ref(entry.index))  # all versions share the first one's handle
                 handles = found.setdefault(record, [])
                 handles += {record_handle(first.batch_id, first.index)} - {*handles}
                 found[copies_of(entry)] = [handle("author", copies_of(entry))]
@@ -148,7 +148,7 @@ def names_of(
 
 
 def _of_several_servers(manifests: Iterable[Manifest]) -> set[str]:
-    """Records, authors and encounters that are not one: another server has the same id."""
+    """Return the names of records, authors and encounters whose id is used by more than one source server."""
     servers = defaultdict[str, set[str]](set)
     for manifest in manifests:
         sources = manifest.sources
@@ -161,7 +161,7 @@ def _of_several_servers(manifests: Iterable[Manifest]) -> set[str]:
 
 
 def _encounters(entries: Iterable[ManifestEntry]) -> dict[str, list[str]]:
-    """Those that can be told apart, each with the wards of it of which some records were taken in before the ward."""
+    """Map each distinguishable encounter to itself and to its sub-encounters that were ingested after their records."""
     named, part_of = {encounter_name(UNKNOWN)}, dict[str, str]()
     for entry in entries:
         if entry.encounter is not None:
@@ -179,10 +179,10 @@ def _encounters(entries: Iterable[ManifestEntry]) -> dict[str, list[str]]:
 
 
 def _authors(entries: Iterable[ManifestEntry]) -> dict[str, list[str]]:
-    """All of them, and in whose name they wrote."""
+    """Map the names of all authors, and of those on whose behalf they wrote, to the names that they cover."""
     named, unclear = {UNKNOWN}, set[str]()
     for entry in entries:
-        if entry.encounter is None:  # release 0.1.0 has not looked for the person behind a role
+        if entry.encounter is None:  # release 0.1.0 did not look up the person behind a role
             unclear |= {author for author in entry.authors if not is_somebody(author)}
         for author in entry.authors:
             named |= {author, author.removeprefix(IN_THE_NAME_OF)}
@@ -193,7 +193,7 @@ def _authors(entries: Iterable[ManifestEntry]) -> dict[str, list[str]]:
 def _handles_in(parts: Mapping[str, Any], name: str) -> dict[str, tuple[bytes, ...]]:
     values = parts.get(name)
     if not isinstance(values, dict):
-        raise InvalidInput(f"names file: {name} is no object")
+        raise InvalidInput(f"names file: {name} is not an object")
     found = {key: value if isinstance(value, list) else [value] for key, value in values.items()}
     for key, some in found.items():
         if not some or not all(isinstance(one, str) and re.fullmatch(r"[0-9a-f]{32}", one) for one in some):
@@ -206,5 +206,5 @@ def _unnamed(element: str, name: str) -> Rejected:
 
 
 def unenforceable(element: str, why: str) -> Rejected:
-    """That the chain cannot enforce an element of a consent."""
+    """Return the error for a consent element that the chain cannot enforce."""
     return Rejected(Code.E_UNENFORCEABLE, f"{element}: {why}")

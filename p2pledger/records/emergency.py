@@ -1,13 +1,12 @@
-"""Emergency capsules: what a patient wants a house to know even when there is no ledger to ask (F-17).
+"""Emergency summaries, which a hospital can open even while the chain is unavailable.
 
-1. The patient chooses a summary, signs it, and seals it to the box key of one organisation.
-2. The house keeps it, after it has asked the chain whether the key is the patient's.
-3. Without a quorum one of its people opens it: first an entry is signed, numbered, linked to the entry before and made
-   durable; only then is anything decrypted.
-4. When the quorum is back, `anchor` brings the entries onto the chain in their order: a line of the patient's log,
-   an alert, a review that is due. While an entry is older than a day and not anchored, nothing further is opened.
-
-That a house writes its entries down rests on the house: whoever has its box key can open one without this program.
+- The patient signs a summary and encrypts it to one organisation's box key.
+- The organisation stores it, after checking the patient's key against the chain.
+- While there is no quorum, a member of staff can open it. A signed, numbered and hash-linked journal entry is made
+  durable first, and only then is the summary decrypted.
+- When the quorum is back, `anchor` submits the entries in order. Each creates a line in the patient's access log, an
+  alert and a pending review. While any entry is over a day old and not anchored, no summary can be opened.
+- The journal relies on the organisation's honesty: anybody with its box key could decrypt a summary by other means.
 """
 
 import secrets
@@ -45,39 +44,39 @@ _FILE_BYTES_MAX = 2 * SUMMARY_BYTES_MAX
 
 
 class EmergencyCapsule(Record, frozen=True):
-    """A summary for one house; everybody can see for whom and of when it is, the house alone what it says."""
+    """An encrypted emergency summary. Its patient and date are public; only the organisation can read its content."""
 
     chain: ChainId
     pid: Bytes16
     organisation: Bytes16
     made_ms: Millis
     patient: AccountKey
-    """Whose signature is inside."""
+    """The patient's key, which signed the summary."""
     key: bytes
-    """The content key, sealed to the house's box key."""
+    """The content key, encrypted to the organisation's box key."""
     nonce: Annotated[bytes, Meta(min_length=24, max_length=24)]
     ciphertext: bytes
 
     @property
     def hash(self) -> Bytes32:
-        """What an opening names it by."""
+        """The hash by which a journal entry refers to this capsule."""
         return Bytes32(sha256(encode(self)))
 
 
 class _Summary(Record, frozen=True):
-    """What is sealed."""
+    """The plaintext of a capsule."""
 
     content: Annotated[bytes, Meta(max_length=SUMMARY_BYTES_MAX)]
     signature: Signature
 
 
 class _Entry(Record, frozen=True):
-    """An opening as the house keeps it."""
+    """A journal entry as the organisation stores it."""
 
     opening: OfflineOpening
     signature: Signature
     salt: Bytes32
-    """Opens the commitment to the reason."""
+    """The salt of the commitment to the reason."""
     reason: Annotated[str, Meta(max_length=4096)]
 
 
@@ -93,9 +92,9 @@ def _context(capsule: EmergencyCapsule) -> bytes:
 def seal_summary(
     patient: Persona, organisation: bytes, chain: ChainId, box: bytes, content: bytes, made_ms: int
 ) -> bytes:
-    """The capsule of a summary for a house whose box key is `box`. Raises InvalidInput for an empty or too long one."""
+    """Sign a summary and encrypt it to an organisation's `box` key. Raises InvalidInput if it is empty or too long."""
     if not 0 < len(content) <= SUMMARY_BYTES_MAX:
-        raise InvalidInput(f"a summary of {len(content)} bytes; it has 1 to {SUMMARY_BYTES_MAX}")
+        raise InvalidInput(f"a summary of {len(content)} bytes; it must have 1 to {SUMMARY_BYTES_MAX}")
     key = new_key()
     blank = EmergencyCapsule(
         chain,
@@ -116,13 +115,13 @@ def seal_summary(
 
 
 def read_capsule(data: bytes) -> EmergencyCapsule:
-    """What everybody can read of one; raises InvalidInput."""
+    """Parse a capsule without decrypting it. Raises InvalidInput."""
     return decode(EmergencyCapsule, data, _FILE_BYTES_MAX)
 
 
 @dataclass(frozen=True, slots=True)
 class PreparedOpening:
-    """An entry that its reader has to sign before anything is opened."""
+    """A journal entry that the reader must sign before the summary is decrypted."""
 
     opening: OfflineOpening
     salt: bytes
@@ -131,7 +130,7 @@ class PreparedOpening:
 
 @dataclass(frozen=True, slots=True)
 class Shown:
-    """An opened summary, and the entry that says so."""
+    """A decrypted summary, with the journal entry that records its opening."""
 
     content: bytes
     made_ms: int
@@ -139,15 +138,15 @@ class Shown:
 
 
 class EmergencyShelf:
-    """A house's emergency capsules and its journal of openings, in a folder nobody else may enter.
+    """An organisation's emergency summaries and its journal of openings, in a private directory.
 
-    capsules/<pid>         the newest of each patient
-    openings/<number>      one entry each, written once
-    anchored               how many of them the chain has
+    capsules/<pid>         each patient's newest capsule
+    openings/<number>      one journal entry each, never modified
+    anchored               how many entries are on the chain
     """
 
     def __init__(self, folder: Path, chain: ChainId, organisation: bytes, box: BoxKey) -> None:
-        """Raises ConfigError where the folder is not ours alone."""
+        """Raises ConfigError if the directory is not private."""
         self._folder, self._chain, self._organisation, self._box = folder, chain, organisation, box
         for each in (folder, folder / "capsules", folder / "openings"):
             make_private_folder(each)
@@ -155,13 +154,13 @@ class EmergencyShelf:
     def __repr__(self) -> str:
         return f"EmergencyShelf({self._folder})"
 
-    # Keeping
+    # Storing
 
     async def keep(self, ledger: LedgerClient, data: bytes) -> EmergencyCapsule:
-        """Keep a capsule for us, once the chain has proven whose key has signed it; an older one goes.
+        """Store a capsule, replacing the patient's older one, after verifying the patient's key against the chain.
 
-        Raises InvalidInput for one of another house or chain, one that is older than what is kept, or one that does not
-        open; ProofError where the patient on the chain has another key.
+        Raises InvalidInput if it is for another organisation or chain, is older than the stored one, or cannot be
+        decrypted. Raises ProofError if the chain has another key for the patient.
         """
         capsule = read_capsule(data)
         self._content(capsule)
@@ -179,7 +178,7 @@ class EmergencyShelf:
         return capsule
 
     def kept(self) -> list[EmergencyCapsule]:
-        """All that are here, by patient."""
+        """Return all stored capsules, ordered by pid."""
         folder = self._folder / "capsules"
         names = sorted(path.name for path in folder.iterdir() if len(path.name) == 32)
         return [read_capsule(read_private(folder / name, _FILE_BYTES_MAX)) for name in names]
@@ -187,21 +186,21 @@ class EmergencyShelf:
     # Opening
 
     def open(self, pid: bytes, reader: Persona, reason: str, now_ms: int | None = None) -> Shown:
-        """Write the entry, then open: durable before shown.
+        """Durably journal an opening, and then decrypt the patient's summary.
 
-        Raises Rejected(E_NOT_FOUND) without a capsule, Rejected(E_OFFLINE_UNANCHORED) while an entry should have been
-        anchored long ago, InvalidInput without a reason or for a reader of another house, StoreError.
+        Raises Rejected(E_NOT_FOUND) if there is no capsule, Rejected(E_OFFLINE_UNANCHORED) if an entry is overdue for
+        anchoring, InvalidInput if the reason is empty or the reader is from another organisation, or StoreError.
         """
         if reader.organisation != self._organisation:
-            raise InvalidInput(f"reader {reader.did.hex()} is not of house {self._organisation.hex()}")
+            raise InvalidInput(f"reader {reader.did.hex()} is not from organisation {self._organisation.hex()}")
         prepared = self.prepare(pid, reader.account, reason, int(time.time() * 1000) if now_ms is None else now_ms)
         return self.open_signed(prepared, sign_opening(reader.signing, self._chain, prepared.opening))
 
     def prepare(self, pid: bytes, reader: AccountKey, reason: str, now_ms: int) -> PreparedOpening:
-        """The entry that one of the house's people has to sign; nothing is written yet. Raises what `open` does."""
+        """Build the journal entry that the reader must sign, without writing anything. Raises like `open`."""
         if not reason.strip():
             raise InvalidInput("an emergency opening needs a written reason")
-        self._demand_anchored(now_ms)
+        self._require_anchored(now_ms)
         capsule, entries, salt = self._capsule(pid), self._entries(), secrets.token_bytes(SALT_BYTES)
         opening = OfflineOpening(
             organisation=Bytes16(self._organisation),
@@ -217,18 +216,18 @@ class EmergencyShelf:
         return PreparedOpening(opening, salt, reason)
 
     def open_signed(self, prepared: PreparedOpening, signature: Signature) -> Shown:
-        """Write the entry, then open. Raises InvalidInput for an entry that is not the next one, or is not signed."""
+        """Journal a signed entry, then decrypt. Raises InvalidInput if it is out of sequence or wrongly signed."""
         opening, entries = prepared.opening, self._entries()
         capsule, previous = self._capsule(opening.pid), entries[-1].opening.hash if entries else bytes(32)
         follows = (opening.number, opening.previous, opening.capsule) == (len(entries) + 1, previous, capsule.hash)
         if not follows or not verify(opening.reader, opening_bytes(self._chain, opening), signature):
             raise InvalidInput(f"opening {opening.number} is not signed by its reader, or does not follow the last one")
         entry = _Entry(opening, signature, Bytes32(prepared.salt), prepared.reason)
-        create_private(self._opening(opening.number), encode(entry))  # two at once: the second one fails, and says so
+        create_private(self._opening(opening.number), encode(entry))  # fails if another opening took this number
         return Shown(self._content(capsule), capsule.made_ms, opening)
 
     def content(self, pid: bytes) -> bytes:
-        """A summary, for whom the chain has allowed it; else `open` it. Raises Rejected(E_NOT_FOUND)."""
+        """Decrypt a summary without journalling, for an access that the chain allowed. Raises Rejected(E_NOT_FOUND)."""
         return self._content(self._capsule(pid))
 
     def _capsule(self, pid: bytes) -> EmergencyCapsule:
@@ -239,7 +238,9 @@ class EmergencyShelf:
 
     def _content(self, capsule: EmergencyCapsule) -> bytes:
         if (capsule.chain, capsule.organisation) != (self._chain, self._organisation):
-            raise InvalidInput(f"the capsule is for house {capsule.organisation.hex()} of chain {capsule.chain.hex()}")
+            raise InvalidInput(
+                f"the capsule is for organisation {capsule.organisation.hex()} of chain {capsule.chain.hex()}"
+            )
         data = decrypt(self._box.open(capsule.key), capsule.nonce, capsule.ciphertext, _context(capsule))
         summary = decode(_Summary, data, _FILE_BYTES_MAX)
         if not verify(capsule.patient, _signed_summary(capsule, summary.content), summary.signature):
@@ -249,18 +250,18 @@ class EmergencyShelf:
     # Anchoring
 
     def openings(self) -> list[OfflineOpening]:
-        """All entries in order; raises InvalidInput where the journal has a gap or a changed entry."""
+        """Return all journal entries in order. Raises InvalidInput if one is missing or was altered."""
         return [entry.opening for entry in self._entries()]
 
     def unanchored(self) -> list[OfflineOpening]:
-        """Those that the chain has not confirmed yet."""
+        """Return the entries that are not on the chain yet."""
         return self.openings()[self._anchored() :]
 
     async def anchor(self, ledger: LedgerClient, done: Callable[[OfflineOpening], None] = lambda _: None) -> int:
-        """Bring all entries that are not there onto the chain, oldest first, as the house; how many.
+        """Submit all unanchored entries as the organisation, oldest first, and return how many there were.
 
-        Begun anew after a crash it goes on: what the chain has already, it says (E_DUP). Raises Refused, Rejected,
-        Unavailable as `LedgerClient.submit` does.
+        This is safe to repeat after a crash: entries that the chain already has (E_DUP) are skipped. Raises the errors
+        of `LedgerClient.submit`.
         """
         entries = self._entries()
         anchored = self._anchored()
@@ -275,7 +276,7 @@ class EmergencyShelf:
             done(entry.opening)
         return len(entries) - anchored
 
-    def _demand_anchored(self, now_ms: int) -> None:
+    def _require_anchored(self, now_ms: int) -> None:
         late = [one for one in self.unanchored() if now_ms - one.opened_ms > ANCHOR_WITHIN_MS]
         if late:
             raise Rejected(
@@ -300,7 +301,7 @@ class EmergencyShelf:
         previous = bytes(32)
         for place, entry in enumerate(entries, start=1):
             if (entry.opening.number, entry.opening.previous) != (place, previous):
-                raise InvalidInput(f"the journal of openings breaks off at number {place}: an entry is gone or changed")
+                raise InvalidInput(f"the journal of openings is broken at number {place}: an entry is lost or altered")
             previous = entry.opening.hash
         return entries
 

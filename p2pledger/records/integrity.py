@@ -1,4 +1,4 @@
-"""Integrity alerts, from the side of whoever was given other bytes, and of whom they are about (F-36)."""
+"""Raise and list integrity alerts, which report that a record's bytes do not match its commitment."""
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.health.records.commitments import RecordRef
@@ -7,11 +7,11 @@ from p2pledger.network.api import AlertsReply, GetAlerts
 
 
 def alert(ref: RecordRef, expected: bytes, found: bytes, access_id: bytes | None = None) -> IntegrityAlert:
-    """What to submit: a reader names its access, the patient and members none."""
+    """Build an integrity alert. A reader passes their `access_id`; the patient and members do not need one."""
     return IntegrityAlert(ref.batch_id, ref.index, access_id, expected, found)
 
 
 async def alerts_about(ledger: LedgerClient, pid: bytes) -> list[Alert]:
-    """The alerts about a patient's records; as the node says. The feed tells the same, proven."""
+    """Return the alerts about a patient's records. The reply is not verified; the feed delivers them with proofs."""
     reply = await ledger.ask_unverified(GetAlerts(0, pid), AlertsReply)
     return [decode_alert(data) for data in reply.alerts]

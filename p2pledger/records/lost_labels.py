@@ -1,8 +1,8 @@
-"""Has a custodian kept silent about labels that a record has lost? Two versions of it tell (F-28).
+"""Detect whether a custodian removed a record's sensitive labels without declaring it.
 
-A new version may lack sensitive labels, and then opens by consents for less. What was lost stands in the patient's log,
-as the custodian's word. Whoever was given a record has its leaf, which the chain's root proves: so the leaves of two
-versions show what the log should say.
+A new version of a record may have fewer sensitive labels, so that narrower consents give access to it. The custodian
+must declare the removed labels in the patient's access log. Every reader of a record gets its proven Merkle leaf, so
+comparing the leaves of two versions shows what the log should say.
 """
 
 import json
@@ -25,32 +25,32 @@ from p2pledger.primitives.json_text import read_json
 _FORMAT = "p2pledger/record-proofs/1"
 _PROOF_BYTES_MAX = 8 * 1024
 CHARACTERS_MAX = 256 * 1024 * 1024
-"""Of a large export's proofs."""
+"""The size limit of a proofs file, enough for a large export."""
 
 Held = tuple[RecordRef, RecordProof]
-"""A record, and where it stands in its batch's tree."""
+"""A record with the proof of its position in its batch's Merkle tree."""
 
 
 @dataclass(frozen=True, slots=True)
 class Compared:
-    """Two versions of a record."""
+    """The comparison of two versions of a record."""
 
     earlier: RecordRef
     later: RecordRef
     lost: frozenset[bytes]
     """The sensitive labels that the later one lacks."""
     unsaid: frozenset[bytes]
-    """Those of them of which the patient's log says nothing."""
+    """The lost labels that are not declared in the patient's log."""
 
 
 def dump(held: Sequence[Held]) -> str:
-    """As a file that anybody can check who may see the patient's log."""
+    """Serialise record proofs as a file, which anybody with access to the patient's log can check."""
     rows = [{"batch": ref.batch_id.hex(), "proof": encode(proof).hex()} for ref, proof in held]
     return json.dumps({"format": _FORMAT, "records": rows}, indent=1) + "\n"
 
 
 def load(text: str) -> list[Held]:
-    """What `dump` has written, or the `proofs.json` of a patient's export; raises InvalidInput."""
+    """Parse a file written by `dump`, or the `proofs.json` of a patient's export. Raises InvalidInput."""
     parts = read_json(text, "proofs of records")
     try:
         if parts["format"] == _FORMAT:
@@ -58,7 +58,7 @@ def load(text: str) -> list[Held]:
             return [_held(batch, decode(RecordProof, proof, _PROOF_BYTES_MAX)) for batch, proof in found]
         return [one for batch in parts["batches"] for one in _exported(batch)]
     except (KeyError, TypeError, ValueError) as error:
-        raise InvalidInput("these are no proofs of records, from 'record get --proofs' or 'record export'") from error
+        raise InvalidInput("not a proofs file from 'record get --proofs' or 'record export'") from error
 
 
 def _exported(batch: Mapping[str, Any]) -> Iterator[Held]:
@@ -77,9 +77,9 @@ def _bytes(text: str) -> bytes:
 
 
 async def compare(ledger: LedgerClient, held: Sequence[Held]) -> list[Compared]:
-    """All pairs of versions that follow each other among these records, for their patient and for members.
+    """Compare each pair of successive versions among these records. Only the patient and members may ask.
 
-    Raises ProofError for a record that is not in its batch, Rejected(E_NOT_FOUND) for one that the chain does not know.
+    Raises ProofError if a record is not in its batch, and Rejected(E_NOT_FOUND) if the chain does not have the batch.
     """
     chain = _Chain(ledger)
     histories: dict[tuple[bytes, int], dict[int, Held]] = {}
@@ -101,13 +101,13 @@ async def compare(ledger: LedgerClient, held: Sequence[Held]) -> list[Compared]:
 
 
 class _Chain:
-    """What was asked already."""
+    """Chain queries, with a cache."""
 
     def __init__(self, ledger: LedgerClient) -> None:
         self._ledger = ledger
         self._batches: dict[bytes, RecordBatch] = {}
         self._said: dict[bytes, dict[bytes, set[bytes]]] = {}
-        """By patient and by root, which labels are said to be lost."""
+        """The labels declared as removed, by patient and batch root."""
 
     async def batch(self, batch_id: bytes) -> RecordBatch:
         if batch_id not in self._batches:
@@ -122,14 +122,14 @@ class _Chain:
         return None if data is None else decode_version(data)
 
     async def said(self, earlier: RecordRef, later: RecordRef) -> set[bytes]:
-        """What the log says of the batches of all versions after `earlier` up to `later`."""
+        """Return the labels declared as removed in the versions after `earlier`, up to and including `later`."""
         found, at = set[bytes](), later
         while at != earlier:
             batch = await self.batch(at.batch_id)
             found |= (await self._losses(batch.pid)).get(batch.root, set())
             version = await self.version(at)
             if version is None or version.earlier is None:
-                raise ProofError(f"record {earlier} is no version of {later}")
+                raise ProofError(f"record {earlier} is not a version of {later}")
             at = version.earlier
         return found
 
@@ -138,7 +138,7 @@ class _Chain:
             said: dict[bytes, set[bytes]] = {}
             for line in (await self._ledger.log(pid)).lines:
                 is_change = line.decision == Code.OK and line.basis == "none" and line.actor == line.organisation
-                if is_change:  # an access that is allowed has a basis
+                if is_change:  # a real access that is allowed always has a basis
                     said.setdefault(line.scope_commit, set()).update(line.labels)
             self._said[pid] = said
         return self._said[pid]

@@ -1,7 +1,7 @@
-"""Sealed records and their manifest: what a custodian keeps, and what it hands to the patient.
+"""The format of encrypted records and of the manifest that describes a record batch.
 
-A record is encrypted with a key of its own, which is sealed to the custodian and to the patient. The manifest says
-what each record is and holds the salts; it is sealed to the same two. The chain sees roots and handles only.
+Each record is encrypted with its own key, which is encrypted to both the custodian and the patient. The manifest
+describes each record and holds the salts, and is encrypted to the same two. The chain sees only roots and handles.
 """
 
 import re
@@ -33,106 +33,109 @@ _MANIFEST_BYTES_MAX = 1024 * limits.FHIR_ENTRIES_MAX
 
 
 class ManifestEntry(Record, frozen=True):
-    """What one record is, for those who may know."""
+    """The private description of one record."""
 
     index: U64
     object: Bytes32
-    """SHA-256 of the sealed object: its name in the vault."""
+    """The SHA-256 of the encrypted object, which is its name in the vault."""
     salt: Bytes32
     commitment: Bytes32
     media_type: str
     size: U64
     resource_type: str
     resource_id: str | None
-    """By what the record is known again: its FHIR id, or what it has instead (`ingest.Origin.known_by`)."""
+    """The id that identifies the record across ingests: its FHIR id, or a substitute if it has none."""
     clinical_date: str | None
     month: Month
     resource_class: str
     labels: tuple[str, ...]
     compartment: Bytes16
     encounter: str | None
-    """Its id, or what `fhir.origins` says instead; None in batches of release 0.1.0 for what belongs to none."""
+    """The encounter's id, or a placeholder from `fhir.origins`. In 0.1.0 batches, None if there is no encounter."""
     organisations: tuple[str, ...]
     """Ids of the organisations the resource refers to, as the resource writes them."""
     capsule: Bytes32 | None = None
-    """SHA-256 of the key capsule: its name in the vault; None where validators hold no share of this key."""
+    """The SHA-256 of the key capsule, which is its name in the vault. None if validators cannot release the key."""
     authors: tuple[str, ...] = ()
-    """Who the resource says made it, like `Practitioner/7`."""
+    """The authors that the resource names, such as `Practitioner/7`."""
 
     @property
     def fhir_id(self) -> str | None:
-        """None where the resource has none."""
+        """The resource's FHIR id, or None if it has none."""
         return self.resource_id if self.resource_id is not None and is_own(self.resource_id) else None
 
 
 class SealedRecord(Record, frozen=True):
-    """What a reader needs of one record, beside the shares of its key."""
+    """An encrypted record, with everything a reader needs to decrypt and verify it except the key shares."""
 
     ref: RecordRef
     object: bytes
-    """The sealed object."""
+    """The encrypted object."""
     capsule: bytes
     key_epoch: U64
-    """Of the joint key that the capsule is sealed to; 0: a one-time secret."""
+    """The epoch of the threshold key that the capsule is encrypted to, or 0 for a one-time secret."""
     proof: RecordProof
     salt: Bytes32
     media_type: str
 
 
 def encounter_name(identifier: str) -> str:
-    """What the handle of an encounter is made from, and what FHIR Consents call it."""
+    """Return an encounter's FHIR reference, from which its handle is derived."""
     return f"Encounter/{identifier}"
 
 
 def label_handle(custodian: Custodian, pid: bytes, label: str) -> bytes:
-    """The handle of a sensitive label, also of one in small letters (`sensitivity.by_reason`)."""
+    """Return a sensitive label's handle. Lower case marks an implied label (see `sensitivity.by_reason`)."""
     handle = custodian.handle(pid, "label", label.upper())
     return handle if label.isupper() else explained(handle)
 
 
 JUDGE = "SensitiveCodes/"
-"""Begins the names of those who judged the labels. They stand among a manifest's authors, because whoever has release
-0.1.0 opens this manifest, too."""
+"""The prefix for the names of the code tables and the program that labelled a batch. They are stored as author names,
+so that release 0.1.0 can still read the manifest.
+"""
 
 
 _REVISIONS: Mapping[str, Change] = {"Revises": "revised", "Relabels": "relabelled"}
-"""Names among the authors, too: `Revises/INDEX/EARLIER`, where the handle is the batch of the earlier version."""
+"""Revisions are also stored as author names: `Revises/INDEX/EARLIER`, with the earlier version's batch id as the
+handle.
+"""
 _REVISION = re.compile(rf"(?P<kind>{'|'.join(_REVISIONS)})/(?P<index>\d+)/(?P<earlier>\d+)")
-"""An author's own name has one slash, whatever a source calls him."""
+"""Cannot match a real author's name, which always has exactly one slash."""
 _SOURCE = re.compile(r"From/(?P<first>\d+)-(?P<last>\d+)/(?P<source>.+)", re.DOTALL)
-"""A name among the authors as well: from where the records of these indices came (`identity.source_of`)."""
+"""Sources are also stored as author names, each giving the source server of a range of indices."""
 
 
 def copies_of(entry: ManifestEntry) -> str:
-    """What the handle is made from that all copies of an excluded record have as a further compartment.
+    """Return the name of the extra compartment that all copies of an excluded record share.
 
-    It is a handle of the manifest for those records only that a consent excludes when they are taken in.
+    The manifest has a handle for it only if a consent already excluded the record when it was ingested.
     """
     return copies_name(f"{entry.resource_type}/{entry.resource_id or ''}")
 
 
 def copies_name(reference: str) -> str:
-    """`copies/Observation/9`."""
+    """Return the name for all copies of a resource, such as `copies/Observation/9`."""
     return f"copies/{reference}"
 
 
 LASTING = "lasting"
-"""What the key of the marks of lasting records is made from (`lasting`)."""
+"""The name from which the key for multi-month marks is derived (see `multi_month.py`)."""
 _LASTING = re.compile(rf"{LASTING}/(?P<index>\d+)/(?P<first>\d+)")
 
 
 def lasting_name(index: int, first: int) -> str:
-    """What the mark of a record for a time is called that begins with this month; 0: for every time."""
+    """Return the name of a record's mark for the excluded period that starts in month `first` (0: every period)."""
     return f"{LASTING}/{index}/{first}"
 
 
 def revision_name(index: int, earlier: RecordRef, change: Change) -> str:
-    """How a manifest says that its record of this index is a new version."""
+    """Return the name that marks the record at `index` as a new version of `earlier`."""
     return f"{next(name for name, made in _REVISIONS.items() if made == change)}/{index}/{earlier.index}"
 
 
 def source_names(sources: Sequence[str]) -> Iterator[str]:
-    """How a manifest says from where its records came, in their order; nothing of those of which nobody knows."""
+    """Yield the names that record each run of records' source server. Unknown sources are skipped."""
     first = 0
     for source, alike in groupby(sources):
         last = first + sum(1 for _ in alike) - 1
@@ -142,18 +145,18 @@ def source_names(sources: Sequence[str]) -> Iterator[str]:
 
 
 class ErasedEntry(Record, frozen=True):
-    """What is left of an erased record: with it the others of the batch still prove, and of it nothing can be told."""
+    """The remnant of an erased record. It keeps the batch's other records provable, and reveals nothing."""
 
     index: U64
     leaf: Bytes32
-    """Hash of its leaf: over hashes of random bytes that nobody has any more."""
+    """The hash of its Merkle leaf. The random salts and keys behind that hash have been destroyed."""
 
 
 HandleKind: TypeAlias = Literal["class", "label", "compartment", "author", "encounter"]
 
 
 class HandleName(Record, frozen=True):
-    """What a handle on the chain stands for."""
+    """The readable name of an on-chain handle."""
 
     handle: Bytes16
     kind: HandleKind
@@ -162,7 +165,7 @@ class HandleName(Record, frozen=True):
 
 
 class Manifest(Record, frozen=True):
-    """A batch as its custodian and its patient know it."""
+    """The description of a record batch, readable only by its custodian and its patient."""
 
     batch_id: Bytes16
     pid: Bytes16
@@ -173,10 +176,10 @@ class Manifest(Record, frozen=True):
     schema: Schema
     erased: Annotated[tuple[ErasedEntry, ...], Meta(max_length=limits.FHIR_ENTRIES_MAX)] = ()
     key_epoch: U64 = 0
-    """Of the joint key that the capsules are sealed to; 0 where there are none."""
+    """The epoch of the threshold key that the capsules are encrypted to, or 0 if none is used."""
 
     def leaves(self) -> list[RecordLeaf]:
-        """The leaves of the batch's tree as far as they are known: those of erased records are not."""
+        """Return the Merkle leaves of the records that have not been erased."""
         handles: dict[tuple[str, str], bytes] = {(name.kind, name.name): name.handle for name in self.handles}
         lasting = self.lasting
         return [self._leaf(entry, handles, lasting.get(entry.index, {})) for entry in self.entries]
@@ -201,30 +204,30 @@ class Manifest(Record, frozen=True):
         )
 
     def leaf_hashes(self) -> list[bytes]:
-        """The hashes of all leaves in order; their root stands on the chain."""
+        """Return the hashes of all leaves in order, including erased ones."""
         hashes = {leaf.index: merkle.leaf_hash(encode(leaf)) for leaf in self.leaves()}
         hashes |= {entry.index: entry.leaf for entry in self.erased}
         return [hashes[index] for index in sorted(hashes)]
 
     def root(self) -> bytes:
-        """The root of the batch, whatever of it was erased."""
+        """Return the batch's Merkle root, which the chain stores. Erasure does not change it."""
         return merkle.root_of_hashes(self.leaf_hashes())
 
     def prove(self, index: int) -> RecordProof:
-        """That a record is in the batch. Raises Rejected as `entry` does."""
+        """Return the proof that a record is in the batch. Raises Rejected like `entry`."""
         self.entry(index)
         hashes = self.leaf_hashes()
         (leaf,) = (leaf for leaf in self.leaves() if leaf.index == index)
         return RecordProof(leaf, len(hashes), merkle.inclusion_path(hashes, index))
 
     def proofs(self) -> Callable[[int], RecordProof]:
-        """As `prove`, for many records of one batch."""
+        """Return a function like `prove` that builds the tree only once, for proving many records."""
         tree = merkle.Tree(self.leaf_hashes())
         leaves = {leaf.index: leaf for leaf in self.leaves()}
         return lambda index: RecordProof(leaves[index], tree.size, tree.path(index))
 
     def entry(self, index: int) -> ManifestEntry:
-        """The record of this index. Raises Rejected with E_ERASED, or E_NOT_FOUND where the batch is shorter."""
+        """Return the entry at an index. Raises Rejected with E_ERASED or E_NOT_FOUND."""
         found = next((entry for entry in self.entries if entry.index == index), None)
         if found is not None:
             return found
@@ -234,7 +237,7 @@ class Manifest(Record, frozen=True):
         raise Rejected(Code.E_NOT_FOUND, f"record {self.ref(index)}: its batch has {counted(size, 'record')}")
 
     def without(self, indices: Collection[int]) -> "Manifest":
-        """The manifest with these records erased: their salts, keys' places and everything said of them are gone."""
+        """Return a copy with these records erased: their salts, object names and descriptions are all removed."""
         hashes = self.leaf_hashes()
         gone = [ErasedEntry(entry.index, hashes[entry.index]) for entry in self.entries if entry.index in indices]
         kept = tuple(entry for entry in self.entries if entry.index not in indices)
@@ -265,12 +268,12 @@ class Manifest(Record, frozen=True):
 
     @property
     def judges(self) -> tuple[str, ...]:
-        """The tables of sensitive codes, and the program, by which the records were labelled; none of release 0.1.0."""
+        """The code tables and the program that labelled the records. Empty in batches of release 0.1.0."""
         return tuple(one.name.removeprefix(JUDGE) for one in self.handles if one.name.startswith(JUDGE))
 
     @property
     def lasting(self) -> Mapping[int, Mapping[int, bytes]]:
-        """By index the marks of records that lasted into an excluded time, each by its first month."""
+        """The marks of records that lasted into an excluded period, by record index and the period's first month."""
         found: dict[int, dict[int, bytes]] = {}
         for one in self.handles:
             if (name := _LASTING.fullmatch(one.name)) is not None:
@@ -279,23 +282,23 @@ class Manifest(Record, frozen=True):
 
     @property
     def revisions(self) -> Mapping[int, RecordRef]:
-        """By index those records that are new versions, each with the one before it."""
+        """The previous version of each record that is a new version, by index."""
         named = ((one.handle, _REVISION.fullmatch(one.name)) for one in self.handles)
         return {int(name["index"]): RecordRef(batch, int(name["earlier"])) for batch, name in named if name is not None}
 
     @property
     def change(self) -> Change:
-        """What made its new versions."""
+        """The kind of change that produced this batch's new versions."""
         names = (_REVISION.fullmatch(one.name) for one in self.handles)
         return next((_REVISIONS[name["kind"]] for name in names if name is not None), "revised")
 
     @property
     def sources(self) -> Mapping[int, str]:
-        """By index from where records came (`identity.source_of`), if anybody has said so; nothing of release 0.1.0."""
+        """Each record's source server, by index, if known. Empty in batches of release 0.1.0."""
         return {index: source for places, source, _ in self._sources() for index in places}
 
     def _sources(self) -> Iterator[tuple[range, str, str]]:
-        """Indices, their source, and the name that says so."""
+        """Yield (indices, source, stored name) for each source."""
         for one in self.handles:
             if one.kind == "author" and (found := _SOURCE.fullmatch(one.name)) is not None:
                 yield range(int(found["first"]), int(found["last"]) + 1), found["source"], one.name
@@ -304,13 +307,13 @@ class Manifest(Record, frozen=True):
         return RecordRef(self.batch_id, index)
 
     def compartments(self, *classes: str) -> tuple[bytes, ...]:
-        """The handles of all compartments of these classes, sensitive ones too, ascending."""
+        """Return the sorted handles of all compartments of these classes, including sensitive ones."""
         names = self.handles
         return tuple(sorted(n.handle for n in names if n.kind == "compartment" and n.name.split("/")[0] in classes))
 
 
 class _Sealed(Record, frozen=True):
-    """An encrypted object with its key, once for each who may open it."""
+    """An encrypted object, with its key encrypted once for each recipient."""
 
     algorithm: Algorithm
     nonce: Annotated[bytes, Meta(min_length=12, max_length=24)]
@@ -326,7 +329,9 @@ def _seal(data: bytes, context: bytes, readers: Sequence[bytes], algorithm: Algo
 
 
 def _bound(context: bytes, algorithm: Algorithm, keys: tuple[bytes, ...]) -> bytes:
-    """One reader's key cannot be spoiled without the other noticing, and one cipher not be taken for the other."""
+    """Return the associated data. It covers the cipher and all recipients' keys, so neither can be altered
+    unnoticed.
+    """
     return encode((context, algorithm, keys))
 
 
@@ -340,7 +345,7 @@ def _key_in(parts: _Sealed, reader: BoxKey) -> bytes:
         try:
             return reader.open(box)
         except InvalidInput:
-            continue  # sealed to the other of the two
+            continue  # encrypted to the other recipient
     raise InvalidInput(f"not sealed to key {reader.public.hex()}")
 
 
@@ -356,9 +361,9 @@ def _record_context(ref: RecordRef, pid: bytes, custodian: bytes) -> bytes:
 def seal_record(
     data: bytes, ref: RecordRef, custodian: Custodian, patient: Patient, key: bytes | None = None
 ) -> tuple[bytes, bytes]:
-    """(name, sealed object) of a record, for its custodian and its patient. Raises InvalidInput for a bad key.
+    """Encrypt a record to its custodian and patient, and return (name, object). Raises InvalidInput for a bad key.
 
-    `key` is a fresh content key that goes into a capsule as well; without it, one is made that nobody else gets.
+    Pass a fresh content `key` if it also goes into a capsule. Otherwise one is generated.
     """
     context = _record_context(ref, patient.pid, custodian.organisation)
     sealed = _seal(data, context, (custodian.box.public, patient.box), custodian.algorithm, key or new_key())
@@ -366,12 +371,12 @@ def seal_record(
 
 
 def open_record(sealed: bytes, ref: RecordRef, manifest: Manifest, reader: BoxKey) -> bytes:
-    """The bytes of a record; raises InvalidInput for another reader, another record or a changed byte."""
+    """Decrypt a record. Raises InvalidInput if the key or the record is the wrong one, or if it was altered."""
     return _open(sealed, _record_context(ref, manifest.pid, manifest.custodian), reader, _OBJECT_BYTES_MAX)
 
 
 def open_with_key(sealed: bytes, ref: RecordRef, pid: bytes, custodian: bytes, key: bytes) -> bytes:
-    """The bytes of a record, with the content key from its capsule; raises InvalidInput as `open_record` does."""
+    """Decrypt a record with the content key from its capsule. Raises InvalidInput like `open_record`."""
     return _decrypted(decode(_Sealed, sealed, _OBJECT_BYTES_MAX), _record_context(ref, pid, custodian), key)
 
 
@@ -379,34 +384,34 @@ _MANIFEST_CONTEXT = b"p2pl/manifest/1"
 
 
 def seal_manifest(manifest: Manifest, custodian: Custodian, patient: Patient) -> bytes:
-    """The manifest for its custodian and its patient."""
+    """Encrypt a manifest to its custodian and its patient."""
     readers = (custodian.box.public, patient.box)
     return _seal(encode(manifest), _MANIFEST_CONTEXT + manifest.batch_id, readers, custodian.algorithm, new_key())
 
 
 def open_manifest(sealed: bytes, batch_id: bytes, reader: BoxKey) -> Manifest:
-    """The manifest of a batch; raises InvalidInput for another reader, another batch or a changed byte."""
+    """Decrypt a manifest. Raises InvalidInput if the key or the batch is the wrong one, or if it was altered."""
     data = _open(sealed, _MANIFEST_CONTEXT + batch_id, reader, _MANIFEST_BYTES_MAX + 4096)
     return decode(Manifest, data, _MANIFEST_BYTES_MAX)
 
 
 def key_of_manifest(sealed: bytes, batch_id: bytes, reader: BoxKey) -> bytes:
-    """The key that opens this sealed manifest and nothing else; raises as `open_manifest` does."""
+    """Return the content key of an encrypted manifest, which decrypts nothing else. Raises like `open_manifest`."""
     key = _key_in(decode(_Sealed, sealed, _MANIFEST_BYTES_MAX + 4096), reader)
-    open_manifest_with_key(sealed, batch_id, key)  # records are sealed alike, and their keys must not leave
+    open_manifest_with_key(sealed, batch_id, key)  # never return a record's key, which has the same format
     return key
 
 
 def open_manifest_with_key(sealed: bytes, batch_id: bytes, key: bytes) -> Manifest:
-    """As `open_manifest`, for whoever was given its key."""
+    """Decrypt a manifest with its content key. Raises like `open_manifest`."""
     data = _decrypted(decode(_Sealed, sealed, _MANIFEST_BYTES_MAX + 4096), _MANIFEST_CONTEXT + batch_id, key)
     return decode(Manifest, data, _MANIFEST_BYTES_MAX)
 
 
 def compartments_of(manifest: Manifest, *classes: str) -> tuple[Compartment, ...]:
-    """The compartments of these classes in a batch, sensitive ones too; of all classes where none is named.
+    """Return a batch's compartments of these classes (all, if none is given), including sensitive ones.
 
-    Raises InvalidInput for a class of which the batch has no record.
+    Raises InvalidInput if the batch has no record of one of the classes.
     """
     found = [
         Compartment(name.handle, name.name)

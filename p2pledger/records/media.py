@@ -1,6 +1,6 @@
-"""What kind of file a record is, and how it is written where people or programs take it up.
+"""Detect a record's media type, and choose how to write it to a file.
 
-Text that is packed with gzip or saved as UTF-16 is recognised in `primitives/text.py`.
+Text that is compressed with gzip or encoded as UTF-16 is recognised in `primitives/text.py`.
 """
 
 import base64
@@ -33,7 +33,7 @@ _ENDINGS = {
 
 
 def media_type_of(data: bytes, name: str) -> str:
-    """What a file is, by its beginning and else by its name."""
+    """Detect a file's media type from its first bytes, or failing that from its name."""
     if data[128:132] == b"DICM":
         return "application/dicom"
     found = next((kind for beginning, kind in _BEGINNINGS.items() if data.startswith(beginning)), None)
@@ -41,12 +41,12 @@ def media_type_of(data: bytes, name: str) -> str:
 
 
 def ending_of(media_type: str) -> str:
-    """How names of files of this type end."""
+    """Return the file name extension for a media type."""
     return "json" if media_type.endswith("json") else _ENDINGS.get(media_type, "bin")
 
 
 def line_of(media_type: str, data: bytes) -> bytes:
-    """A record as one line among others: JSON as it is, anything else as a FHIR Binary."""
+    """Format a record as one NDJSON line: JSON without its line breaks, and anything else as a FHIR Binary."""
     if media_type.endswith("json"):
         return data.replace(b"\r", b"").replace(b"\n", b"") + b"\n"
     binary = {"resourceType": "Binary", "contentType": media_type, "data": base64.b64encode(data).decode()}

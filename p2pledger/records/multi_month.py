@@ -1,8 +1,9 @@
-"""Records that lasted longer than a month: the ledger knows only when a record began, and consents exclude times.
+"""Let consents that exclude a period also cover records that began earlier and lasted into it.
 
-So a consent that excludes a time also names the records that had begun before and lasted into it. Those that come later
-get a mark, which the consent names beforehand: a further compartment, another one for each first month of such a time.
-Under rules 2 the custodian can give this mark to earlier records as well (`resealing`).
+The ledger knows only the month in which a record began. A consent that excludes a period therefore also names the
+existing records that lasted into it. Records that are ingested later get a mark, which the consent names in advance: an
+extra compartment derived from the period's first month. From protocol version 2 on, the custodian can also add the mark
+to existing records (`record reseal`).
 """
 
 import json
@@ -21,32 +22,32 @@ from p2pledger.records.version_history import Lineage, last_versions
 from p2pledger.wallet.keyring import Custodian
 
 _MARKS_MAX = 12
-"""A leaf has sixteen compartments. One that lasted into more excluded times is excluded with every one."""
+"""A leaf has room for 16 compartments. A record that needs more marks than this gets the mark for every period."""
 
 
 @dataclass(frozen=True, slots=True)
 class Lasting:
-    """Such a record, by the handles of its leaf."""
+    """A record that spans several months, described by the handles in its leaf."""
 
     months: Months
-    """The first and the last."""
+    """The first and last month."""
     record: bytes
     resource_class: bytes | None
     labels: tuple[bytes, ...]
     authors: tuple[bytes, ...]
     encounter: bytes | None
     marked: tuple[int, ...] = ()
-    """First months of the times for which it has a mark; 0: it has one for every time."""
+    """The first months of the periods that it has a mark for. 0 means every period."""
 
     @staticmethod
     def of(months: Months, record: bytes, leaf: RecordLeaf, marked: Collection[int]) -> "Lasting":
-        """As its manifest has it."""
+        """Describe a record from its leaf."""
         return Lasting(
             months, record, leaf.resource_class, leaf.labels, leaf.authors, leaf.encounter, tuple(sorted(marked))
         )
 
     def written(self) -> dict[str, Any]:
-        """As a names file has it."""
+        """Return the JSON form used in a names file."""
         return {
             "months": list(self.months),
             "record": self.record.hex(),
@@ -59,7 +60,7 @@ class Lasting:
 
     @staticmethod
     def read(parts: Any) -> "Lasting":
-        """What was written; raises InvalidInput."""
+        """Parse the JSON form. Raises InvalidInput."""
         try:
             (first, last), (labels, authors) = map(_number, parts["months"]), (parts["labels"], parts["authors"])
             return Lasting(
@@ -72,10 +73,10 @@ class Lasting:
                 tuple(map(_number, parts["marked"])),
             )
         except (KeyError, TypeError, ValueError) as error:
-            raise InvalidInput("names file: what lasting records are is not as 'consent names' writes it") from error
+            raise InvalidInput("names file: 'lasting' is malformed; run 'consent names' again") from error
 
     def needs_naming(self, scope: Mapping[str, Any]) -> bool:
-        """Whether a denial of this scope, which has months, reaches it and does not say so yet."""
+        """Return whether a denial of a period should cover this record, but will not unless it names the record."""
         first, _ = scope["months"]
         is_named = [
             self.record in scope["records"],
@@ -105,9 +106,9 @@ def _handle(text: str) -> bytes:
 
 
 def lasting(vault: Vault, manifests: Sequence[Manifest], progress: Progress = silent) -> Iterator[Lasting]:
-    """The lasting records of one chart, each in its last version. Raises as `Vault.open_entry` does.
+    """Yield the latest version of each record in a chart that spans several months.
 
-    Only the records themselves say so: all of them are opened.
+    This decrypts every record, because only the content says when it ended. Raises like `Vault.open_entry`.
     """
     lineage, found = Lineage(manifests), last_versions(manifests)
     leaves = {manifest.batch_id: {leaf.index: leaf for leaf in manifest.leaves()} for manifest in manifests}
@@ -116,17 +117,17 @@ def lasting(vault: Vault, manifests: Sequence[Manifest], progress: Progress = si
         progress(done, len(found))
         last = last_month(entry, lambda: vault.open_entry(manifest, entry))  # noqa: B023 -- called at once
         if last > entry.month:
-            first = lineage.first(manifest.ref(entry.index))  # by which consents mean all versions
+            first = lineage.first(manifest.ref(entry.index))  # consents name all versions by the first
             record = record_handle(first.batch_id, first.index)
             leaf, marked = leaves[manifest.batch_id][entry.index], marks[manifest.batch_id].get(entry.index, ())
             yield Lasting.of((entry.month, last), record, leaf, marked)
 
 
 def last_month(entry: ManifestEntry, read: Callable[[], bytes]) -> int:
-    """Until when a record lasted; `read` gives its bytes."""
+    """Return the month in which a record ended. `read` returns its bytes."""
     if entry.clinical_date is None:
         return entry.month
-    stated = {"resourceType": "DocumentReference", "date": entry.clinical_date}  # of a document, by its custodian
+    stated = {"resourceType": "DocumentReference", "date": entry.clinical_date}  # a document's date, given at ingest
     try:
         months = months_of(json.loads(read(), parse_float=str) if entry.media_type == FHIR_JSON else stated)
     except Rejected:  # release 0.1.0 looked at the first date only
@@ -135,12 +136,12 @@ def last_month(entry: ManifestEntry, read: Callable[[], bytes]) -> int:
 
 
 def lasting_mark(key: bytes, month: int) -> bytes:
-    """The mark for a time that begins with this month. `key` is the custodian's handle for the patient's marks."""
+    """Return the mark for a period that starts in `month`. `key` is the custodian's mark handle for the patient."""
     return sha256(key + month.to_bytes(4))[:16]
 
 
 def marks(custodian: Custodian, pid: bytes, index: int, firsts: Collection[int]) -> Iterator[HandleName]:
-    """What a manifest calls the marks of one record."""
+    """Yield the manifest's names for the marks of one record."""
     key = custodian.handle(pid, "author", LASTING)
     if len(firsts) > _MARKS_MAX or 0 in firsts:
         yield HandleName(key, "author", lasting_name(index, 0))
@@ -151,6 +152,6 @@ def marks(custodian: Custodian, pid: bytes, index: int, firsts: Collection[int])
 
 
 def excluded_from(key: bytes, months: Months, times: Collection[Months], named: Collection[bytes]) -> set[int]:
-    """First months of those excluded times into which a record lasted, if the consents name the marks."""
+    """Return the first months of the excluded periods that a record lasted into, if a consent names their marks."""
     firsts = {first for first, _ in times if months[0] < first <= months[1]}
     return {first for first in firsts if lasting_mark(key, first) in named}

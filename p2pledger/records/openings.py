@@ -1,7 +1,7 @@
-"""Sealed records as validators are asked about them, in portions that fit into a question; and who could open them.
+"""Prepare requests for key shares: group records into requests, and find out which validators hold the shares.
 
-A capsule of a joint key and one of a one-time secret differ in who holds the shares: `holders_of` finds out, by what a
-checkpoint proves, and everything after that is the same for both (threshold/key_release.py).
+Capsules for a threshold key and for a one-time secret differ only in who holds the shares. `holders_of` looks that up
+in proven state, and the remaining steps are the same for both (see `threshold/key_release.py`).
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -25,20 +25,21 @@ from p2pledger.threshold.long_term import LongTerm
 from p2pledger.threshold.one_time import ONE_TIME_EPOCH, read_capsule
 
 Proven: TypeAlias = Callable[[bytes], Awaitable[tuple[Height, bytes | None]]]
-"""Gives the checkpoint and its value of a state key."""
+"""A function that returns (checkpoint height, value) for a state key."""
 PORTION_BYTES_MAX = limits.CLIENT_FRAME_BYTES_MAX // 2
-"""Of openings in one question; the list of the access's whole scope stands beside them."""
+"""The size limit for the openings in one request. The access's record list needs the rest of the frame."""
 
 
 def opening_of(sealed: SealedRecord) -> RecordOpening:
-    """What is shown to validators of a record."""
+    """Return the parts of a record that validators need to see: its proof and its capsule."""
     return RecordOpening(sealed.ref.batch_id, sealed.proof, sealed.key_epoch, sealed.capsule)
 
 
 def secret_of(opening: RecordOpening) -> tuple[int, int]:
-    """(key epoch, table of its holders; 0 with a joint key): shares of records of one secret can be asked for together.
+    """Return (key epoch, deposit table), the latter 0 for a threshold key. Records with equal pairs can share a
+    request.
 
-    Raises Rejected(E_CAPSULE) for what is no capsule of a one-time secret and says to be one.
+    Raises Rejected(E_CAPSULE) if a capsule that should be for a one-time secret is malformed.
     """
     if opening.key_epoch != ONE_TIME_EPOCH:
         return opening.key_epoch, 0
@@ -46,13 +47,13 @@ def secret_of(opening: RecordOpening) -> tuple[int, int]:
         return ONE_TIME_EPOCH, read_capsule(opening.capsule).table
     except InvalidInput as error:
         ref = RecordRef(opening.batch_id, opening.proof.leaf.index)
-        raise Rejected(Code.E_CAPSULE, f"record {ref}: no one-time capsule, {error}") from error
+        raise Rejected(Code.E_CAPSULE, f"record {ref}: invalid one-time capsule, {error}") from error
 
 
 def portions(openings: Sequence[RecordOpening]) -> Iterator[tuple[int, ...]]:
-    """The places of all of them, in portions: each of one secret, and small enough for one question.
+    """Group the openings' indices so that each group has one secret and fits in one request.
 
-    Raises Rejected(E_CAPSULE) as `secret_of` does.
+    Raises Rejected(E_CAPSULE) like `secret_of`.
     """
     by_secret: dict[tuple[int, int], list[int]] = {}
     for place, opening in enumerate(openings):
@@ -72,30 +73,30 @@ def portions(openings: Sequence[RecordOpening]) -> Iterator[tuple[int, ...]]:
 
 @dataclass(frozen=True, slots=True)
 class Holders:
-    """Who can open capsules of one secret together."""
+    """The validators that hold the shares of one secret."""
 
     release: KeyRelease
     validators: Sequence[bytes]
-    """Number i of them has share i + 1."""
+    """The validator at index i holds share i + 1."""
     sharing: tuple[int, int]
-    """Key epoch and share epoch; of one-time secrets 0 and the number of their table."""
+    """(key epoch, share epoch) for a threshold key, or (0, table number) for one-time secrets."""
 
     def index_of(self, validator: bytes) -> int | None:
-        """Which share is this validator's, or None."""
+        """Return the number of a validator's share, or None if it has none."""
         return self.validators.index(validator) + 1 if validator in self.validators else None
 
 
 async def holders_of(ledger: LedgerClient, secret: tuple[int, int]) -> Holders:
-    """The holders of a secret, of a joint key in the newest sharing that a checkpoint has proven to this client.
+    """Return the holders of a secret. For a threshold key, the result is cached.
 
-    Remembered: who holds a newer one says so with its shares, and then one asks `newest_holders_of`. Raises Unavailable
-    where no checkpoint proves any yet, and what `LedgerClient.state` raises.
+    If a validator replies with shares from a newer resharing, call `newest_holders_of`. Raises Unavailable if no
+    checkpoint proves the secret yet, and the errors of `LedgerClient.state`.
     """
     return await _holders(ledger, secret, ledger.cached_state)
 
 
 async def newest_holders_of(ledger: LedgerClient, secret: tuple[int, int]) -> Holders:
-    """As the last checkpoint proves them; raises as `holders_of` does."""
+    """Return the holders of a secret at the last checkpoint, bypassing the cache. Raises like `holders_of`."""
     return await _holders(ledger, secret, ledger.state)
 
 
@@ -113,6 +114,6 @@ async def _active_key(key_epoch: int, proven: Proven) -> ActiveKey:
     height, data = await proven(state_keys.joint_key(key_epoch))
     if data is None:
         raise Unavailable(
-            f"checkpoint {height} has no joint key of epoch {key_epoch} yet; ask again after the next one"
+            f"checkpoint {height} has no threshold key of epoch {key_epoch} yet; ask again after the next one"
         )
     return threshold_key_contracts.decode_active_key(data)

@@ -1,4 +1,4 @@
-"""A vault's answer to a patient who asks for its own records. They stay sealed, and no validator is asked for a key."""
+"""Serve patients their own records from a vault. The records stay encrypted, and no validator is involved."""
 
 from collections.abc import Awaitable, Callable, Iterator
 
@@ -16,12 +16,12 @@ from p2pledger.records.version_history import Lineage
 from p2pledger.vault.patient_wire import OWN_REPLY_BYTES_MAX, FetchOwn, OwnReply, PieceMark
 
 Current = Callable[[bytes], Awaitable[bytes | None]]
-"""A state value, as the custodian's own node has it now."""
+"""A function that returns the latest value of a state key from the custodian's own node."""
 _FIRST = PieceMark(Bytes16(bytes(16)), 0, 0)
 
 
 class OwnRecords:
-    """One custodian's records, for their patients."""
+    """The handler for patients' requests for their own records at one custodian."""
 
     def __init__(self, vault: Vault, current: Current, now_ms: Callable[[], int]) -> None:
         self._vault = vault
@@ -29,7 +29,10 @@ class OwnRecords:
         self._now_ms = now_ms
 
     async def answer(self, caller: AccountKey, question: FetchOwn) -> OwnReply:
-        """Raises Rejected: E_ROLE, E_SUSPENDED, E_DECEASED, E_FROZEN; and what the vault raises."""
+        """Return the next part of the caller's chart.
+
+        Raises Rejected with E_ROLE, E_SUSPENDED, E_DECEASED or E_FROZEN, and the vault's errors.
+        """
         pid = await self._patient_of(caller)
         return await trio.to_thread.run_sync(own_parts, self._vault, pid, question.start or _FIRST)
 
@@ -44,13 +47,13 @@ class OwnRecords:
         if await self._current(state_keys.deceased(identity.did)) is not None:
             raise Rejected(Code.E_DECEASED, "this patient has died")
         held = await self._current(state_keys.guardianship(identity.did))
-        if held and decode(Guardianship, held, STATE_VALUE_BYTES_MAX).frozen_at(self._now_ms()):  # F-25
+        if held and decode(Guardianship, held, STATE_VALUE_BYTES_MAX).frozen_at(self._now_ms()):
             raise Rejected(Code.E_FROZEN, "guardians have frozen this key")
         return identity.did
 
 
 def own_parts(vault: Vault, pid: bytes, start: PieceMark, room: int = OWN_REPLY_BYTES_MAX) -> OwnReply:
-    """So many bytes of a chart from a mark on. It blocks."""
+    """Return up to `room` bytes of a patient's encrypted chart, starting at `start`. Blocks."""
     parts = []
     for mark, data in _pieces(vault, pid, start):
         parts.append((mark, data[:room]))

@@ -1,14 +1,14 @@
-"""All that a custodian keeps about a patient, in the clear and with proofs, without anybody's leave (F-12, F-44).
+"""Export everything that a custodian keeps about a patient, decrypted and with proofs. This needs no permission.
 
-The records were sealed to the patient's own box key when they were taken in: neither validators nor capsules have a
-part in this. Of the custodian it needs the sealed bytes and nothing else: its vault, or a copy of a part of it
-(`hand_over`). The export is a folder:
+Records are encrypted to the patient's own box key at ingest, so no validators or capsules are involved. The custodian
+only has to provide the encrypted bytes: its vault, or a copy of the patient's part of it (`hand_over`). The export is a
+directory:
 
-    records/<type>.ndjson    the resources, one a line        proofs.json       what leads from them to the genesis
+    records/<type>.ndjson    the resources, one per line      proofs.json       their proofs, back to the genesis
     access-log.json          every line, with its proof       verify.py         checks all of it without our software
     SHA256SUMS
 
-NDJSON has no place for line breaks inside a resource; where they stood is in the proofs, since the commitment is to the
+NDJSON cannot hold line breaks inside a resource. The proofs record their positions, because the commitment covers the
 exact bytes. Erased records are listed without their content.
 """
 
@@ -40,25 +40,25 @@ from p2pledger.vault.objects import ObjectStore
 
 FORMAT = "p2pledger/patient-export/1"
 LATER_FORMAT = "p2pledger/patient-export/2"
-"""With passages, where validators of a proof are not those of the genesis."""
+"""Version 2 adds epoch change proofs, for when the validators have changed since the genesis."""
 _BREAKS = re.compile(rb"[\r\n]+")
 
 
 @dataclass(frozen=True, slots=True)
 class OwnBatch:
-    """A batch that was sealed to us, opened."""
+    """One of the patient's record batches, decrypted."""
 
     manifest: Manifest
     data: Mapping[int, bytes] = field(repr=False)
-    """Index to exact bytes."""
+    """Each record's exact bytes, by index."""
     absent: Mapping[int, str] = field(default_factory=dict)
-    """Index to why the record is not there."""
+    """The reason why each missing record is missing, by index."""
 
 
 def own_batches(store: ObjectStore, pid: bytes, boxes: Sequence[BoxKey], progress: Progress = silent) -> list[OwnBatch]:
-    """What of a store was sealed to one of these keys for this patient. Blocks: call it in a thread.
+    """Decrypt all of a patient's batches in a store, using any of these keys. Blocks, so call it in a thread.
 
-    Raises Rejected(E_COMMIT_MISMATCH) naming the record of which a byte was changed.
+    Raises Rejected(E_COMMIT_MISMATCH), naming the record, if one was altered.
     """
     names = list(store.batches())
     found = []
@@ -93,9 +93,9 @@ def _opened(vault: Vault, manifest: Manifest) -> OwnBatch:
 
 
 def hand_over(vault: Vault, pid: bytes, target: ObjectStore) -> int:
-    """Copy what is sealed of one patient, still sealed, into another store; how many records. For custodians.
+    """Copy a patient's encrypted records and manifests to another store, and return the number of records.
 
-    Capsules stay: they are for readers, and the patient needs none. Blocks: call it in a thread.
+    Capsules are not copied, because only other readers need them. Blocks, so call it in a thread.
     """
     records = 0
     for manifest in vault.chart(pid):
@@ -108,10 +108,10 @@ def hand_over(vault: Vault, pid: bytes, target: ObjectStore) -> int:
 
 
 async def write_export(ledger: LedgerClient, folder: Path, pid: bytes, batches: Sequence[OwnBatch]) -> int:
-    """Write the export into a new folder, as its patient; how many records.
+    """Write a patient's export to a new directory, and return the number of records. `ledger` acts as the patient.
 
-    Raises Unavailable where the last checkpoint does not have a batch yet, ProofError where the chain says something
-    else about one, InvalidInput where something lies in the folder already.
+    Raises Unavailable if a batch is newer than the last checkpoint, ProofError if a batch does not match the chain, and
+    InvalidInput if the directory is not empty.
     """
     proofs = [(batch, await _proof(ledger, batch)) for batch in batches]
     log = read_export(await ledger.export_log(pid))
@@ -151,7 +151,7 @@ async def _proof(ledger: LedgerClient, batch: OwnBatch) -> StateReply:
 
 
 class _Content:
-    """The files of an export, as they come together."""
+    """The files of an export while it is being assembled."""
 
     def __init__(self, form: str, pid: bytes, chain: bytes) -> None:
         self.files: dict[str, bytes] = {}
@@ -221,7 +221,7 @@ def _dump(document: object) -> bytes:
 def _write(folder: Path, contents: Mapping[str, bytes]) -> None:
     make_private_folder(folder)
     if any(folder.iterdir()):
-        raise InvalidInput(f"{folder} is not empty: an export gets a folder of its own")
+        raise InvalidInput(f"{folder} is not empty: choose a new or empty directory for the export")
     make_private_folder(folder / "records")
     for name, data in contents.items():
         create_private(folder / name, data)

@@ -1,11 +1,11 @@
-"""Reading records of a chart: from an access that the chain has allowed to the very bytes that were committed to.
+"""Read records: from an access request to the decrypted, verified bytes.
 
-1. `ask_for` makes the request and the reader's ticket; the request is submitted, and its receipt awaited.
-2. A source (a vault service, or one's own vault) gives the sealed records with their capsules and proofs.
-3. All validators are asked at once; the first t good shares of each key open its capsule (R6). Who is
-   slow or gone is not waited for; who sent a wrong share is named.
-4. Each record is decrypted and compared with its commitment. That this commitment is the chain's, the validators say:
-   they are shown the same leaf, and of any t that answer at least f + 1 are honest and have found it under the root.
+1. `ask_for` builds the request and the reader's ticket. The caller submits the request and awaits its receipt.
+2. A source (a vault service, or a local vault) returns the encrypted records with their capsules and proofs.
+3. All validators are asked for shares at once, and the first t valid ones decrypt each capsule (records.md, R6).
+   Slow validators are not waited for, and those that send an invalid share are reported.
+4. Each record is decrypted and checked against its commitment. The validators vouch for that commitment: they see
+   the same leaf, and among any t of them at least f + 1 are honest and have checked it against the chain's root.
 """
 
 import secrets
@@ -43,20 +43,20 @@ from p2pledger.wallet.consents import ConsentCard, request_access
 from p2pledger.wallet.keyring import Persona
 
 _NOT_A_RULE = frozenset({Code.E_STALE, Code.E_NO_SHARE, Code.E_BUSY, Code.E_INTERNAL})
-"""Refusals that say something about the node, and nothing about the access."""
+"""Rejection codes that describe the node's own state, not the access."""
 
 
 class Source(Protocol):
-    """Who hands out sealed records: a custodian's vault service, or one's own vault."""
+    """A provider of encrypted records: a custodian's vault service, or a local vault."""
 
     async def fetch(
         self, access_id: bytes, salt: bytes, scope: Sequence[RecordRef], wanted: Sequence[RecordRef]
     ) -> tuple[SealedRecord, ...]:
-        """The wanted records of an access's scope, in their order. Raises Rejected(code) and Unavailable."""
+        """Return the `wanted` records of an access's scope, in order. Raises Rejected(code) or Unavailable."""
 
 
 class OwnVault:
-    """A source for those who have the vault at home; its own house needs nobody's leave for sealed bytes."""
+    """A source that reads the organisation's own vault directly. Reading ciphertext needs no permission."""
 
     def __init__(self, vault: Vault) -> None:
         self._vault = vault
@@ -71,25 +71,25 @@ class OwnVault:
             return self._vault.sealed_records(wanted)
         except Spoiled as error:
             ref = self._vault.ref_of(error.name, wanted)
-            raise Changed(ref, error.name, error.found, "what the vault holds of it") from error
+            raise Changed(ref, error.name, error.found, "the vault's copy") from error
 
 
 @dataclass(frozen=True, slots=True)
 class OpenedRecord:
-    """A record in the clear; its bytes are those of the commitment."""
+    """A decrypted record whose bytes match its commitment."""
 
     ref: RecordRef
     media_type: str
     data: bytes
     proof: RecordProof | None = field(default=None, repr=False)
-    """Where it stands in its batch's tree."""
+    """The proof of its position in its batch's Merkle tree."""
     salt: bytes | None = field(default=None, repr=False, compare=False)
-    """With it anybody can compute the commitment from the bytes."""
+    """The salt needed to recompute the commitment from the bytes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Blame:
-    """A validator that did not help, by its organisation's name."""
+    """A validator that failed to provide valid shares: its organisation's name, and the reason."""
 
     organisation: str
     reason: str
@@ -100,26 +100,27 @@ class Blame:
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """What a reader got, and who sent something else than shares that open."""
+    """The decrypted records, and the validators that sent invalid shares."""
 
     records: tuple[OpenedRecord, ...]
     blamed: tuple[Blame, ...]
 
 
 class Changed(Rejected):
-    """A record is not what was committed to (E_COMMIT_MISMATCH); its patient and its custodian should hear of it."""
+    """A record does not match its commitment (E_COMMIT_MISMATCH). Report it with `tell`."""
 
     def __init__(self, ref: RecordRef, expected: bytes, found: bytes, what: str) -> None:
         super().__init__(
-            Code.E_COMMIT_MISMATCH, f"record {ref}: {what} has hash {found.hex()}, committed was {expected.hex()}"
+            Code.E_COMMIT_MISMATCH,
+            f"record {ref}: {what} has hash {found.hex()}, but the commitment is {expected.hex()}",
         )
         self.ref, self.expected, self.found = ref, expected, found
 
 
 async def tell(ledger: LedgerClient, ticket: Ticket, changed: Changed) -> None:
-    """Put an integrity alert about it onto the chain, as the access's reader (F-36). Raises what `submit` raises.
+    """Submit an integrity alert about an altered record, as the reader of the access.
 
-    One that we have sent before is enough.
+    A duplicate alert is not an error. Raises the other errors of `LedgerClient.submit`.
     """
     try:
         await ledger.submit(alert(changed.ref, changed.expected, changed.found, ticket.access_id))
@@ -128,7 +129,7 @@ async def tell(ledger: LedgerClient, ticket: Ticket, changed: Changed) -> None:
             raise
 
 
-# Asking
+# Requesting access
 
 
 def ask_for(
@@ -143,12 +144,13 @@ def ask_for(
     declared: bool = False,
     by_name: bool = False,
 ) -> tuple[AccessRequest, Ticket]:
-    """The request for all records of an index, and the ticket to keep before it is sent.
+    """Build an access request for all records in an index, and the ticket to save before submitting it.
 
-    It declares compartments and sensitive labels, and what the FHIR Consent on the card needs (`declaring`). With
-    `declared` it says classes, months, authors and encounters in any case, and with `by_name` each record. Everybody on
-    the chain sees that as handles. Raises InvalidInput as `request_access` does, and where more is to be declared than
-    fits.
+    The request declares compartments, sensitive labels and whatever the card's FHIR Consent requires (see
+    `request_scope.py`). `declared` also forces classes, months, authors and encounters, and `by_name` lists each
+    record. All members can see these declarations, as handles.
+
+    Raises InvalidInput like `request_access`, or if the declarations do not fit in one request.
     """
     salt, secret = secrets.token_bytes(SALT_BYTES), secrets.token_bytes(32)
     entries = index.entries
@@ -194,10 +196,10 @@ async def read_records(
     wanted: Sequence[RecordRef] | None = None,
     progress: Progress = silent,
 ) -> Reading:
-    """The wanted records of an allowed access, all of its scope where None, in the clear and as committed.
+    """Fetch, decrypt and verify the `wanted` records of an allowed access, by default its whole scope.
 
-    Raises Changed for a byte that is another than was committed to, Rejected with the code in which more than f
-    validators refuse, Unavailable naming who is missing and why where fewer than t help, and what the source raises.
+    Raises Changed if a record does not match its commitment, Rejected if more than f validators refuse with the same
+    code, Unavailable (with each validator's reason) if fewer than t send valid shares, and the source's errors.
     """
     refs = tuple(ticket.scope if wanted is None else wanted)
     opened: list[OpenedRecord] = []
@@ -208,7 +210,7 @@ async def read_records(
         _check_answer(part, sealed)
         for places in portions([opening_of(one) for one in sealed]):
             portion = [sealed[place] for place in places]
-            job = _Job(ticket, portion, partial(_told, progress, len(opened), len(refs)))
+            job = _Job(ticket, portion, partial(_report_progress, progress, len(opened), len(refs)))
             content_keys, names = await _keys_of(ledger, job)
             blamed.update(dict.fromkeys(names))
             opened += await trio.to_thread.run_sync(_decrypted, job, content_keys)
@@ -217,12 +219,12 @@ async def read_records(
     return Reading(tuple(opened), tuple(blamed))
 
 
-def _told(progress: Progress, before: int, total: int, done: int) -> None:
+def _report_progress(progress: Progress, before: int, total: int, done: int) -> None:
     progress(before + done, total)
 
 
 def _check_answer(wanted: Sequence[RecordRef], sealed: Sequence[SealedRecord]) -> None:
-    """That the source gave what was asked for, each with the leaf that it belongs to; raises InvalidInput, Changed."""
+    """Check that the source returned the requested records, matching their leaves. Raises InvalidInput or Changed."""
     if [one.ref for one in sealed] != list(wanted):
         raise InvalidInput(
             f"asked for {counted(len(wanted), 'record')}, the vault answered with {counted(len(sealed), 'other')}"
@@ -232,14 +234,14 @@ def _check_answer(wanted: Sequence[RecordRef], sealed: Sequence[SealedRecord]) -
         if leaf.index != one.ref.index:
             raise InvalidInput(f"record {one.ref}: the vault answered with the leaf of record {leaf.index}")
         if sha256(one.object) != leaf.ciphertext:
-            raise Changed(one.ref, leaf.ciphertext, sha256(one.object), "the sealed object")
+            raise Changed(one.ref, leaf.ciphertext, sha256(one.object), "the encrypted object")
         if sha256(one.capsule) != leaf.capsule:
             raise Changed(one.ref, leaf.capsule or bytes(32), sha256(one.capsule), "the capsule")
 
 
 @dataclass(frozen=True, slots=True)
 class _Job:
-    """Records of one secret that are being opened."""
+    """A group of records with the same secret that are being decrypted."""
 
     ticket: Ticket
     sealed: Sequence[SealedRecord]
@@ -253,18 +255,18 @@ class _Job:
 
 
 async def _keys_of(ledger: LedgerClient, job: _Job) -> tuple[list[bytes], list[Blame]]:
-    """The content keys from the first t shares that serve; from all validators' where one of those lied."""
+    """Recover the content keys from the first t replies, or from all validators' replies if those are not enough."""
     secret = secret_of(opening_of(job.sealed[0]))
     holders = await holders_of(ledger, secret)
     heard = await ledger.shares(job.request, enough=holders.release.threshold)
     opening = _Opening(job, holders)
     await trio.to_thread.run_sync(opening.add, heard.replies)
     if opening.lacks_shares:
-        if opening.was_shared_anew:
+        if opening.was_reshared:
             opening = _Opening(job, await newest_holders_of(ledger, secret))
         heard = await ledger.shares(job.request)
         await trio.to_thread.run_sync(opening.add, heard.replies)
-    if opening.lacks_shares or opening.has_liars:
+    if opening.lacks_shares or opening.has_invalid_shares:
         await ledger.load_member_names()
     blamed = list(opening.blamed(ledger.epochs))
     if opening.lacks_shares:
@@ -273,7 +275,7 @@ async def _keys_of(ledger: LedgerClient, job: _Job) -> tuple[list[bytes], list[B
 
 
 class _Opening:
-    """The capsules of a job, and the shares that have come for them."""
+    """The shares collected for a job's capsules, and the keys recovered so far."""
 
     def __init__(self, job: _Job, holders: Holders) -> None:
         self._job, self._holders = job, holders
@@ -281,9 +283,9 @@ class _Opening:
         self._access, self._key = job.ticket.access, job.ticket.key
         self._shares: dict[int, SharesReply] = {}
         self._wrong: dict[int, str] = {}
-        self._strange: dict[bytes, str] = {}
+        self._unexpected: dict[bytes, str] = {}
         self._sharing = holders.sharing
-        self._strange_sharings: set[tuple[int, int]] = set()
+        self._other_sharings: set[tuple[int, int]] = set()
         self.content_keys: list[bytes] = []
 
     @property
@@ -295,17 +297,19 @@ class _Opening:
         return self._release.threshold
 
     @property
-    def was_shared_anew(self) -> bool:
-        """Whether a validator has a newer sharing of the key than the last checkpoint that we know."""
-        return any(sharing > self._sharing for sharing in self._strange_sharings)
+    def was_reshared(self) -> bool:
+        """Whether a validator sent shares from a newer resharing than the one we know."""
+        return any(sharing > self._sharing for sharing in self._other_sharings)
 
     @property
     def good(self) -> int:
-        """Holders whose shares have not been found wrong."""
+        """The number of validators whose shares have not been found invalid."""
         return len(self._shares)
 
     def add(self, replies: Sequence[SharesReply]) -> None:
-        """Take shares in, and open as far as they go: a thread's work, 0.6 ms a record of four validators."""
+        """Add shares and recover as many keys as possible. Run it in a thread: 0.6 ms per record with four
+        validators.
+        """
         for reply in replies:
             self._take(reply)
         for place in range(len(self.content_keys), len(self._job.sealed)):
@@ -318,17 +322,17 @@ class _Opening:
     def _take(self, reply: SharesReply) -> None:
         sharing = (reply.key_epoch, reply.share_epoch)
         if sharing != self._sharing:
-            self._strange_sharings.add(sharing)
-            self._strange[reply.validator] = "sends shares of sharing {}.{}, proven is {}.{}".format(
+            self._other_sharings.add(sharing)
+            self._unexpected[reply.validator] = "sends shares of sharing {}.{}, proven is {}.{}".format(
                 *sharing, *self._sharing
             )
         elif self._holders.index_of(reply.validator) != reply.index:
-            self._strange[reply.validator] = f"says to hold share {reply.index}, which is not its own"
+            self._unexpected[reply.validator] = f"claims to hold share {reply.index}, which is not its own"
         elif reply.index not in self._wrong:
             self._shares[reply.index] = reply
 
     def _opened(self, place: int) -> bytes | None:
-        """The content key; None where more shares are needed. Who lied once is not looked at again."""
+        """Return one content key, or None if more shares are needed. A validator with one bad share is then ignored."""
         ticket, sealed = self._job.ticket, self._job.sealed[place]
         label = label_of(sealed.ref, ticket.pid, ticket.custodian, ticket.chain, sealed.key_epoch)
         shares = {index: reply.shares[place] for index, reply in self._shares.items()}
@@ -348,22 +352,22 @@ class _Opening:
             self._shares.pop(index, None)
 
     @property
-    def has_liars(self) -> bool:
-        """Whether somebody is to be blamed."""
-        return bool(self._wrong or self._strange)
+    def has_invalid_shares(self) -> bool:
+        """Whether any validator sent an invalid or unexpected share."""
+        return bool(self._wrong or self._unexpected)
 
     def blamed(self, epochs: Epochs) -> Iterator[Blame]:
-        """Who sent something that no honest validator sends, by name."""
+        """Yield the validators that sent invalid or unexpected shares."""
         names = epochs.names
         for index, reason in sorted(self._wrong.items()):
             validator = self._holders.validators[index - 1]
             yield Blame(names.get(validator, validator.hex()), reason)
-        for validator, reason in sorted(self._strange.items()):
+        for validator, reason in sorted(self._unexpected.items()):
             yield Blame(names.get(validator, validator.hex()), reason)
 
 
 def _too_few(heard: Heard, opening: _Opening, blamed: Sequence[Blame], epochs: Epochs) -> Exception:
-    """Why it was not enough: a rule that more than f nodes name, else who is missing and why."""
+    """Return the error for too few shares: a refusal that more than f nodes agree on, or else each node's failure."""
     names = epochs.names
     missing = [Blame(names.get(node.key, str(node)), _reason(error)) for node, error in heard.failures]
     said = "; ".join(map(str, (*missing, *_unasked(heard, epochs), *blamed)))
@@ -378,7 +382,7 @@ def _too_few(heard: Heard, opening: _Opening, blamed: Sequence[Blame], epochs: E
 
 
 def _unasked(heard: Heard, epochs: Epochs) -> Iterator[Blame]:
-    """Validators whose nodes the reader does not know."""
+    """Yield the validators that were not asked because the reader has no address for them."""
     known = {node.key for node, _ in heard.failures} | {reply.validator for reply in heard.replies}
     names = epochs.names
     for seat in epochs.charters.newest.validators.members:
@@ -401,13 +405,13 @@ def _decrypted(job: _Job, content_keys: Sequence[bytes]) -> list[OpenedRecord]:
 
 
 def _as_committed(sealed: SealedRecord, decrypt: Callable[[], bytes]) -> OpenedRecord:
-    """The record's bytes; raises Changed unless they are those of its commitment."""
+    """Decrypt a record. Raises Changed if it does not match its commitment."""
     expected = sealed.proof.leaf.commitment
     try:
         data = decrypt()
         found = commit(sealed.salt, sealed.media_type, data)
     except InvalidInput as error:
-        raise Changed(sealed.ref, expected, bytes(32), "what its content key opens to (nothing)") from error
+        raise Changed(sealed.ref, expected, bytes(32), "its content, which cannot be decrypted,") from error
     if found != expected:
         raise Changed(sealed.ref, expected, found, "its content")
     return OpenedRecord(sealed.ref, sealed.media_type, data, sealed.proof, sealed.salt)

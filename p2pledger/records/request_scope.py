@@ -1,7 +1,7 @@
-"""What a request has to say of the records that it is for, so that a consent can cover it.
+"""Work out what an access request must declare about its records so that a consent can cover it.
 
-Whatever it does not say may be anything to the evaluator. But all members see what it says, if only as handles: so it
-says what the consent on the reader's card is about, and no more.
+The chain assumes that an undeclared attribute could have any value. But all members see the declarations, as handles,
+so a request declares only the attributes by which the reader's consent is limited.
 """
 
 from typing import Literal, TypeAlias
@@ -17,13 +17,14 @@ Said: TypeAlias = Literal["classes", "months", "authors", "encounters", "records
 DECLARED: frozenset[Said] = frozenset({"classes", "months", "authors", "encounters"})
 RECORDS: frozenset[Said] = frozenset({"records"})
 _NAMED_MAX, _RECORDS_MAX = 64, 256
-"""Authors and encounters that a request can name, each; and records."""
+"""How many authors or encounters, and how many records, one request can name."""
 
 
 def needed(card: ConsentCard | None, index: ChartIndex) -> frozenset[Said]:
-    """What the FHIR Consent of a card is limited by, as far as a request has room; nothing for a card without one.
+    """Return the attributes by which a card's FHIR Consent is limited. Empty if the card has no such document.
 
-    What has none may be about other readers or purposes: the chain decides.
+    Attributes with too many values for one request are left out. Their provisions may concern other readers or
+    purposes, so the request may still be allowed.
     """
     document = None if card is None or card.document is None else _read(card.document)
     if document is None:
@@ -59,19 +60,19 @@ def _read(document: str) -> PcfConsent | None:
 
 
 def _may_last(document: PcfConsent, entries: tuple[IndexEntry, ...]) -> bool:
-    """Whether it excludes a time into which one of these may have lasted, and names those that did."""
+    """Return whether the consent excludes a period that one of these records may have lasted into."""
     excluded = [one.months for one in document.exceptions if one.months is not None and document.base == "permit"]
     return any(entry.month < first for first, _ in excluded for entry in entries)
 
 
 def months_of(index: ChartIndex) -> Months:
-    """From the first to the last in which one of the records began."""
+    """Return the earliest and the latest month in which any of the records began."""
     months = [entry.month for entry in index.entries]
     return min(months), max(months)
 
 
 def declaration(index: ChartIndex, said: frozenset[Said]) -> Scope:
-    """The handles that a request names; raises InvalidInput for more than it holds."""
+    """Return the handles to declare for the attributes in `said`. Raises InvalidInput if there are too many."""
     entries = index.entries
     authors = {author for entry in entries for author in entry.authors} if "authors" in said else set[bytes]()
     encounters = {entry.encounter for entry in entries} if "encounters" in said else set[bytes | None]()

@@ -4,19 +4,19 @@
     python3 verify.py CHAIN_ID [FOLDER] [--log]
 
 CHAIN_ID is what you trust: 64 hexadecimal digits, the hash of the consortium's genesis, from its web page or from
-any member. Everything else is in the folder, and is believed only as far as it leads to that hash:
+any member. Everything else is in the folder, and is verified against that hash:
 
-1. every file is the one that SHA256SUMS lists (this finds accidents; what follows finds lies),
+1. every file is the one that SHA256SUMS lists (this detects accidents; the other steps detect forgery),
 2. every founding member has signed the genesis, whose hash is CHAIN_ID,
-3. headers are linked by their hashes, and a quorum of the founders' validators has signed the last one; or of those who
-   came after them, each set of whom the one before has named in a signed block,
+3. headers are linked by their hashes, and a quorum of validators has signed the last one: either the founders, or a
+   later set of validators, each appointed by the previous set in a signed block,
 4. the header holds a root of the state, which holds each batch of records and the end of the access log,
-5. each record's bytes are those that its custodian committed to when it was taken in, in a batch of this patient,
+5. each record's bytes are those that its custodian committed to when it was stored, in a batch of this patient,
 6. the access log has all lines up to its end, each naming the hash of the one before; so do the validators' reports on
    keys that they have released.
 
-With --log the access log is printed. That the folder has all batches of the patient it does not show. Needs Python 3.11
-and PyNaCl (pip install pynacl) for the signatures, nothing else.
+With --log the access log is printed. This script cannot show that the folder has all of the patient's batches. It needs
+only Python 3.11 and PyNaCl (pip install pynacl), for the signatures.
 """
 
 import hashlib
@@ -31,11 +31,11 @@ from nacl.exceptions import BadSignatureError
 from nacl.signing import VerifyKey
 
 FORMATS = ("p2pledger/patient-export/1", "p2pledger/patient-export/2")
-"""The second one has passages to the validators of later epochs."""
+"""Version 2 adds proofs for the validators of later epochs."""
 
 
 class Wrong(Exception):
-    """The export does not show what it claims."""
+    """The export failed verification."""
 
 
 def demand(holds: bool, what: str) -> None:
@@ -55,7 +55,7 @@ def tagged(purpose: bytes, data: bytes) -> bytes:
 
 
 def pack(value: Any) -> bytes:
-    """The one spelling of a value in MessagePack."""
+    """Encode a value in canonical MessagePack."""
     if value is None:
         return b"\xc0"
     if isinstance(value, bool):
@@ -83,9 +83,9 @@ def pack(value: Any) -> bytes:
 
 
 def unpack(data: bytes) -> Any:
-    """The value that is spelled so, and only so."""
+    """Decode a MessagePack value, and reject any encoding that is not canonical."""
     value, end = _unpack(data, 0)
-    demand(end == len(data) and pack(value) == data, "bytes that are not in their one spelling")
+    demand(end == len(data) and pack(value) == data, "data that is not canonically encoded")
     return value
 
 
@@ -122,7 +122,7 @@ def _size(data: bytes, at: int, width: int) -> tuple[int, int]:
 
 
 def root_from_path(leaf: bytes, index: int, size: int, path: list[bytes]) -> bytes:
-    """RFC 9162, section 2.1.3.2."""
+    """Compute a Merkle root from an inclusion path (RFC 9162, section 2.1.3.2)."""
     demand(0 <= index < size, f"leaf {index} of a tree of {size}")
     value, position, last, steps = leaf, index, size - 1, list(path)
     while last > 0:
@@ -156,20 +156,20 @@ class Voters:
         self.quorum = (n + (n - 1) // 3 + 2) // 2
 
     def check(self, chain: bytes, last: list[Any], certificate: list[Any]) -> None:
-        """A quorum of them has committed this header."""
+        """Check that a quorum of these validators committed the header."""
         demand(last[1] == chain, "a header is of another chain")
-        demand(last[6] == self.hash, "a header names validators whom neither the genesis nor a passage names")
+        demand(last[6] == self.hash, "a header names validators that no genesis or epoch change appointed")
         kind, epoch, view, height, block, votes = certificate
         committed = (epoch, height, block) == (last[2], last[3], header_hash(last))
         demand(kind == "commit" and committed, "a certificate of another block")
         demand(len(votes) == self.quorum, f"{len(votes)} votes, a quorum has {self.quorum}")
         seats = [seat for seat, _ in votes]
-        demand(seats == sorted(set(seats)) and seats[-1] < len(self.keys), "votes of the wrong seats")
+        demand(seats == sorted(set(seats)) and seats[-1] < len(self.keys), "votes of the wrong validators")
         for seat, signature in votes:
             author = self.keys[seat]
             content = epoch.to_bytes(8, "big") + pack([view, height, block, author])
             said = bytes([13]) + b"p2pl/commit/1" + chain + content
-            demand(is_signed(author, said, signature), f"the vote of seat {seat} is not signed")
+            demand(is_signed(author, said, signature), f"the vote of validator {seat} is not signed")
 
 
 def header_hash(header: list[Any]) -> bytes:
@@ -177,7 +177,7 @@ def header_hash(header: list[Any]) -> bytes:
 
 
 class Founding:
-    """Step 2: who the validators are."""
+    """Step 2: the verified genesis and its validators."""
 
     def __init__(self, data: bytes, chain: bytes) -> None:
         genesis, signatures = unpack(data)
@@ -191,7 +191,7 @@ class Founding:
         self.ends: list[list[Any]] = []
 
     def follow(self, passages: list[str]) -> None:
-        """Step 3: who the validators of later epochs are."""
+        """Step 3: verify the epoch change proofs, and learn the validators of later epochs."""
         for number, text in enumerate(passages, start=1):
             last, certificate, charter = unpack(bytes.fromhex(text))
             where = f"passage {number}"
@@ -208,7 +208,7 @@ class Founding:
             self.ends.append(last)
 
     def header(self, anchor: bytes) -> list[Any]:
-        """Step 3: the first header of an anchor, final."""
+        """Step 3: verify that an anchor is final, and return its first header."""
         headers, certificate = unpack(anchor)
         for before, header in pairwise(headers):
             follows = header[4] == header_hash(before) and header[3] == before[3] + 1
@@ -222,7 +222,7 @@ class Founding:
         return list(headers[0])
 
     def has(self, key: bytes, value: bytes | None, height: int, proof: bytes, anchor: bytes) -> None:
-        """Step 4: the state at a checkpoint has this value at this key."""
+        """Step 4: verify that the state at a checkpoint has this value for this key."""
         roots = dict(self.header(anchor)[14])
         demand(height in roots, f"the header carries no state root of height {height}")
         leaves, path = unpack(proof)
@@ -240,7 +240,7 @@ class Founding:
             reached = sha256(b"\x01" + b"".join([*siblings[:place], reached, *siblings[place:]]))
         demand(reached == roots[height], "a state proof leads to another root")
         found = dict(leaves).get(hashed)
-        demand(found == (None if value is None else sha256(value)), "the state says something else")
+        demand(found == (None if value is None else sha256(value)), "the proven state has a different value")
 
 
 # The export
@@ -250,15 +250,15 @@ def read_json(folder: Path, name: str) -> Any:
     data = (folder / name).read_bytes()
     document = json.loads(data)
     spelled = (json.dumps(document, indent=1, ensure_ascii=False) + "\n").encode()
-    demand(spelled == data, f"{name} is not spelled as it was written")
+    demand(spelled == data, f"{name} was reformatted after it was written")
     return document
 
 
 def check_files(folder: Path) -> int:
-    """Step 1: nothing is missing, changed or added; how many files there are."""
+    """Step 1: check that no file is missing, changed or added, and return the number of files."""
     text = (folder / "SHA256SUMS").read_text()
     listed = {line[66:]: line[:64] for line in text.splitlines()}
-    demand(text == "".join(f"{listed[name]}  {name}\n" for name in sorted(listed)), "SHA256SUMS is not in its spelling")
+    demand(text == "".join(f"{listed[name]}  {name}\n" for name in sorted(listed)), "SHA256SUMS was reformatted")
     present = {path.relative_to(folder).as_posix() for path in folder.rglob("*") if path.is_file()} - {"SHA256SUMS"}
     demand(present == set(listed), f"files that are missing or were added: {sorted(present ^ set(listed))}")
     for name, digest in listed.items():
@@ -267,7 +267,7 @@ def check_files(folder: Path) -> int:
 
 
 def restored(line: bytes, breaks: list[Any]) -> bytes:
-    """The exact bytes of a record: the line breaks that NDJSON has no place for come back."""
+    """Return a record's exact bytes by restoring the line breaks that NDJSON cannot hold."""
     data, at = b"", 0
     for offset, inserted in breaks:
         piece = bytes.fromhex(inserted)
@@ -278,7 +278,7 @@ def restored(line: bytes, breaks: list[Any]) -> bytes:
 
 
 def check_batch(founding: Founding, pid: bytes, batch: Any, lines: Any) -> int:
-    """Steps 4 and 5 for one batch; how many records it has here."""
+    """Steps 4 and 5: verify one batch, and return the number of its records in the export."""
     name, value = bytes.fromhex(batch["batch"]), bytes.fromhex(batch["value"])
     proof, anchor = bytes.fromhex(batch["state"]), bytes.fromhex(batch["anchor"])
     founding.has(b"\x20" + name, value, batch["height"], proof, anchor)
@@ -323,17 +323,17 @@ class Lines:
         return self._files[name][line - 1]
 
     def check_all_used(self) -> None:
-        """No line that nothing was proven about."""
+        """Check that the record files contain no unproven lines."""
         present = {path.relative_to(self._folder).as_posix() for path in (self._folder / "records").rglob("*.*")}
         demand(
             present == set(self._files), f"record files that nothing refers to: {sorted(present - set(self._files))}"
         )
         unproven = sum(map(len, self._files.values())) - len(self._used)
-        demand(unproven == 0, f"{unproven} lines of records that nothing was proven about")
+        demand(unproven == 0, f"{unproven} lines of records have no proof")
 
 
 def check_log(founding: Founding, pid: bytes, log: Any) -> tuple[list[Any], list[Any]]:
-    """Step 6: all lines up to the proven end, and all reports about released keys."""
+    """Step 6: verify and return all lines of the access log and all key release reports."""
     head = None if log["head"] is None else bytes.fromhex(log["head"])
     founding.has(b"\x50" + pid, head, log["height"], bytes.fromhex(log["state"]), bytes.fromhex(log["anchor"]))
     previous, found = bytes(32), []
@@ -370,7 +370,7 @@ def print_log(founding: Founding, lines: list[Any], reports: list[Any]) -> None:
 
 
 def verify(folder: Path, chain: bytes, *, shows_log: bool) -> str:
-    """What the export proves; raises Wrong."""
+    """Verify an export and return a summary. Raises Wrong."""
     files = check_files(folder)
     proofs, log = read_json(folder, "proofs.json"), read_json(folder, "access-log.json")
     demand(proofs["format"] == log["format"] and log["format"] in FORMATS, "another format than this script verifies")

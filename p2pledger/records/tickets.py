@@ -1,8 +1,8 @@
-"""What a reader keeps of an access between asking and reading: the ephemeral key, and what opens the scope.
+"""Store what a reader needs between requesting access and reading: the ephemeral key and the scope's salt.
 
-A ticket opens, with the shares of t validators, whatever was released to its key. It lies in a file of its own of mode
-0600 from before the request is sent (an access that is on the log and that nobody can use would be worse) until the
-records have been read. Deleting unlinks the file; what the disk keeps of freed blocks is beyond us.
+A ticket can decrypt every share that was released for its access, so each is kept in its own file with mode 0600. It is
+written before the request is sent, to avoid a logged access that nobody can use, and deleted once the records have been
+read. Deleting only unlinks the file, so the disk may retain its blocks.
 """
 
 from pathlib import Path
@@ -23,16 +23,16 @@ _BYTES_MAX = 64 * limits.FHIR_ENTRIES_MAX
 
 
 class Ticket(Record, frozen=True):
-    """One access, as its reader needs it to read."""
+    """The secrets and the record list that a reader needs in order to use one access."""
 
     chain: ChainId
     access_id: Bytes16
     pid: Bytes16
     custodian: Bytes16
     salt: Bytes32
-    """Opens the scope."""
+    """The salt of the commitment to the scope."""
     secret: Bytes32
-    """Of the ephemeral X25519 key."""
+    """The secret of the ephemeral X25519 key."""
     scope: Annotated[tuple[RecordRef, ...], Meta(min_length=1, max_length=limits.FHIR_ENTRIES_MAX)]
     not_after_ms: Millis
 
@@ -51,7 +51,7 @@ class Ticket(Record, frozen=True):
 
 
 class Tickets:
-    """The tickets of one reader, in a folder nobody else may enter."""
+    """One reader's tickets, in a private directory."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -60,29 +60,31 @@ class Tickets:
         return f"Tickets({self._folder})"
 
     def keep(self, ticket: Ticket) -> None:
-        """Durable when this returns. Raises ConfigError where the folder is not ours alone, StoreError."""
+        """Store a ticket durably. Raises ConfigError if the directory is not private, or StoreError."""
         make_private_folder(self._folder)
         create_private(self._path(ticket.access_id), encode(ticket))
 
     def load(self, access_id: bytes) -> Ticket:
-        """Raises Rejected(E_NOT_FOUND), InvalidInput for a file that is no ticket, ConfigError."""
+        """Return the ticket of an access. Raises Rejected(E_NOT_FOUND), InvalidInput if it is malformed, or
+        ConfigError.
+        """
         try:
             data = read_private(self._path(access_id), _BYTES_MAX)
         except FileNotFoundError as error:
             raise Rejected(
-                Code.E_NOT_FOUND, f"{self._folder} has no ticket of access {access_id.hex()}: ask for access anew"
+                Code.E_NOT_FOUND, f"{self._folder} has no ticket of access {access_id.hex()}: request access again"
             ) from error
         return decode(Ticket, data, _BYTES_MAX)
 
     def all(self) -> list[Ticket]:
-        """Those that are there, by access."""
+        """Return all stored tickets, ordered by access id."""
         if not self._folder.is_dir():
             return []
         names = sorted(path.name for path in self._folder.iterdir() if len(path.name) == 32)
         return [self.load(bytes.fromhex(name)) for name in names]
 
     def forget(self, access_id: bytes) -> None:
-        """Nothing of what was released to this access can be opened any more. No error where it is not there."""
+        """Delete a ticket, if it exists. The shares released for that access can then no longer be decrypted."""
         try:
             self._path(access_id).unlink(missing_ok=True)
         except OSError as error:

@@ -1,9 +1,9 @@
-"""Sensitive records that a FHIR Consent names by their labels and does not open, told before it is signed.
+"""Warn, before signing, if a FHIR Consent names sensitive labels without giving access to their records.
 
-A permission opens a record if it has all of the record's labels, and under rules 1 every sensitive record has `R`. One
-for psychiatry alone could be given `R` as well, but then it would open too much: a psychiatric record that has a
-further reason, of which HL7 or the source has no name, looks on the chain like one that has none. Where the chain's
-rules tell the two apart, the names file has the label `r` (`sensitivity.by_reason`).
+A permission covers a record only if it includes all of the record's labels, and under protocol version 1 every
+sensitive record also has the label `R`. Adding `R` to a permission for psychiatry would grant too much: on the chain, a
+psychiatric record that is also restricted for some unnamed reason looks the same as one that is not. If the chain's
+protocol version distinguishes the two, the names file has the label `r` (see `sensitivity.by_reason`).
 """
 
 from collections.abc import Container, Iterator
@@ -12,14 +12,16 @@ from p2pledger.fhir.pcf import PcfConsent, Provision
 
 
 def unopened(read: PcfConsent, handles: Container[str]) -> Iterator[str]:
-    """A sentence for each permission that opens less than its labels say; `handles` are those of the names file."""
+    """Yield a warning for each permission that grants less than its labels suggest. `handles` is from the
+    names file.
+    """
     for permission in (read.whole,) if read.base == "permit" else read.exceptions:
         labels = permission.labels or ()
         unknown = [label for label in labels if f"label/{label}" not in handles]
         if labels and "R" not in labels and "label/r" in handles:
             yield (
-                f"of the sensitive records it opens to {_readers(permission)} those that nothing else than "
-                f"{', '.join(labels)} makes sensitive"
+                f"of the sensitive records it opens to {_readers(permission)} only those whose sole reason is "
+                f"{', '.join(labels)}"
             )
         elif labels and "R" not in labels:
             yield (
@@ -30,7 +32,7 @@ def unopened(read: PcfConsent, handles: Container[str]) -> Iterator[str]:
         elif unknown:
             yield (
                 f"it opens no record labelled {', '.join(unknown)} to {_readers(permission)}: the names file is of "
-                "release 0.1.0. Have the custodian write it anew with 'consent names'"
+                "release 0.1.0. Have the custodian write it again with 'consent names'"
             )
 
 

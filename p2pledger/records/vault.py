@@ -1,7 +1,7 @@
-"""A custodian's sealed records and their manifests, over any store of objects (`vault/objects.py`).
+"""A custodian's encrypted records and manifests, on top of any object store.
 
-The manifest of a batch is written last: a batch is there as a whole or not at all. Nothing in it is readable without
-the custodian's or the patient's box key. Its calls block; call them in a thread.
+A batch's manifest is written last, so a batch is either complete or absent. Nothing can be read without the custodian's
+or the patient's box key. All calls block, so run them in a thread.
 """
 
 import re
@@ -25,31 +25,31 @@ from p2pledger.records.manifest import (
 from p2pledger.vault.objects import DirectoryStore, ObjectStore, Spoiled
 
 Progress = Callable[[int, int], None]
-"""Told how many of how many are done."""
+"""A callback that receives (done, total)."""
 
 
 def silent(done: int, total: int) -> None:
-    """The progress callback of those who do not look."""
+    """Ignore progress. This is the default callback."""
 
 
 _NOTE = re.compile(rb"^([0-9a-f]{32}):([0-9a-f]{32})$", re.MULTILINE)
 
 
 def _whose(pid: bytes) -> bytes:
-    """Says whose a batch is to those who know the patient's pid."""
+    """Return a hash of the pid, which identifies a batch's owner only to those who already know the pid."""
     return sha256(b"p2pl/chart/1" + pid)[:16]
 
 
 class Vault:
-    """Sealed records in one store, opened with one reader's box key."""
+    """The encrypted records in one store, with the box key that decrypts them."""
 
     def __init__(
         self, place: Path | ObjectStore, reader: BoxKey, notes: Path | None = None, withheld: Path | None = None
     ) -> None:
-        """In a folder, or in any other store. Raises ConfigError where the folder is not ours alone.
+        """Open a vault in a directory or another store. Raises ConfigError if the directory is not private.
 
-        `notes` is a file of ours that may be lost: whose each batch is, so that `chart` need not open them all.
-        `withheld` is one that lists records, as BATCH/INDEX, of which no reader is given anything.
+        `notes` is a cache file with each batch's owner, which saves `chart` from decrypting every manifest. `withheld`
+        is a file that lists the records, as BATCH/INDEX, that must not be given to any reader.
         """
         self.store: ObjectStore = DirectoryStore(place) if isinstance(place, Path) else place
         self._reader = reader
@@ -57,17 +57,17 @@ class Vault:
         self._read_notes: tuple[bytes, dict[bytes, bytes]] = b"", {}
         self._withheld = withheld
         self._charts: dict[bytes, list[bytes]] | None = None
-        """The batches by whose they are, once somebody asks about many patients."""
+        """The batch ids by owner. Only set by `listed`."""
 
     def __repr__(self) -> str:
         return f"Vault({self.store})"
 
     def over(self, store: ObjectStore) -> "Vault":
-        """The same reader's vault in another store."""
+        """Return a vault with the same key on another store."""
         return Vault(store, self._reader, withheld=self._withheld)
 
     def can_open(self, batch_id: bytes, sealed: bytes) -> bool:
-        """Whether these bytes are a manifest of that batch, sealed to this reader, with no byte changed."""
+        """Return whether these bytes are an intact manifest of that batch which our key can decrypt."""
         try:
             open_manifest(sealed, batch_id, self._reader)
         except InvalidInput:
@@ -77,10 +77,10 @@ class Vault:
     def put_batch(
         self, batch_id: bytes, manifest: bytes, objects: Mapping[bytes, bytes], progress: Progress = silent
     ) -> None:
-        """Keep the sealed objects and then the sealed manifest, durable when this returns.
+        """Durably store a batch's encrypted objects and then its manifest.
 
-        Raises Rejected(E_DUP) where the batch is there already, StoreError where the store does not take it. What a
-        crash leaves of an unfinished batch is unreadable, unreferenced, and taken over by the next attempt.
+        Raises Rejected(E_DUP) if the batch exists, or StoreError. Objects left by a crash are unreferenced and are
+        reused by the next attempt.
         """
         if self.has_batch(batch_id):
             raise Rejected(Code.E_DUP, f"batch {batch_id.hex()} is in the vault already")
@@ -90,16 +90,16 @@ class Vault:
             self._charts.setdefault(self._note(batch_id, self.manifest(batch_id).pid), []).append(batch_id)
 
     def drop_batch(self, batch_id: bytes) -> None:
-        """Have its manifest no longer, and so nothing of it that could be read."""
+        """Delete a batch's manifest, which makes the batch absent from the vault."""
         self.store.delete(batch_id)
         for batches in (self._charts or {}).values():
             if batch_id in batches:
                 batches.remove(batch_id)
 
     def listed(self) -> "Vault":
-        """The same vault for those who ask about many patients: it looks only once which batches there are.
+        """Return a view that lists the batches only once, for looking up many patients.
 
-        After that it knows of those that are kept through it, and of no others. Raises as `manifest` does.
+        It only notices new batches that are stored through it. Raises like `manifest`.
         """
         found = Vault(self.store, self._reader, self._notes, self._withheld)
         noted, charts = self._noted(), dict[bytes, list[bytes]]()
@@ -110,15 +110,15 @@ class Vault:
         return found
 
     def has_batch(self, batch_id: bytes) -> bool:
-        """Whether the batch is here as a whole."""
+        """Return whether the batch is completely stored."""
         return self.store.has(batch_id)
 
     def batches(self) -> Iterator[bytes]:
-        """The ids of all batches, ascending."""
+        """Yield the ids of all batches in ascending order."""
         return self.store.batches()
 
     def manifest(self, batch_id: bytes) -> Manifest:
-        """What the batch holds. Raises Rejected with E_NOT_FOUND, or E_COMMIT_MISMATCH where the file was changed."""
+        """Decrypt a batch's manifest. Raises Rejected with E_NOT_FOUND, or E_COMMIT_MISMATCH if it was altered."""
         sealed = self.sealed_manifest(batch_id)
         try:
             return open_manifest(sealed, batch_id, self._reader)
@@ -126,7 +126,7 @@ class Vault:
             raise Rejected(Code.E_COMMIT_MISMATCH, f"manifest of batch {batch_id.hex()}: {error}") from error
 
     def chart(self, pid: bytes, known: Collection[bytes] = ()) -> Iterator[Manifest]:
-        """The batches of one patient but the known ones; raises as `manifest` does."""
+        """Yield the manifests of one patient, except those in `known`. Raises like `manifest`."""
         whose = _whose(pid)
         noted = self._noted() if self._charts is None else {}
         for one in self.batches() if self._charts is None else tuple(self._charts.get(whose, ())):
@@ -139,7 +139,9 @@ class Vault:
                 yield manifest
 
     def withheld(self) -> frozenset[str]:
-        """Records that are more sensitive than their leaves say (`relabelling`). Raises StoreError."""
+        """Return the records that are withheld because they are more sensitive than their labels say. Raises
+        StoreError.
+        """
         try:
             return frozenset(() if self._withheld is None else self._withheld.read_text().split())
         except FileNotFoundError:
@@ -158,7 +160,7 @@ class Vault:
         return self._read_notes[1]
 
     def _note(self, batch_id: bytes, pid: bytes) -> bytes:
-        """Whose it is."""
+        """Add a batch's owner to the cache file, and return the owner's hash."""
         whose = _whose(pid)
         if self._notes is not None:
             with suppress(OSError), self._notes.open("a") as file:
@@ -166,18 +168,17 @@ class Vault:
         return whose
 
     def sealed_manifest(self, batch_id: bytes) -> bytes:
-        """The manifest as it is kept, for the patient to open. Raises Rejected(E_NOT_FOUND)."""
+        """Return a manifest as stored, still encrypted. Raises Rejected(E_NOT_FOUND)."""
         return self.store.get(batch_id)
 
     def manifest_key(self, batch_id: bytes) -> bytes:
-        """What opens the manifest, and no record. Raises Rejected(E_NOT_FOUND), and InvalidInput for what is none."""
+        """Return the key that decrypts a manifest but no record. Raises Rejected(E_NOT_FOUND) or InvalidInput."""
         return key_of_manifest(self.sealed_manifest(batch_id), batch_id, self._reader)
 
     def open_record(self, ref: RecordRef, root: bytes | None = None) -> bytes:
-        """The exact bytes that were committed to; with the batch's `root` from the chain, proven to be.
+        """Decrypt a record and check its commitment. Pass the batch's `root` from the chain to verify that too.
 
-        Raises Rejected naming the record: E_NOT_FOUND, E_ERASED, or E_COMMIT_MISMATCH where a byte of object, manifest
-        or root is not what it was (F-36).
+        Raises Rejected with E_NOT_FOUND, E_ERASED, or E_COMMIT_MISMATCH if the object, manifest or root does not match.
         """
         manifest = self.manifest(ref.batch_id)
         entry = manifest.entry(ref.index)
@@ -188,7 +189,7 @@ class Vault:
         return self.open_entry(manifest, entry)
 
     def open_entry(self, manifest: Manifest, entry: ManifestEntry) -> bytes:
-        """As `open_record`, for whoever has the manifest: it is as long as its batch, and not read for each record."""
+        """Decrypt a record like `open_record`, using a manifest that is already loaded."""
         ref = manifest.ref(entry.index)
         sealed = self._kept(entry.object, f"record {ref}")
         try:
@@ -199,35 +200,35 @@ class Vault:
         return data
 
     def ref_of(self, name: bytes, refs: Sequence[RecordRef]) -> RecordRef:
-        """To which of these records an object or capsule belongs. Raises Rejected(E_NOT_FOUND)."""
+        """Return which of these records an object or capsule belongs to. Raises Rejected(E_NOT_FOUND)."""
         for ref in refs:
             if name in names_of(self.manifest(ref.batch_id).entry(ref.index)):
                 return ref
         raise Rejected(Code.E_NOT_FOUND, f"{name.hex()} belongs to none of {counted(len(refs), 'record')}")
 
     def wanted(self) -> list[bytes]:
-        """All that must be there: the manifests, and what those name that are whole."""
+        """Return the names of all objects that should exist: the manifests, and everything that intact ones list."""
         found: dict[bytes, None] = {}
         for batch_id in self.batches():
             found[batch_id] = None
-            with suppress(Rejected):  # a changed one is found by whoever reads or audits it
+            with suppress(Rejected):  # reading or auditing reports an altered manifest
                 for entry in self.manifest(batch_id).entries:
                     found |= dict.fromkeys(names_of(entry))
         return list(found)
 
     def sealed_record(self, ref: RecordRef) -> SealedRecord:
-        """As `sealed_records`, of one."""
+        """Return one encrypted record, like `sealed_records`."""
         (found,) = self.sealed_records([ref])
         return found
 
     def sealed_records(self, refs: Sequence[RecordRef]) -> tuple[SealedRecord, ...]:
-        """What a reader is given of records, in their order, each with its place in the batch's tree.
+        """Return encrypted records for a reader, in order, each with its capsule and Merkle proof.
 
-        Raises Rejected: E_NOT_FOUND, E_ERASED, E_COMMIT_MISMATCH for a changed byte, E_CAPSULE for a record whose key
-        no validator has a share of, E_LABEL for one that is withheld.
+        Raises Rejected with E_NOT_FOUND, E_ERASED, E_COMMIT_MISMATCH (altered), E_CAPSULE (validators cannot release
+        its key) or E_LABEL (withheld).
         """
         for ref in {str(ref) for ref in refs} & self.withheld():
-            raise Rejected(Code.E_LABEL, f"record {ref}: its custodian withholds it, for it is sensitive")
+            raise Rejected(Code.E_LABEL, f"record {ref}: its custodian withholds it because it is sensitive")
         batches = {batch_id: self.manifest(batch_id) for batch_id in {ref.batch_id for ref in refs}}
         proofs = {batch_id: manifest.proofs() for batch_id, manifest in batches.items()}
         return tuple(self._sealed(ref, batches[ref.batch_id], proofs[ref.batch_id]) for ref in refs)
@@ -235,7 +236,7 @@ class Vault:
     def _sealed(self, ref: RecordRef, manifest: Manifest, prove: Callable[[int], RecordProof]) -> SealedRecord:
         entry = manifest.entry(ref.index)
         if entry.capsule is None:
-            raise Rejected(Code.E_CAPSULE, f"record {ref}: its key is sealed to custodian and patient only")
+            raise Rejected(Code.E_CAPSULE, f"record {ref}: only its custodian and its patient can decrypt it")
         return SealedRecord(
             ref=ref,
             object=self._kept(entry.object, f"record {ref}"),
@@ -247,7 +248,7 @@ class Vault:
         )
 
     def openings(self, batch_id: bytes) -> tuple[RecordOpening, ...]:
-        """What validators are shown of all records of a batch that have capsules; raises as `sealed_records`."""
+        """Return the proof and capsule of every record in a batch that has a capsule. Raises like `sealed_records`."""
         manifest = self.manifest(batch_id)
         prove = manifest.proofs()
         return tuple(
@@ -262,11 +263,11 @@ class Vault:
         )
 
     def prove(self, ref: RecordRef) -> RecordProof:
-        """That the record is in its batch; raises Rejected(E_NOT_FOUND, E_ERASED)."""
+        """Return the proof that a record is in its batch. Raises Rejected with E_NOT_FOUND or E_ERASED."""
         return self.manifest(ref.batch_id).prove(ref.index)
 
     def _kept(self, name: bytes, what: str) -> bytes:
-        """An object or capsule; raises Rejected naming the record it belongs to."""
+        """Read an object or capsule, adding the record's name to any Rejected."""
         try:
             return self.store.get(name)
         except Spoiled as error:
@@ -276,5 +277,5 @@ class Vault:
 
 
 def names_of(entry: ManifestEntry) -> tuple[bytes, ...]:
-    """Under which names what belongs to a record lies, its object first."""
+    """Return the names under which a record is stored: its object, and then its capsule if it has one."""
     return (entry.object,) if entry.capsule is None else (entry.object, entry.capsule)

@@ -1,8 +1,8 @@
-"""Handing out sealed records of an access, and asking for them: both ends of `FetchRecords`.
+"""The server and client sides of `FetchRecords`, which delivers the encrypted records of an allowed access.
 
-The custodian believes nobody: it makes the reader's question for shares out of its own manifests and has its own node
-say what a validator would. So nothing leaves before the access is final there, after it has ended, outside its scope,
-or to anybody but its reader; and what leaves is sealed and of no use without the shares.
+The custodian does not trust the reader. It builds the reader's share request from its own manifests, and asks its own
+node how a validator would answer. Records are therefore served only to the access's reader, within its scope, and while
+it is committed and valid. They stay encrypted, and are useless without the validators' shares.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -28,19 +28,19 @@ from p2pledger.vault.replicas import Replicas
 from p2pledger.vault.wire import MEMBER_FRAME_BYTES_MAX, FetchRecords, RecordsReply
 
 Judge = Callable[[ReleaseRequest, AccountKey], Awaitable[Code]]
-"""What the custodian's own node says of a request by this reader, on its final state now."""
+"""A function that asks the custodian's own node whether it would release shares to this reader now."""
 Gather = Callable[[Sequence[RecordRef]], Awaitable[Sequence[SealedRecord]]]
 Alarm = Callable[[RecordRef, Spoiled], None]
-"""Told once for each question that meets a changed byte in our own store; from another thread."""
+"""A callback for a corrupt object in our own store. It is called from a worker thread, once per request."""
 
 REPLY_BYTES_MAX = MEMBER_FRAME_BYTES_MAX - 4096
-"""Records in one reply; the largest one fits."""
+"""The size limit for the records in one reply. The largest possible record fits."""
 _FINAL_PAUSES_S = (0.1, 0.2, 0.4, 0.8, 1.6)
-"""Between questions to a custodian whose node has not seen the access yet."""
+"""The delays between retries while the custodian's node has not seen the access yet."""
 
 
 class RecordService:
-    """One custodian's records, for the readers that the chain allows."""
+    """Serves one custodian's records to the readers that the chain allows."""
 
     def __init__(self, vault: Vault, replicas: Replicas, judge: Judge, alarm: Alarm) -> None:
         self._alarm = alarm
@@ -49,10 +49,10 @@ class RecordService:
         self._judge = judge
 
     async def fetch(self, reader: AccountKey, question: FetchRecords) -> RecordsReply:
-        """The first wanted records that fit into a reply.
+        """Return as many of the wanted records as fit in one reply.
 
-        Raises Rejected with the code of the judgement: E_NOT_FOUND, E_ROLE, E_SCOPE, E_EXPIRED, E_REVOKED and what
-        else `may_release` says; and Unavailable where no copy of a record is left.
+        Raises Rejected with the code from `may_release`, such as E_ROLE, E_SCOPE, E_EXPIRED or E_REVOKED, and
+        Unavailable if no copy of a record is left.
         """
         return await hand_out(reader, question, self._sealed, self._judge)
 
@@ -72,7 +72,7 @@ class RecordService:
         self._alarm(self._vault.ref_of(spoiled.name, refs), spoiled)
 
     async def _from_copies(self, refs: Sequence[RecordRef]) -> tuple[SealedRecord, ...]:
-        """As `_sealed`, each object from wherever it still is (F-09). Raises Rejected, Unavailable."""
+        """Read each object from whichever store or replica still has it. Raises Rejected or Unavailable."""
         gathered = MemoryStore()
         vault = self._vault.over(gathered)
         manifests: dict[bytes, Manifest] = {}
@@ -86,16 +86,16 @@ class RecordService:
 
 
 async def hand_out(reader: AccountKey, question: FetchRecords, sealed: Gather, judge: Judge) -> RecordsReply:
-    """What `RecordService.fetch` does, wherever the records lie."""
+    """Check a reader's request and return the records that `sealed` provides. See `RecordService.fetch`."""
     if not set(question.wanted) <= set(question.scope) or len(set(question.wanted)) < len(question.wanted):
-        raise Rejected(Code.E_SCOPE, f"{len(question.wanted)} records that are not each once in the scope")
+        raise Rejected(Code.E_SCOPE, f"the {len(question.wanted)} records must be distinct and in the access's scope")
     records = await sealed(question.wanted)
     openings = [opening_of(record) for record in records]
     for portion in portions(openings):
         asked = tuple(openings[place] for place in portion)
         code = await judge(ReleaseRequest(question.access_id, question.salt, question.scope, asked), reader)
         if code != Code.OK:
-            raise Rejected(code, f"access {question.access_id.hex()} gives its reader no record now")
+            raise Rejected(code, f"access {question.access_id.hex()} does not allow reading these records now")
     return RecordsReply(_fitting(records))
 
 
@@ -113,20 +113,20 @@ def _fitting(records: Sequence[SealedRecord]) -> tuple[bytes, ...]:
 
 @dataclass(frozen=True, slots=True)
 class VaultSource:
-    """A custodian's vault service, as its readers see it."""
+    """A reader's client for a custodian's vault service."""
 
     address: VaultAddress
     reader: SigningKey
     chain: ChainId
     links: VaultLinks | None = None
-    """Connections that stay open; without them each fetch has one of its own."""
+    """An optional connection pool. Without it, each fetch opens its own connection."""
 
     async def fetch(
         self, access_id: bytes, salt: bytes, scope: Sequence[RecordRef], wanted: Sequence[RecordRef]
     ) -> tuple[SealedRecord, ...]:
-        """The wanted records of a final access's scope, in their order; nothing of them is proven yet.
+        """Fetch the `wanted` records of a committed access, in order, without verifying them.
 
-        Raises Rejected with the custodian's reason, Unavailable, PeerFault where something else came than was asked.
+        Raises Rejected with the custodian's reason, Unavailable, or PeerFault if other records are returned.
         """
         found: list[SealedRecord] = []
         async with self._asking() as ask:
@@ -136,7 +136,7 @@ class VaultSource:
                 records = await _once_final(partial(ask, question))
                 parsed = [_parsed(data, self.address) for data in records.records]
                 if tuple(record.ref for record in parsed) != rest[: len(parsed)]:
-                    raise PeerFault(self.address.node, "gave other records than were asked for")
+                    raise PeerFault(self.address.node, "returned other records than were requested")
                 found += parsed
         return tuple(found)
 
@@ -151,7 +151,7 @@ class VaultSource:
 
 
 async def _once_final(ask: Callable[[], Awaitable[RecordsReply]]) -> RecordsReply:
-    """The custodian's node may be a block behind the one that proved the access to us."""
+    """Retry on E_NOT_FOUND, because the custodian's node may be a block behind the one that proved the access."""
     for pause_s in _FINAL_PAUSES_S:
         try:
             return await ask()

@@ -1,4 +1,4 @@
-"""Which records of a chart are versions of one another, as its manifests say."""
+"""Work out from a chart's manifests which records are versions of one another."""
 
 from collections.abc import Collection, Iterable
 
@@ -7,7 +7,7 @@ from p2pledger.records.manifest import Manifest, ManifestEntry
 
 
 class Lineage:
-    """Of one patient's records at one custodian."""
+    """The version history of one patient's records at one custodian."""
 
     def __init__(self, chart: Iterable[Manifest]) -> None:
         self._earlier: dict[tuple[bytes, int], RecordRef] = {}
@@ -18,26 +18,26 @@ class Lineage:
                 self._later[earlier.batch_id, earlier.index] = manifest.ref(index)
 
     def later(self, ref: RecordRef) -> RecordRef | None:
-        """The next version, or None for the last one."""
+        """Return a record's next version, or None if it is the latest."""
         return self._later.get((ref.batch_id, ref.index))
 
     def number(self, ref: RecordRef) -> int:
-        """Which version it is, from 1."""
+        """Return a record's version number, starting from 1."""
         return len(self._up_to(ref))
 
     def first(self, ref: RecordRef) -> RecordRef:
-        """By which the chain knows the record."""
+        """Return a record's first version, which identifies it on the chain."""
         return self._up_to(ref)[0]
 
     def all_of(self, ref: RecordRef) -> list[RecordRef]:
-        """Every version of the same record, the first one first."""
+        """Return all versions of a record, oldest first."""
         found = self._up_to(ref)
         while (later := self.later(found[-1])) is not None:
             found.append(later)
         return found
 
     def others(self, refs: Collection[RecordRef]) -> list[RecordRef]:
-        """All other versions of these records."""
+        """Return all other versions of these records."""
         found = {(ref.batch_id, ref.index): ref for named in refs for ref in self.all_of(named)}
         return [found[place] for place in sorted(found.keys() - {(ref.batch_id, ref.index) for ref in refs})]
 
@@ -49,7 +49,7 @@ class Lineage:
 
 
 def last_versions(chart: Iterable[Manifest]) -> list[tuple[Manifest, ManifestEntry]]:
-    """The records of a chart that no other supersedes, each with its batch."""
+    """Return the latest version of each record in a chart, with its manifest."""
     found, gone = dict[tuple[bytes, int], tuple[Manifest, ManifestEntry]](), set[tuple[bytes, int]]()
     for manifest in chart:
         gone |= {(ref.batch_id, ref.index) for ref in manifest.revisions.values()}

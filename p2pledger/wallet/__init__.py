@@ -1,1 +1,1 @@
-"""People's keys: wallets, what their owners sign with them, and how a lost one is recovered."""
+"""Wallets: people's keys, the consents and credentials they sign, and the recovery of lost keys."""

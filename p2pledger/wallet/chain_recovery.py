@@ -1,6 +1,6 @@
-"""Whether a wallet goes along when its chain was founded again after a lost quorum (docs/protocol.md, L5).
+"""Decide whether a wallet moves to the new chain after a chain recovery (docs/protocol.md, L5).
 
-Only its owner decides that. A file beside the wallet remembers it, one for each chain.
+Only the wallet's owner can decide that. The decision is stored in a file beside the wallet, one file per chain.
 """
 
 from pathlib import Path
@@ -16,19 +16,20 @@ from p2pledger.storage.files import put_private, read_private
 
 
 def check_offer(genesis: NextGenesis, old: Charters, own: bytes, told: ChainId | None = None) -> Card:
-    """The card of the owner's own organisation `own` under a genesis that its members have signed.
+    """Check a new chain's signed genesis, and return the member card of the owner's organisation `own`.
 
-    `told`: the new chain's id, as the organisation itself has told it. Raises ProofError for a chain that does not go
-    on from the old one, InvalidInput where the organisation has not signed, or with a key that is new to us.
+    `told` is the new chain's id, if the owner got it directly from that organisation. Raises ProofError if the chain
+    does not continue the old one. Raises InvalidInput if the id differs, if the organisation has not signed, or if it
+    signed with an unknown key and `told` is not given.
     """
     if genesis.continues.chain != old.chain:
-        raise ProofError(f"chain {genesis.chain.hex()} does not go on from chain {old.chain.hex()}")
+        raise ProofError(f"chain {genesis.chain.hex()} does not continue chain {old.chain.hex()}")
     check_history(genesis.continues, old)
     if told not in (None, genesis.chain):
-        raise InvalidInput(f"your organisation has told you of another chain than {genesis.chain.hex()}")
+        raise InvalidInput(f"your organisation gave you a different chain id than {genesis.chain.hex()}")
     card = next((card for card in genesis.cards if card.organisation == own), None)
     if card is None:
-        raise InvalidInput("your own organisation has not signed this genesis: stay where you are, and ask it")
+        raise InvalidInput("your own organisation has not signed this genesis: do not follow it, and contact them")
     known = {card.account for card in old.founding.genesis.cards if card.organisation == own}
     if card.account not in known and told is None:
         raise InvalidInput(f"{card.name!r} has signed with a key that is new to you: ask it for the new chain's id")
@@ -36,12 +37,12 @@ def check_offer(genesis: NextGenesis, old: Charters, own: bytes, told: ChainId |
 
 
 async def check_known(ledger: LedgerClient, card: Card) -> None:
-    """Whether the new chain's nodes know the owner there, whose key asks; raises InvalidInput, Unavailable.
+    """Check that the ledger client's key is registered on the new chain. Raises InvalidInput or Unavailable.
 
-    Else anybody who has signed could be named, and the word of the owner's own organisation would count for nothing.
+    Without this check, any signer of the genesis could be passed off as the owner's organisation.
     """
     if (await ledger.whoami()).identity is None:
-        raise InvalidInput(f"{card.name!r} does not know this wallet: say with --at where its owner is registered")
+        raise InvalidInput(f"{card.name!r} does not know this wallet: use --at to name the owner's organisation")
 
 
 def _mark(wallet: Path, chain: ChainId) -> Path:
@@ -56,14 +57,14 @@ def _has_agreed(wallet: Path, chain: ChainId) -> bool:
 
 
 def remember(wallet: Path, chain: ChainId) -> None:
-    """The owner has agreed."""
+    """Record that the owner has agreed to follow this chain."""
     put_private(_mark(wallet, chain), chain.hex().encode())
 
 
 def require_consent(wallet: Path, founding: Founding) -> None:
-    """Raises ConfigError where nobody has asked the owner of this wallet whether it goes along."""
+    """Raise ConfigError if this is a recovered chain that the wallet's owner has not agreed to follow."""
     if isinstance(founding.genesis, NextGenesis) and not _has_agreed(wallet, founding.chain):
         raise ConfigError(
-            f"this chain was founded after another had lost too many members, and {wallet} does not follow by itself: "
-            "'p2pledger wallet follow' shows who has signed, and asks you"
+            f"this chain replaces one that lost its quorum, and {wallet} does not follow it automatically: "
+            "run 'p2pledger wallet follow' to see who signed it, and to decide"
         )

@@ -1,19 +1,19 @@
-"""What a patient says last counts: which earlier consents end when a new one is granted.
+"""Work out which earlier consents must be revoked when a patient grants a new one.
 
-The chain judges a consent that a reader shows by itself, so an old permission opens records however much a later
-consent refuses. Whoever grants therefore ends with the same transaction what the new consent contradicts:
+The chain evaluates only the consent that a reader presents, so an old permission keeps working even if a later consent
+denies the same access. The transaction that grants a consent therefore also revokes the consents that it contradicts:
 
-- an earlier version of the same FHIR Consent;
-- consents for everybody, if the new one is for everybody, too, and about any of the same records and purposes. FHIR
-  does not say whether two of them add up, and this is the reading that lets fewer people in;
-- consents for named readers that permit what the new one, which is for everybody, denies to everybody or to some. Who
-  they are only their cards say, so that any of them may be the one whom the patient excludes.
+- An earlier version of the same FHIR Consent.
+- If the new consent applies to all readers: other consents for all readers that overlap with it in records and
+  purposes. FHIR does not say whether two such consents add up, so we choose the more restrictive reading.
+- If the new consent applies to all readers: consents for named readers that permit something it denies, whether to
+  everybody or only to some. Only the consent cards identify those readers, so any of them may be the excluded one.
 
-Consents for different times do not contradict each other, and a refusal is not ended by what has not begun: nothing
-would forbid breaking the glass meanwhile.
+Consents for different periods do not contradict each other. A denial is not revoked by a consent that has not started
+yet, because nothing would forbid breaking the glass in the meantime.
 
-A consent for named readers ends none. Their older cards, too, open what it leaves out: only the patient knows which are
-for the same readers.
+A consent for named readers revokes no other consent. Those readers' older cards may still permit what it excludes, and
+only the patient knows which cards are for the same readers.
 """
 
 from collections.abc import Iterator, Sequence
@@ -26,23 +26,25 @@ _MARK_BYTES = 8
 
 
 def mark_of(name: str, secret: bytes) -> bytes:
-    """How the id of a consent begins that was made from the FHIR Consent of this name: random to everybody else."""
+    """Return the id prefix shared by all versions of a FHIR Consent. It looks random without the secret."""
     return blake2b(name.encode(), key=secret, digest_size=_MARK_BYTES, person=b"p2pl/consent/1").digest()
 
 
 def versions_of(name: str, secrets: Sequence[bytes], held: Sequence[Consent], now_ms: int) -> list[Consent]:
-    """The consents that were made from this FHIR Consent and have not ended, with any of the owner's box secrets."""
+    """Return the unexpired, unrevoked consents that were made from this FHIR Consent with any of these box secrets."""
     marks = {mark_of(name, secret) for secret in secrets}
     return [one for one in _lasting(held, now_ms) if one.terms.consent_id[:_MARK_BYTES] in marks]
 
 
 def contradicted(new: ConsentGrant, held: Sequence[Consent], now_ms: int) -> list[Consent]:
-    """The consents that end with the new one; see the module's text."""
+    """Return the consents that must be revoked when `new` is granted. The module docstring has the rules."""
     return [one for one in _concurrent(new, held, now_ms) if _ends(new, one.terms, now_ms)]
 
 
 def overruled(new: ConsentGrant, held: Sequence[Consent], now_ms: int) -> list[Consent]:
-    """The consents that go on and deny what the new one permits: its card opens that all the same."""
+    """Return the remaining consents that deny something `new` permits. The new consent card grants that
+    access anyway.
+    """
     return [
         one
         for one in _concurrent(new, held, now_ms)
@@ -51,14 +53,14 @@ def overruled(new: ConsentGrant, held: Sequence[Consent], now_ms: int) -> list[C
 
 
 def wider(new: ConsentGrant, held: Sequence[Consent], now_ms: int) -> list[Consent]:
-    """The consents that go on and permit what the new one leaves out for its readers, perhaps to the same ones."""
+    """Return the remaining consents that permit something `new` excludes, possibly to the same readers."""
     return [
         one for one in _concurrent(new, held, now_ms) if not _ends(new, one.terms, now_ms) and _exceeds(one.terms, new)
     ]
 
 
 def _denies(old: ConsentGrant, new: ConsentGrant) -> bool:
-    """To everybody, or among its own readers to some whom it names."""
+    """Return whether `old` denies something that `new` permits, to everybody or to named readers."""
     if not _share_purpose(old.purposes, new.purposes):
         return False
     denied = [one for one in old.exceptions if one.actor_commits or not old.actor_commits]
@@ -79,7 +81,7 @@ def _lasting(held: Sequence[Consent], now_ms: int) -> Iterator[Consent]:
 
 
 def _concurrent(new: ConsentGrant, held: Sequence[Consent], now_ms: int) -> Iterator[Consent]:
-    """Those that will hold at some instant at which the new one does."""
+    """Yield the consents that will be valid at some time when `new` is."""
     for one in _lasting(held, now_ms):
         if max(now_ms, new.valid_from_ms, one.terms.valid_from_ms) < min(new.valid_to_ms, one.terms.valid_to_ms):
             yield one
@@ -98,28 +100,28 @@ def _ends(new: ConsentGrant, old: ConsentGrant, now_ms: int) -> bool:
 
 
 def _permits(old: ConsentGrant, denied: PolicyException) -> bool:
-    """Whether anything may lie in both; not if the old consent leaves out the very same."""
+    """Return whether `old` may permit something that `denied` covers. It does not if it has the same exception."""
     if old.base == "permit" and denied in old.exceptions:
         return False
     return _meet(old.labels, denied.labels) and _share_records(old, denied)
 
 
 def _share_purpose(some: Sequence[Purpose], others: Sequence[Purpose]) -> bool:
-    """Whether one access can be for both; no purposes are all."""
+    """Return whether one access could match both lists of purposes. An empty list means all purposes."""
     if not some or not others:
         return True
     return any(covers(one, other) or covers(other, one) for one in some for other in others)
 
 
 def _share_records(some: ConsentGrant, others: ConsentGrant | PolicyException) -> bool:
-    """Whether a record may lie in both, whatever its labels."""
+    """Return whether one record could match both, ignoring labels."""
     pairs = [(some.records, others.records), (some.authors, others.authors), (some.encounters, others.encounters)]
     named = [(ours or None, theirs or None) for ours, theirs in pairs if ours or theirs]
     return (
         _meet(some.compartments, others.compartments)
         and _meet(some.classes, others.classes)
         and (some.months is None or others.months is None or _overlap(some.months, others.months))
-        and (len(named) != 1 or _meet(*named[0]))  # a record of one kind may be one of another, too
+        and (len(named) != 1 or _meet(*named[0]))  # a named record may also match an author or encounter
     )
 
 

@@ -1,8 +1,8 @@
-"""What people do, as operations to submit: register, employ, consent, revoke, ask; and what the chain answered.
+"""Build the operations for registration, credentials, consents and access requests, and read their results.
 
-A consent on the chain names its reader by a salted commitment and its compartments by handles. What opens both is
-the consent card: the patient keeps it and gives it to the reader. The card is the consent document itself, and the
-chain holds its commitment, so that neither can later show another one.
+On the chain, a consent names its reader only by a salted commitment and its compartments only by handles. The consent
+card reveals both. The patient keeps the card and gives a copy to the reader. The card is also the consent document: the
+chain stores its commitment, so neither party can later present a different one.
 """
 
 import json
@@ -45,15 +45,15 @@ _FIELDS = frozenset(
 _DOCUMENT = frozenset({"document"})
 
 
-# Who there is
+# Identities and credentials
 
 
 def register_identity(
     persona: Persona, kind: IdentityKind, attestation_commit: bytes | None = None
 ) -> IdentityRegister:
-    """Enter a persona: to be sent by its own key and cosigned by its organisation (F-20).
+    """Build the operation that registers a persona. The persona's key sends it and the organisation cosigns.
 
-    Without a commitment to what the organisation keeps about the identity check, a random one that opens to nothing.
+    `attestation_commit` commits to the organisation's record of the identity check. It defaults to random bytes.
     """
     return persona.registration(kind, attestation_commit or secrets.token_bytes(32))
 
@@ -67,7 +67,7 @@ def issue_credential(
     groups: Sequence[Group] = (),
     licence_commit: bytes | None = None,
 ) -> CredentialIssue:
-    """Say what one of the organisation's people may act as: to be sent by the organisation (F-21)."""
+    """Build the operation that gives a member of staff a role for a period. The organisation sends it."""
     licence = licence_commit or secrets.token_bytes(32)
     return CredentialIssue(subject, role, licence, Millis(valid_from_ms), Millis(valid_to_ms), tuple(groups))
 
@@ -77,7 +77,7 @@ def issue_credential(
 
 @dataclass(frozen=True, slots=True)
 class Compartment:
-    """A part of a chart: its handle on the chain and, where it is known, what that stands for."""
+    """A part of a chart: its handle on the chain, and its readable name if known."""
 
     handle: bytes
     name: str | None = None
@@ -88,23 +88,23 @@ class Compartment:
 
 @dataclass(frozen=True, slots=True)
 class ConsentCard:
-    """A consent in the open: for the patient's own papers and for the reader, who needs it to ask."""
+    """The readable form of a consent. The patient keeps it, and the reader needs it to request access."""
 
     consent_id: bytes
     pid: bytes
     custodian: bytes
     actor: ActorOpening | None
-    """None: any reader with a credential."""
+    """The reader whom the consent names, or None for any reader with a credential."""
     purposes: tuple[Purpose, ...]
     compartments: tuple[Compartment, ...]
-    """Empty: all of the chart."""
+    """The compartments covered. Empty means the whole chart."""
     valid_from_ms: int
     valid_to_ms: int
-    """The first instant at which it has expired."""
+    """The expiry time (exclusive)."""
     salt: bytes
-    """Opens the commitment on the chain to this card, or to its document."""
+    """The salt of the on-chain commitment to this card, or to its document."""
     document: str | None = None
-    """The FHIR Consent that was granted, byte for byte, where it was granted as one."""
+    """The exact text of the FHIR Consent, if the consent was granted from one."""
 
     @property
     def handles(self) -> tuple[bytes, ...]:
@@ -112,13 +112,13 @@ class ConsentCard:
 
     @property
     def commitment(self) -> bytes:
-        """What the chain knows this card, or its document, by."""
+        """The commitment that the chain stores for this card, or for its document."""
         if self.document is not None:
             return commit(self.salt, FHIR_JSON, self.document.encode())
         return commit(self.salt, "application/json", self.dump().encode())
 
     def dump(self) -> str:
-        """The card as JSON, always spelled the same."""
+        """Serialise the card as canonical JSON."""
         document: dict[str, Any] = {
             "format": _FORMAT,
             "consent": self.consent_id.hex(),
@@ -137,7 +137,7 @@ class ConsentCard:
 
     @staticmethod
     def load(text: str) -> "ConsentCard":
-        """The card in a text; raises InvalidInput naming the field that is wrong."""
+        """Parse a card. Raises InvalidInput, naming the invalid field."""
         if len(text) > CARD_CHARACTERS_MAX:
             raise InvalidInput(f"consent card of {len(text)} characters, the limit is {CARD_CHARACTERS_MAX}")
         parts = read_json(text, "a consent card")
@@ -160,7 +160,7 @@ class ConsentCard:
         )
 
     def check(self, terms: ConsentGrant) -> None:
-        """Raises Rejected(E_COMMIT_MISMATCH) unless this is the document that the consent on the chain names."""
+        """Raise Rejected(E_COMMIT_MISMATCH) unless this card matches the consent on the chain."""
         if terms.doc_commit != self.commitment or (self.document is not None and not self._agrees(terms)):
             raise Rejected(
                 Code.E_COMMIT_MISMATCH,
@@ -168,7 +168,7 @@ class ConsentCard:
             )
 
     def _agrees(self, terms: ConsentGrant) -> bool:
-        """Whether what stands beside the document is what was granted, too."""
+        """Return whether the card's other fields match the grant. The document's commitment does not cover them."""
         parts = (terms.actor_commits, terms.btg_commits, *(one.actor_commits for one in terms.exceptions))
         is_meant = self.actor is None or any(actor_commit(self.actor) in commits for commits in parts)
         own = (self.consent_id, self.pid, self.purposes, self.handles, self.valid_from_ms, self.valid_to_ms)
@@ -178,7 +178,7 @@ class ConsentCard:
 
 @dataclass(frozen=True, slots=True)
 class Represented:
-    """Somebody for whom somebody else consents."""
+    """A patient for whom a proxy or legal guardian gives consent."""
 
     did: bytes
     organisation: bytes
@@ -186,18 +186,18 @@ class Represented:
 
 @dataclass(frozen=True, slots=True)
 class Scope:
-    """To what of a chart a consent extends, beside its compartments (F-05). What is empty or None is not limited."""
+    """The limits of a consent other than its compartments. A field left at its default sets no limit."""
 
     classes: tuple[bytes, ...] = ()
     labels: tuple[bytes, ...] | None = None
-    """Sensitive labels; empty: nothing sensitive."""
+    """The sensitive labels that are permitted: None for all, empty for none."""
     months: Months | None = None
     records: tuple[bytes, ...] = ()
-    """What lies in one of these records, authors or encounters."""
+    """Together with `authors` and `encounters`: a record is covered if it matches any of the three."""
     authors: tuple[bytes, ...] = ()
     encounters: tuple[bytes, ...] = ()
     denied_labels: tuple[bytes, ...] = ()
-    """Sensitive labels that it leaves out."""
+    """The sensitive labels that are excluded."""
 
 
 EVERYTHING = Scope()
@@ -222,18 +222,19 @@ def grant_consent(
     btg: BreakGlass = "policy",
     evidence: bytes = b"signed with the patient's own key",
 ) -> tuple[ConsentGrant, ConsentCard]:
-    """A consent for one reader, to be sent by the patient's key, and the card that goes to the reader (F-02).
+    """Build a consent for one reader, and return the operation with the consent card to give to that reader.
 
-    In another `capacity` a proxy or guardian sends it for the patient, who is then given as `Represented` (F-30).
+    The patient's key sends the operation. A proxy or legal guardian passes their `capacity` and a `Represented`
+    patient. Depending on `kind`, `reader` is a did, an organisation's id, `role_handle(role)` or a group's handle.
+    Empty `compartments` means the whole chart. The chain stores a commitment to `evidence` (how the consent was
+    obtained), salted with the card's salt.
 
-    `reader` is a did, an organisation's id, `role_handle(role)` or a group's handle, as `kind` says. No compartments:
-    the whole chart. Of the `evidence` of the ceremony the chain gets a commitment that the card's salt opens. Raises
-    InvalidInput without a purpose, with one twice, and for a period that ends before it begins.
+    Raises InvalidInput if `purposes` is empty or has duplicates, or if the period is empty.
     """
     if not purposes or len(set(purposes)) != len(purposes):
-        raise InvalidInput(f"purposes {', '.join(purposes) or '(none)'}: at least one, and each once, is needed")
+        raise InvalidInput(f"purposes {', '.join(purposes) or '(none)'}: give at least one, and no duplicates")
     if valid_to_ms <= valid_from_ms:
-        raise InvalidInput(f"a consent from {moment(valid_from_ms)} to {moment(valid_to_ms)} never holds")
+        raise InvalidInput(f"a consent from {moment(valid_from_ms)} to {moment(valid_to_ms)} is never valid")
     opening = ActorOpening(secrets.token_bytes(SALT_BYTES), kind, reader)
     card = ConsentCard(
         consent_id=secrets.token_bytes(16),
@@ -272,7 +273,7 @@ def grant_consent(
 
 
 def revoke_consent(consent_id: bytes, reason: RevokeReason = "withdrawn") -> ConsentRevoke:
-    """Take a consent back: to be sent by the patient's key (F-06)."""
+    """Build the operation that revokes a consent. The patient's key sends it."""
     return ConsentRevoke(consent_id, reason)
 
 
@@ -297,18 +298,21 @@ def request_access(
     ephemeral: BoxKey | None = None,
     reason: bytes | None = None,
 ) -> AccessRequest:
-    """May I read? To be sent alone by the reader's key, which also signs for the ephemeral key (F-01).
+    """Build an access request. The reader's key sends it, as the only operation of its transaction.
 
-    With a card the chain judges by that consent, without one by any of the patient's. Whoever wants to use the answer
-    keeps `ephemeral` and `scope_salt`; without them they are made and forgotten. `reason` is the written reason for
-    breaking the glass, of which the chain gets a commitment that `scope_salt` opens. `named` says of which classes,
-    records, authors and encounters everything is that is asked for; consents that name such need it.
-    Raises InvalidInput where the card is about another patient, and without a compartment.
+    With a `card`, the chain evaluates that consent; otherwise it tries all of the patient's consents. To read the
+    records afterwards, pass and keep `ephemeral` and `scope_salt`. If omitted, they are generated and discarded.
+
+    `reason` is the written reason for breaking the glass. The chain stores a commitment to it, salted with
+    `scope_salt`. `named` declares the classes, records, authors and encounters requested, which is necessary if the
+    consent is limited by them.
+
+    Raises InvalidInput if the card is for another patient, or if `compartments` is empty.
     """
     if card is not None and card.pid != pid:
-        raise InvalidInput(f"the consent card is about pid {card.pid.hex()}, asked is for {pid.hex()}")
+        raise InvalidInput(f"the consent card is about pid {card.pid.hex()}, but the request is for {pid.hex()}")
     if not compartments:
-        raise InvalidInput("an access request names at least one compartment")
+        raise InvalidInput("an access request must name at least one compartment")
     salt = scope_salt or secrets.token_bytes(SALT_BYTES)
     key = ephemeral or BoxKey(secrets.token_bytes(32))
     access_id, scope = secrets.token_bytes(16), scope_commit(salt, records)
@@ -335,18 +339,18 @@ def request_access(
     )
 
 
-# What the chain answered
+# Results
 
 
 def events_of(executed: Executed) -> list[AnyEvent]:
-    """What the contracts reported about a transaction, in order; raises InvalidInput where that was pruned."""
+    """Decode a transaction's events, in order. Raises InvalidInput if they were pruned."""
     if executed.events is None:
         raise InvalidInput(f"the events of transaction {executed.receipt.transaction.hex()} were pruned")
     return [decode_event(data) for data in executed.events]
 
 
 def decision_of(executed: Executed) -> AccessDecided:
-    """The answer to an access request; raises InvalidInput where the transaction was none or was refused."""
+    """Return the decision on an access request. Raises InvalidInput if the transaction failed or was not one."""
     decided = next((event for event in events_of(executed) if isinstance(event, AccessDecided)), None)
     if decided is None:
         raise InvalidInput(f"transaction {executed.receipt.transaction.hex()} decided no access")
@@ -366,7 +370,7 @@ def _bytes(parts: dict[str, Any], name: str, length: int) -> bytes:
 def _text(parts: dict[str, Any], name: str) -> str:
     value = parts[name]
     if not isinstance(value, str):
-        raise InvalidInput(f"consent card: {name} is no text")
+        raise InvalidInput(f"consent card: {name} is not a string")
     return value
 
 
@@ -392,12 +396,12 @@ def _chosen(what: str, value: object, allowed: Sequence[Any]) -> Any:
 
 def _actor(value: object) -> ActorOpening:
     if not isinstance(value, dict):
-        raise InvalidInput(f"consent card: actor {value!r} has no kind, handle and salt")
+        raise InvalidInput(f"consent card: actor {value!r} must have a kind, a handle and a salt")
     kind: ActorKind = _chosen("kind of actor", value.get("kind"), get_args(ActorKind))
     return ActorOpening(_bytes(value, "salt", SALT_BYTES), kind, _bytes(value, "handle", 16))
 
 
 def _compartment(value: object) -> Compartment:
     if not isinstance(value, dict) or not isinstance(value.get("name"), str | None):
-        raise InvalidInput(f"consent card: compartment {value!r} has no handle and name")
+        raise InvalidInput(f"consent card: compartment {value!r} must have a handle and a name")
     return Compartment(_bytes(value, "handle", 16), value.get("name"))

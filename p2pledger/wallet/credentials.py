@@ -1,11 +1,11 @@
-"""Credentials that people carry: W3C Verifiable Credentials 2.0 as JWT, bound on the chain (F-21).
+"""Issue and verify portable credentials: W3C Verifiable Credentials 2.0 as JWTs, anchored on the chain.
 
-What a practitioner shows says more than the chain may hold: the number of a licence. The chain holds the hash of the
-exact token, with role and period, and there it is revoked. So a token proves nothing by its signature alone: it is as
-good as the entry that the last checkpoint proves. A random id in the token keeps its hash from being guessed.
+A token carries a licence number, which must not be stored on the chain. The chain holds the token's hash, role and
+validity period, and is where it is revoked. A valid signature is therefore not enough: the token must also match the
+entry proven at the last checkpoint. A random id in the token prevents guessing its hash.
 
-The algorithm is Ed25519 (RFC 9864) and no other. A presentation is signed by the holder's current key for one verifier
-and one nonce, and lives for minutes.
+The only algorithm is Ed25519 (RFC 9864). A presentation is signed with the holder's current key for one verifier and
+one nonce, and is valid for minutes.
 """
 
 import secrets
@@ -38,7 +38,7 @@ ALGORITHM = "Ed25519"
 TOKEN_CHARACTERS_MAX = 16 * 1024
 LICENCE_CHARACTERS_MAX = 200
 PRESENTATION_S_MAX = 600
-"""A presentation is for now; one that lives for days could be shown by others."""
+"""The longest lifetime of a presentation. A long-lived one could be replayed by somebody else."""
 _CREDENTIAL_TYP = "vc+jwt"
 _PRESENTATION_TYP = "vp+jwt"
 _CONTEXT = "https://www.w3.org/ns/credentials/v2"
@@ -47,7 +47,7 @@ _ENVELOPE = f"data:application/{_CREDENTIAL_TYP},"
 
 @dataclass(frozen=True, slots=True)
 class Signer:
-    """Somebody's did, its signing key and the number of that key on the chain."""
+    """A did with its signing key, and that key's number on the chain."""
 
     did: Did
     number: int
@@ -55,7 +55,7 @@ class Signer:
 
     @staticmethod
     def of(found: Resolved, key: SigningKey) -> "Signer":
-        """As the chain knows it; raises InvalidInput where this is not the current key of that did."""
+        """Return the signer for a resolved did. Raises InvalidInput if `key` is not its current key."""
         for number, period in found.periods:
             if period.key == key.public and period.retired is None:
                 return Signer(found.did, number, key)
@@ -64,7 +64,7 @@ class Signer:
 
 @dataclass(frozen=True, slots=True)
 class Statement:
-    """What a token says, checked against the chain."""
+    """The claims of a credential, verified against the chain."""
 
     issuer: Did
     subject: Did
@@ -75,12 +75,12 @@ class Statement:
 
 
 def issue(issuer: Signer, subject: bytes, role: Role, licence: str, valid_from_ms: int, valid_to_ms: int) -> str:
-    """The token of a credential; its `commitment` goes into the CredentialIssue of the same role and period.
+    """Return a signed credential token. Put its `commitment` into a CredentialIssue with the same role and period.
 
-    Raises InvalidInput for a licence that is empty or too long.
+    Raises InvalidInput if the licence is empty or too long.
     """
     if not 0 < len(licence) <= LICENCE_CHARACTERS_MAX:
-        raise InvalidInput(f"a licence of {len(licence)} characters; 1 to {LICENCE_CHARACTERS_MAX} are stored")
+        raise InvalidInput(f"a licence of {len(licence)} characters; it must have 1 to {LICENCE_CHARACTERS_MAX}")
     holder = str(Did(issuer.did.chain, subject))
     claims = {
         "@context": [_CONTEXT],
@@ -97,14 +97,14 @@ def issue(issuer: Signer, subject: bytes, role: Role, licence: str, valid_from_m
 
 
 def commitment(token: str) -> Bytes32:
-    """What the chain knows a token by."""
+    """Return the hash that identifies a token on the chain."""
     return tagged_hash(Domain.CREDENTIAL, token.encode())
 
 
 def present(holder: Signer, token: str, audience: str, nonce: str, now_s: int, for_s: int = 120) -> str:
-    """The token, shown to one verifier that chose `nonce`; raises InvalidInput for more than ten minutes."""
+    """Wrap a token in a presentation for the verifier that chose `nonce`. Raises InvalidInput beyond ten minutes."""
     if not 0 < for_s <= PRESENTATION_S_MAX:
-        raise InvalidInput(f"a presentation for {for_s} s; it lives for 1 to {PRESENTATION_S_MAX}")
+        raise InvalidInput(f"a presentation for {for_s} s; its lifetime must be 1 to {PRESENTATION_S_MAX} s")
     envelope = {"@context": _CONTEXT, "id": _ENVELOPE + token, "type": "EnvelopedVerifiableCredential"}
     claims = {
         "@context": [_CONTEXT],
@@ -121,18 +121,23 @@ def present(holder: Signer, token: str, audience: str, nonce: str, now_s: int, f
 
 
 async def verify_credential(ledger: LedgerClient, token: str, now_ms: int) -> Statement:
-    """What a token says, if the last checkpoint bears it out at `now_ms`.
+    """Verify a credential token against the last checkpoint, as of `now_ms`, and return its claims.
 
-    Raises Rejected with E_FORMAT (no token of this kind), E_SIG (not signed by a key of its issuer), E_NOT_FOUND or,
-    for who is no member, E_ROLE (no such issuer or subject), E_SUSPENDED (one of them may not act), E_CREDENTIAL (the
-    issuer is not the subject's employer), E_COMMIT_MISMATCH (the chain does not have this very token), E_REVOKED,
-    E_NOT_YET, E_EXPIRED; and Unavailable.
+    Raises Unavailable, or Rejected with one of these codes:
+
+    - E_FORMAT: it is not a credential token.
+    - E_SIG: it is not signed with a key of its issuer.
+    - E_NOT_FOUND, or E_ROLE for callers who are not members: the issuer or subject is unknown.
+    - E_SUSPENDED: the issuer or subject is suspended.
+    - E_CREDENTIAL: the issuer is not the subject's employer.
+    - E_COMMIT_MISMATCH: the chain does not have this exact token.
+    - E_REVOKED, E_NOT_YET, E_EXPIRED: it is not valid at `now_ms`.
     """
     issuer, number = _signer_of(token, _CREDENTIAL_TYP)
-    house = await _of_kind(ledger, issuer, Organisation)
-    claims = _verified(token, house, number)
+    employer = await _of_kind(ledger, issuer, Organisation)
+    claims = _verified(token, employer, number)
     said = _statement(claims, issuer)
-    if house.is_deactivated:
+    if employer.is_deactivated:
         raise Rejected(Code.E_SUSPENDED, f"issuer {issuer} is suspended")
     person = await _of_kind(ledger, said.subject, Identity)
     assert isinstance(person.subject, Identity)
@@ -147,19 +152,19 @@ async def verify_credential(ledger: LedgerClient, token: str, now_ms: int) -> St
     if (held.valid_from_ms, held.valid_to_ms) != (said.valid_from_ms, said.valid_to_ms):
         raise Rejected(Code.E_COMMIT_MISMATCH, f"the chain has another period for this credential of {said.subject}")
     if held.revoked is not None:
-        raise Rejected(Code.E_REVOKED, f"the credential was taken back at height {held.revoked}")
+        raise Rejected(Code.E_REVOKED, f"the credential was revoked at height {held.revoked}")
     if now_ms < held.valid_from_ms:
-        raise Rejected(Code.E_NOT_YET, f"the credential holds from {_instant(held.valid_from_ms)} on")
+        raise Rejected(Code.E_NOT_YET, f"the credential is not valid before {_instant(held.valid_from_ms)}")
     if now_ms >= held.valid_to_ms:
-        raise Rejected(Code.E_EXPIRED, f"the credential ended at {_instant(held.valid_to_ms)}")
+        raise Rejected(Code.E_EXPIRED, f"the credential expired at {_instant(held.valid_to_ms)}")
     return said
 
 
 async def verify_presentation(ledger: LedgerClient, token: str, audience: str, nonce: str, now_ms: int) -> Statement:
-    """What the holder of a credential shows us, now and nobody else; raises as `verify_credential` does.
+    """Verify a presentation made for this audience and nonce, and return the claims of its credential.
 
-    Also Rejected with E_SIG where it is not the subject's current key that signed, E_EXPIRED for one that is over or
-    lives too long, and E_POP for one that was made for another verifier or another nonce.
+    Raises the errors of `verify_credential`. It also raises Rejected with E_SIG if the subject's current key did not
+    sign it, E_EXPIRED if it has expired or its lifetime is too long, and E_POP if the audience or nonce differs.
     """
     holder, number = _signer_of(token, _PRESENTATION_TYP)
     found = await _of_kind(ledger, holder, Identity)
@@ -171,10 +176,10 @@ async def verify_presentation(ledger: LedgerClient, token: str, audience: str, n
         raise Rejected(Code.E_POP, "the presentation was made for another verifier, or for another nonce")
     made, ends = _claim(claims, "iat", int), _claim(claims, "exp", int)
     if not 0 < ends - made <= PRESENTATION_S_MAX or now_ms >= ends * 1000:
-        raise Rejected(Code.E_EXPIRED, f"the presentation ended at {_instant(ends * 1000)}, or lives too long")
+        raise Rejected(Code.E_EXPIRED, f"the presentation expired at {_instant(ends * 1000)}, or lasts too long")
     shown = _claim(claims, "verifiableCredential", list)
     if len(shown) != 1 or not isinstance(shown[0], dict) or not str(shown[0].get("id")).startswith(_ENVELOPE):
-        raise Rejected(Code.E_FORMAT, f"a presentation of {len(shown)} credentials; one, enveloped, is read")
+        raise Rejected(Code.E_FORMAT, f"a presentation of {len(shown)} credentials; expected one, enveloped")
     said = await verify_credential(ledger, str(shown[0]["id"]).removeprefix(_ENVELOPE), now_ms)
     if said.subject != holder:
         raise Rejected(Code.E_SIG, f"{holder} shows the credential of {said.subject}")
@@ -191,7 +196,7 @@ def _signed(typ: str, claims: Mapping[str, Any], signer: Signer) -> str:
 
 
 def _signer_of(token: str, typ: str) -> tuple[Did, int]:
-    """Who says to have signed, from the header; nothing is verified yet."""
+    """Return the did and key number that the token's header claims, without verifying anything."""
     if len(token) > TOKEN_CHARACTERS_MAX:
         raise Rejected(Code.E_FORMAT, f"a token of {len(token)} characters, the limit is {TOKEN_CHARACTERS_MAX}")
     try:
@@ -200,12 +205,12 @@ def _signer_of(token: str, typ: str) -> tuple[Did, int]:
         raise Rejected(Code.E_FORMAT, f"not a JWT: {type(error).__name__}") from error
     if (header.get("alg"), header.get("typ")) != (ALGORITHM, typ):
         shown = f"{str(header.get('alg'))[:20]!r} and {str(header.get('typ'))[:20]!r}"
-        raise Rejected(Code.E_FORMAT, f"algorithm and type are {shown}, read are {ALGORITHM!r} and {typ!r}")
+        raise Rejected(Code.E_FORMAT, f"algorithm and type are {shown}, expected {ALGORITHM!r} and {typ!r}")
     return _parsed(parse_key_url, header.get("kid"))
 
 
 def _verified(token: str, signer: Resolved, number: int) -> Mapping[str, Any]:
-    """The claims, if this key of the signer has signed them."""
+    """Verify the token's signature with the signer's key of this number, and return its claims."""
     period = signer.key(number)
     if period is None:
         raise Rejected(Code.E_SIG, f"{signer.did} has no key number {number}")
@@ -246,7 +251,7 @@ async def _of_kind(ledger: LedgerClient, did: Did, kind: type[Organisation | Ide
     except InvalidInput as error:
         raise Rejected(Code.E_CHAIN, str(error)) from error
     if not isinstance(found.subject, kind):
-        raise Rejected(Code.E_CREDENTIAL, f"{did} is no {kind.__name__.lower()}")
+        raise Rejected(Code.E_CREDENTIAL, f"{did} is not an {kind.__name__.lower()}")
     return found
 
 
@@ -260,16 +265,16 @@ def _parsed(parse: Callable[[str], T], text: object) -> T:
 def _claim(claims: Mapping[str, Any], name: str, kind: type[T]) -> T:
     value = claims.get(name)
     if type(value) is not kind:
-        raise Rejected(Code.E_FORMAT, f"claim {name!r} is no {kind.__name__}")
+        raise Rejected(Code.E_FORMAT, f"claim {name!r} is not of type {kind.__name__}")
     return value
 
 
 def _instant(milliseconds: int) -> str:
-    """To the millisecond, as the chain has it; beyond the calendar, as a number (the chain has no such end)."""
+    """Format a time with millisecond precision, as the chain stores it. Raises InvalidInput if it is out of range."""
     try:
         moment = datetime.fromtimestamp(milliseconds // 1000, UTC)
     except (ValueError, OverflowError, OSError) as error:
-        raise InvalidInput(f"{milliseconds} ms is no date that a credential can have") from error
+        raise InvalidInput(f"{milliseconds} ms is outside the range of dates for a credential") from error
     return f"{moment:%Y-%m-%dT%H:%M:%S}.{milliseconds % 1000:03}Z"
 
 
@@ -277,5 +282,5 @@ def _millis(text: str) -> int:
     try:
         moment = datetime.strptime(text, "%Y-%m-%dT%H:%M:%S.%fZ").replace(tzinfo=UTC)
     except ValueError as error:
-        raise Rejected(Code.E_FORMAT, f"{text[:40]!r} is not a time as credentials have it") from error
+        raise Rejected(Code.E_FORMAT, f"{text[:40]!r} is not a time like 2026-11-21T08:00:00.000Z") from error
     return int(moment.timestamp()) * 1000 + moment.microsecond // 1000

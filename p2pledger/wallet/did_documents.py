@@ -1,7 +1,7 @@
-"""DID documents from proven state: the keys of an identity, and between which heights each one counted (F-20).
+"""Build DID documents from proven state, listing an identity's keys and the heights at which each was valid.
 
-A document is written from values whose proofs a client has verified; nobody signs it. Retired and revoked keys stay in
-it, so that an old signature can be judged by the height at which it was made, and may authenticate nobody any more.
+The document is not signed: the client builds it from values whose proofs it has verified. Retired and revoked keys
+remain listed, so that an old signature can be checked against its height, but they can no longer authenticate.
 """
 
 import base64
@@ -21,7 +21,7 @@ from p2pledger.primitives.ids import AccountKey, Bytes32, Height
 R = TypeVar("R", bound=Record)
 
 KEYS_SHOWN_MAX = 64
-"""A document shows the newest; each one is a proof to fetch."""
+"""How many of the newest keys a document lists. Each needs its own proof."""
 _ATTEMPTS = 5
 _CONTEXT = [
     "https://www.w3.org/ns/did/v1",
@@ -36,29 +36,29 @@ _CONTEXT = [
 
 @dataclass(frozen=True, slots=True)
 class Resolved:
-    """What a checkpoint proves about a did."""
+    """A did's subject and keys, as proven at a checkpoint."""
 
     did: Did
     height: Height
-    """Of the checkpoint."""
+    """The height of the checkpoint."""
     subject: Identity | Organisation
     periods: Sequence[tuple[int, KeyPeriod]]
     """(number, key), the oldest first."""
 
     @property
     def is_deactivated(self) -> bool:
-        """Whether it may act at all: suspended or without a key it may not."""
+        """Whether the subject can no longer act, because it is suspended or its key is revoked."""
         if isinstance(self.subject, Organisation):
             return not self.subject.is_active
         return self.subject.is_suspended or self.subject.revoked is not None
 
     def key(self, number: int) -> KeyPeriod | None:
-        """Its signing key of this number."""
+        """Return the signing key with this number, if it is listed."""
         return dict(self.periods).get(number)
 
     @property
     def document(self) -> dict[str, Any]:
-        """The DID document in the words of DID Core; `revokedAtHeight` stands beside a key that counts no more."""
+        """The document in W3C DID Core form. A key that is no longer valid has `revokedAtHeight`."""
         did = self.did
         current = [number for number, period in self.periods if period.retired is None]
         methods = [_method(did, number, period) for number, period in self.periods]
@@ -75,13 +75,13 @@ class Resolved:
 
 
 async def resolve(ledger: LedgerClient, did: Did) -> Resolved:
-    """What the last checkpoint proves about a did; every value of one and the same checkpoint.
+    """Resolve a did, taking every value from the same, most recent checkpoint.
 
-    Raises InvalidInput for a did of another chain, Rejected(E_NOT_FOUND) for one that nobody has there,
-    Rejected(E_ROLE) for a patient's of which the asker is not the owner, and Unavailable.
+    Raises InvalidInput if the did belongs to another chain, Rejected(E_NOT_FOUND) if it is unknown, Rejected(E_ROLE) if
+    it is a patient's and the caller is not that patient, or Unavailable.
     """
     if did.chain != ledger.founding.chain:
-        raise InvalidInput(f"{did} is of another chain than {ledger.founding.chain.hex()}")
+        raise InvalidInput(f"{did} does not belong to chain {ledger.founding.chain.hex()}")
     for _ in range(_ATTEMPTS):
         found = await _resolve_once(ledger, did)
         if found is not None:
@@ -90,14 +90,14 @@ async def resolve(ledger: LedgerClient, did: Did) -> Resolved:
 
 
 async def _resolve_once(ledger: LedgerClient, did: Did) -> Resolved | None:
-    """None where the chain has passed a checkpoint meanwhile."""
+    """Try to resolve a did. Return None if a new checkpoint was reached between two reads."""
     height, subject = await _read(ledger, state_keys.identity(did.id), Identity)
     if subject is None:
         second, subject = await _read(ledger, state_keys.organisation(did.id), Organisation)  # type: ignore[assignment]
         if second != height:
             return None
     if subject is None:
-        raise Rejected(Code.E_NOT_FOUND, f"nobody is called {did} at checkpoint {height}")
+        raise Rejected(Code.E_NOT_FOUND, f"{did} is not registered at checkpoint {height}")
     periods = []
     for number in range(max(1, subject.periods - KEYS_SHOWN_MAX + 1), subject.periods + 1):
         at, period = await _read(ledger, state_keys.key_period(did.id, number), KeyPeriod)
@@ -133,10 +133,10 @@ def _heights(period: KeyPeriod) -> dict[str, int]:
 
 
 def jwk_of(key: AccountKey | Bytes32) -> dict[str, str]:
-    """An Ed25519 public key as a JSON Web Key (RFC 8037)."""
+    """Return an Ed25519 public key as a JSON Web Key (RFC 8037)."""
     return {"kty": "OKP", "crv": "Ed25519", "x": base64url(key)}
 
 
 def base64url(data: bytes) -> str:
-    """Base64 for URLs without padding, as in all of JOSE."""
+    """Encode bytes as unpadded base64url, as JOSE does."""
     return base64.urlsafe_b64encode(data).rstrip(b"=").decode()

@@ -1,7 +1,8 @@
-"""Copies of guardians' cards that a custodian keeps for its patients, in its home: for who has lost every other one.
+"""Store backup copies of guardian cards in a custodian's home, for patients who have lost all other copies.
 
-A card opens nothing of a record and names none. It has the patient's pids and, in a capsule, the secrets of old box
-keys, so whoever erases a patient's records is told that one is here; it is deleted by hand, when nobody will recover.
+A guardian card neither names nor decrypts a record by itself. It does contain the patient's pids, and a capsule with
+the secrets of their old box keys. Whoever erases a patient's records is therefore told that a copy exists. Delete it by
+hand once no recovery is expected.
 """
 
 import os
@@ -13,21 +14,21 @@ from p2pledger.wallet.guardians import GuardianCard
 
 
 class GuardianCards:
-    """The folder of one custodian."""
+    """One custodian's directory of guardian card copies."""
 
     def __init__(self, root: Path, organisation: bytes) -> None:
         self._root, self._organisation = root, organisation
 
     def keep(self, card: GuardianCard) -> list[Path]:
-        """Keep the copy under each pid that the card has here, in the place of an older one; durable when it returns.
+        """Durably store a copy under each of its pids at this custodian, replacing older ones. Return the paths.
 
-        Raises InvalidInput for a guardian's own card, and for one that is about no patient of this custodian.
+        Raises InvalidInput if the card is a guardian's own, or covers no patient of this custodian.
         """
         if any(place.guardian is not None for place in card.places):
-            raise InvalidInput("this card is a guardian's own; custodians keep copy.card, which is nobody's")
+            raise InvalidInput("this card is a guardian's own; give the custodian the file copy.card instead")
         own = [place.pid for place in card.places if place.organisation == self._organisation]
         if not own:
-            raise InvalidInput("this card is about no patient of this custodian")
+            raise InvalidInput("this card does not cover any patient of this custodian")
         make_private_folder(self._root)
         for pid in own:
             fresh = self._root / f"{pid.hex()}.new"
@@ -38,7 +39,7 @@ class GuardianCards:
         return [self._path(pid) for pid in own]
 
     def of(self, pid: bytes) -> Path | None:
-        """Where the copy about a patient lies."""
+        """Return the path of a patient's copy, or None if there is none."""
         path = self._path(pid)
         return path if path.is_file() else None
 

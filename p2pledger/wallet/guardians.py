@@ -1,14 +1,14 @@
-"""Guardians among people: what patient, guardians and a recovering person hand to each other, as files (F-23).
+"""The files that a patient and their guardians exchange to set up and carry out a key recovery.
 
-    patient    invite   -> Invitation, one for each guardian           salts, for each custodian at which the patient is
-    guardian   accept   -> Acceptance                                  a key for each pid, made for it alone
+    patient    invite   -> Invitation, one for each guardian           a salt for each of the patient's custodians
+    guardian   accept   -> Acceptance                                  a separate key for each pid
     patient    set      -> GuardianSet at each custodian, and a GuardianCard for each guardian
     new wallet request  -> RecoveryRequest, from any guardian's card   the keys that the guardians are asked to approve
     guardian   approve  -> GuardianApproval                            signatures over those keys
     new wallet start, finalize, open
 
-None of them holds a secret that opens or signs anything. The card has the capsule in which the old box keys wait: it
-opens through the validators' shares, which go to the recovered patient's new key and to nobody else.
+No file contains a secret that can decrypt or sign. The guardian card has the old box keys in a capsule. Decrypting it
+takes the validators' shares, which they release only to the recovered patient's new key.
 """
 
 import secrets
@@ -58,67 +58,67 @@ Places = Annotated[tuple[P, ...], Meta(min_length=1, max_length=256)]
 
 
 class _File(Struct, frozen=True, forbid_unknown_fields=True, tag_field="format"):
-    """A file that people hand over: JSON, bytes as base64."""
+    """A file that people exchange: JSON, with bytes in base64."""
 
     chain: ChainId
 
     def dump(self) -> str:
-        """As text, always spelled the same."""
+        """Serialise as canonical JSON."""
         return msgspec.json.format(msgspec.json.encode(self), indent=1).decode() + "\n"
 
 
 def load(kind: type[F], text: str, chain: ChainId) -> F:
-    """A file of this kind for this chain; raises InvalidInput naming what is wrong."""
+    """Parse a file of type `kind` and check that it is for this chain. Raises InvalidInput."""
     name = str(kind.__struct_config__.tag)
     if len(text) > _TEXT_BYTES_MAX:
         raise InvalidInput(f"{name} of {len(text)} characters, the limit is {_TEXT_BYTES_MAX}")
-    read_json(text, f"a {name}")  # which refuses what is said twice; msgspec takes the last
+    read_json(text, f"a {name}")  # rejects duplicate keys, which msgspec would accept
     found = read_members(kind, text.encode(), f"a {name}")
     if found.chain != chain:
-        raise InvalidInput(f"this {name} is for chain {found.chain.hex()}, here is chain {chain.hex()}")
+        raise InvalidInput(f"this {name} is for chain {found.chain.hex()}, not for chain {chain.hex()}")
     return found
 
 
-# Patient and guardian agree
+# Inviting guardians
 
 
 class InvitedPlace(Struct, frozen=True, forbid_unknown_fields=True):
-    """Where a guardian is asked to guard."""
+    """One custodian and pid for which a guardian is invited."""
 
     organisation: Bytes16
     pid: Bytes16
     salt: Bytes32
-    """Random: hides on the chain who guards, and that it is the same person elsewhere."""
+    """A random salt. It hides on the chain who the guardian is, and that they also guard other pids."""
 
 
 class Invitation(_File, frozen=True, tag="p2pledger/guardian-invitation/1"):
-    """For one guardian."""
+    """A patient's invitation to one guardian."""
 
     places: Places[InvitedPlace]
 
 
 class AcceptedPlace(InvitedPlace, frozen=True, forbid_unknown_fields=True):
-    """With the guardian's key there."""
+    """An invited pid, with the guardian's key for it."""
 
     guardian: AccountKey
     proof: Bytes64
-    """That the guardian has this key."""
+    """A signature that proves possession of the guardian's key."""
 
 
 class Acceptance(_File, frozen=True, tag="p2pledger/guardian-acceptance/1"):
-    """A guardian's answer."""
+    """A guardian's reply to an invitation."""
 
     places: Places[AcceptedPlace]
 
 
 def invite(personas: Sequence[Persona], chain: ChainId) -> Invitation:
-    """An invitation for one guardian to guard a patient everywhere it is known."""
+    """Create an invitation for one guardian, covering all of these personas of the patient."""
     places = [InvitedPlace(one.organisation, one.did, secrets.token_bytes(32)) for one in personas]
     return Invitation(chain, tuple(places))
 
 
 def accept(invitation: Invitation, guardian: Wallet) -> Acceptance:
-    """The guardian's keys, made from its wallet for these places alone; nothing has to be kept but the wallet."""
+    """Accept an invitation. The keys for each pid are derived from the wallet, so nothing else needs storing."""
     places = []
     for place in invitation.places:
         key = guardian.guardian_keys(place.pid, place.salt)[0]
@@ -131,32 +131,32 @@ def _promise(chain: ChainId, pid: bytes, salt: bytes) -> bytes:
     return signed_bytes(Domain.GUARDIAN_APPROVAL, chain, encode(("guard", pid, salt)))
 
 
-# The patient names them
+# Appointing guardians
 
 
 class Escrow(Struct, frozen=True, forbid_unknown_fields=True):
-    """The secrets of a patient's box keys at one custodian, for a day on which the wallet is lost."""
+    """A patient's box key secrets at one custodian, encrypted so that they can be recovered if the wallet is lost."""
 
     key_epoch: U64
     capsule: Annotated[bytes, Meta(max_length=CAPSULE_BYTES_MAX)]
-    """Opens through shares, with them `sealed`."""
+    """The key of `sealed`, encrypted to the validators."""
     sealed: Annotated[bytes, Meta(max_length=64 * _SECRETS_MAX)]
 
 
 class GuardedPlace(Struct, frozen=True, forbid_unknown_fields=True):
-    """What a guardian keeps about one pid."""
+    """The part of a guardian card that concerns one pid."""
 
     organisation: Bytes16
     pid: Bytes16
     salt: Bytes32 | None
-    """None on a card that is nobody's: a copy for the custodian or the patient."""
+    """None on the backup copy, which is for the custodian or the patient and belongs to no guardian."""
     guardian: AccountKey | None
     escrow: Escrow | None
-    """None where nothing was kept: then a recovery gives new keys, and old records stay closed."""
+    """None if no box keys were escrowed. A recovery then gives new keys, but cannot decrypt old records."""
 
 
 class GuardianCard(_File, frozen=True, tag="p2pledger/guardian-card/1"):
-    """What a guardian keeps: it is of no use to anybody alone, and nobody else's loss."""
+    """The file that a guardian keeps. It is useless on its own, so losing or leaking it does no harm."""
 
     threshold: U64
     guardians: U64
@@ -164,7 +164,7 @@ class GuardianCard(_File, frozen=True, tag="p2pledger/guardian-card/1"):
     places: Places[GuardedPlace]
 
     def place(self, pid: bytes) -> GuardedPlace:
-        """Raises InvalidInput where this card is about other patients."""
+        """Return the entry for a pid. Raises InvalidInput if the card has none."""
         for place in self.places:
             if place.pid == pid:
                 return place
@@ -173,7 +173,7 @@ class GuardianCard(_File, frozen=True, tag="p2pledger/guardian-card/1"):
 
 @dataclass(frozen=True, slots=True)
 class GuardianNaming:
-    """What the patient sends to the chain at one custodian, and what becomes part of the cards."""
+    """The operation that appoints guardians at one custodian, with the matching entries for their cards."""
 
     persona: Persona
     operation: GuardianSet
@@ -182,7 +182,7 @@ class GuardianNaming:
 
 
 def keep_boxes(persona: Persona, boxes: Sequence[bytes], chain: ChainId, active: ActiveKey) -> Escrow:
-    """The secrets of box keys, so that they open through the validators' shares after a recovery, and only then."""
+    """Encrypt box key secrets so that only the validators' shares, released after a recovery, can decrypt them."""
     key = secrets.token_bytes(32)
     label = recovery_label(persona.did, persona.organisation, chain, active.key.key_epoch)
     capsule = LongTerm(active.key).wrap(key, label, secrets.token_bytes)
@@ -193,18 +193,18 @@ def keep_boxes(persona: Persona, boxes: Sequence[bytes], chain: ChainId, active:
 def name_guardians(
     persona: Persona, acceptances: Sequence[Acceptance], threshold: int, delay_ms: int, escrow: Escrow | None
 ) -> GuardianNaming:
-    """The operation that names these guardians at one custodian.
+    """Build the operation that appoints these guardians at one custodian.
 
-    Raises InvalidInput where an acceptance leaves this custodian out, is for another pid, or its key is not proven;
-    where somebody is there twice, and where so many can never approve.
+    Raises InvalidInput if an acceptance does not cover this pid or has an invalid proof, if a guardian appears twice,
+    or if the threshold or the number of guardians is out of range.
     """
     places = [_accepted(persona, acceptance) for acceptance in acceptances]
     if len({place.guardian for place in places}) < len(places):
-        raise InvalidInput("the same guardian stands in two acceptances; each counts once")
+        raise InvalidInput("two acceptances are from the same guardian; give each guardian's only once")
     if not 2 <= threshold <= len(places) <= limits.GUARDIANS_MAX:
         raise InvalidInput(
-            f"{threshold} of {counted(len(places), 'guardian')}: at least 2 must be needed, "
-            f"of at most {limits.GUARDIANS_MAX}"
+            f"{threshold} of {counted(len(places), 'guardian')}: the threshold must be from 2 to the number of "
+            f"guardians, of whom there can be at most {limits.GUARDIANS_MAX}"
         )
     operation = GuardianSet(
         persona.did,
@@ -228,7 +228,7 @@ def _accepted(persona: Persona, acceptance: Acceptance) -> AcceptedPlace:
 
 
 def cards_of(named: Sequence[GuardianNaming], chain: ChainId) -> tuple[list[GuardianCard], GuardianCard]:
-    """A card for each acceptance, in their order, and one that is nobody's: for the custodians and the patient."""
+    """Return a guardian card for each acceptance, in order, and a backup copy for the custodians and the patient."""
     terms = named[0].operation
 
     def card(places: Sequence[GuardedPlace]) -> GuardianCard:
@@ -239,7 +239,7 @@ def cards_of(named: Sequence[GuardianNaming], chain: ChainId) -> tuple[list[Guar
     return cards, card(spare)
 
 
-# A new wallet asks
+# Requesting a recovery
 
 
 class RequestedPlace(Struct, frozen=True, forbid_unknown_fields=True):
@@ -253,24 +253,24 @@ class RequestedPlace(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class RecoveryRequest(_File, frozen=True, tag="p2pledger/recovery-request/1"):
-    """For the guardians, who ask the person, and not the file, whether it is the person."""
+    """A request for the guardians' approval. They must confirm the patient's identity in person or by voice."""
 
     not_after_ms: Millis
     places: Places[RequestedPlace]
 
     @property
     def word(self) -> str:
-        """What person and guardian compare by voice."""
+        """A short fingerprint of the new keys, which patient and guardian compare by voice."""
         return sha256(encode(tuple((place.pid, place.key, place.box) for place in self.places)))[:8].hex(" ", 2)
 
 
 def recovery_id(pid: bytes, key: bytes) -> bytes:
-    """How a recovery to this key is called: a wallet finds it again without keeping anything."""
+    """Derive the id of a recovery to this key, so that a wallet can find it again without storing anything."""
     return tagged_hash(Domain.GUARDIAN, encode(("recovery", pid, key)))[:16]
 
 
 def ask(card: GuardianCard, wallet: Wallet, not_after_ms: int) -> tuple[RecoveryRequest, Wallet]:
-    """The request of a new wallet for the pids on a card, and the wallet that knows itself under them."""
+    """Create a recovery request for a card's pids. Return it with the new wallet, updated to use those pids."""
     places = []
     for place in card.places:
         wallet = wallet.known_as(place.organisation, place.pid)
@@ -284,7 +284,7 @@ def ask(card: GuardianCard, wallet: Wallet, not_after_ms: int) -> tuple[Recovery
 
 
 class ApprovedPlace(Struct, frozen=True, forbid_unknown_fields=True):
-    """A guardian's signature about one pid."""
+    """A guardian's signature for one pid."""
 
     pid: Bytes16
     salt: Bytes32
@@ -293,16 +293,16 @@ class ApprovedPlace(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class GuardianApproval(_File, frozen=True, tag="p2pledger/guardian-approval/1"):
-    """One guardian's word about all pids on its card."""
+    """One guardian's approval for all pids on their card."""
 
     kind: Literal["recover", "freeze", "unfreeze"]
     until_ms: Millis
-    """The end of the freeze; for a recovery the end of the request."""
+    """When the freeze ends or, for a recovery, when the request expires."""
     places: Places[ApprovedPlace]
 
 
 def approve_request(request: RecoveryRequest, card: GuardianCard, guardian: Wallet) -> GuardianApproval:
-    """The guardian's signatures over the keys in a request; raises InvalidInput where the card has no place in it."""
+    """Sign the new keys in a recovery request. Raises InvalidInput if the card does not cover one of its pids."""
     places = []
     for asked in request.places:
         data = recovery_bytes(request.chain, asked.pid, asked.recovery, asked.key, asked.box, request.not_after_ms)
@@ -311,16 +311,16 @@ def approve_request(request: RecoveryRequest, card: GuardianCard, guardian: Wall
 
 
 def approve_freeze(card: GuardianCard, guardian: Wallet, until_ms: int, *, is_end: bool = False) -> GuardianApproval:
-    """The guardian's signatures to freeze until then, or to end the freeze that would end then."""
+    """Sign a freeze that lasts until `until_ms` or, with `is_end`, the lifting of that freeze."""
     data = unfreeze_bytes if is_end else freeze_bytes
     places = [_signed(place, guardian, data(card.chain, place.pid, until_ms)) for place in card.places]
     return GuardianApproval(card.chain, "unfreeze" if is_end else "freeze", Millis(until_ms), tuple(places))
 
 
 def guardian_key(place: GuardedPlace, guardian: Wallet) -> SigningKey:
-    """The key with which a wallet's owner guards there; raises InvalidInput where the card is not its own."""
+    """Return the guardian's key for a card entry. Raises InvalidInput if the card does not belong to this wallet."""
     if place.salt is None or place.guardian is None:
-        raise InvalidInput("this card is a copy that is no guardian's; approve with a guardian's own card")
+        raise InvalidInput("this card is a backup copy; approve with a guardian's own card")
     for key in guardian.guardian_keys(place.pid, place.salt):
         if key.public == place.guardian:
             return key
@@ -338,7 +338,7 @@ def _signed(place: GuardedPlace, guardian: Wallet, data: bytes) -> ApprovedPlace
 
 
 def approvals_for(pid: bytes, files: Sequence[GuardianApproval]) -> tuple[Approval, ...]:
-    """What guardians have signed about one pid, each once."""
+    """Collect the approvals for one pid, one per guardian."""
     found: dict[bytes, Approval] = {}
     for file in files:
         for place in file.places:
@@ -350,30 +350,33 @@ def approvals_for(pid: bytes, files: Sequence[GuardianApproval]) -> tuple[Approv
 def start_recovery(
     place: RequestedPlace, request: RecoveryRequest, files: Sequence[GuardianApproval], *, is_beyond_veto: bool = False
 ) -> RecoveryStart:
-    """To be sent by the new key. Raises InvalidInput where nobody approved of this pid, or of another request."""
-    _demand("recover", request.not_after_ms, files)
+    """Build the operation that starts a recovery. The new key sends it.
+
+    Raises InvalidInput if no approval covers this pid, or if an approval is for another request.
+    """
+    _require_same("recover", request.not_after_ms, files)
     return RecoveryStart(
         place.pid,
         place.recovery,
         place.key,
         place.box,
         request.not_after_ms,
-        _some(place.pid, files),
+        _required_approvals(place.pid, files),
         is_beyond_veto,
     )
 
 
 def freezing(pid: bytes, files: Sequence[GuardianApproval]) -> Freeze | Unfreeze:
-    """What freezes a patient, or ends it; raises InvalidInput where the files are not about the same freeze."""
+    """Build a freeze or unfreeze operation. Raises InvalidInput unless all approvals are for the same freeze."""
     first = files[0]
-    _demand(first.kind, first.until_ms, files)
+    _require_same(first.kind, first.until_ms, files)
     if first.kind == "recover":
-        raise InvalidInput("these approvals are of a recovery, not of a freeze; next: p2pledger wallet recovery start")
+        raise InvalidInput("these approvals are for a recovery, not a freeze; use: p2pledger wallet recovery start")
     operation = Freeze if first.kind == "freeze" else Unfreeze
-    return operation(Bytes16(pid), first.until_ms, _some(pid, files))
+    return operation(Bytes16(pid), first.until_ms, _required_approvals(pid, files))
 
 
-def _demand(kind: str, until_ms: int, files: Sequence[GuardianApproval]) -> None:
+def _require_same(kind: str, until_ms: int, files: Sequence[GuardianApproval]) -> None:
     for file in files:
         if (file.kind, file.until_ms) != (kind, until_ms):
             raise InvalidInput(
@@ -382,20 +385,20 @@ def _demand(kind: str, until_ms: int, files: Sequence[GuardianApproval]) -> None
             )
 
 
-def _some(pid: bytes, files: Sequence[GuardianApproval]) -> tuple[Approval, ...]:
+def _required_approvals(pid: bytes, files: Sequence[GuardianApproval]) -> tuple[Approval, ...]:
     found = approvals_for(pid, files)
     if not found:
         raise InvalidInput(f"no guardian has approved anything about pid {pid.hex()}")
     return found
 
 
-# The recovered wallet opens what was kept
+# Recovering the old box keys
 
 
 def open_request(place: GuardedPlace, wallet: Wallet) -> RecoverRequest:
-    """What the recovered patient sends to the validators; raises Rejected(E_CAPSULE) where nothing was kept."""
+    """Build the request for the shares that decrypt the escrow. Raises Rejected(E_CAPSULE) if there is no escrow."""
     if place.escrow is None:
-        raise Rejected(Code.E_CAPSULE, f"no box keys of pid {place.pid.hex()} were kept: old records stay closed")
+        raise Rejected(Code.E_CAPSULE, f"no box keys of pid {place.pid.hex()} were saved: old records cannot be read")
     identifier = recovery_id(place.pid, wallet.at(place.organisation).account)
     return RecoverRequest(Bytes16(identifier), (RecoveryOpening(place.escrow.capsule, place.escrow.key_epoch),))
 
@@ -403,9 +406,10 @@ def open_request(place: GuardedPlace, wallet: Wallet) -> RecoverRequest:
 def open_boxes(
     place: GuardedPlace, wallet: Wallet, chain: ChainId, active: ActiveKey, shares: Mapping[int, bytes]
 ) -> tuple[tuple[bytes, ...], OpenedKey]:
-    """The secrets of the old box keys, and who sent a wrong share.
+    """Decrypt the escrow. Return the old box key secrets, and the `OpenedKey`, which lists any invalid shares.
 
-    Raises TooFewShares naming who is missing and who lied, InvalidInput or ProofError for a card that was changed.
+    Raises TooFewShares if too many shares are missing or invalid, and InvalidInput or ProofError if the card was
+    altered.
     """
     assert place.escrow is not None, "there was something to ask for"
     release = LongTerm(active.key)

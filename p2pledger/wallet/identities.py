@@ -1,6 +1,7 @@
-"""A wallet and the chain: where its owner is known, and how its keys are replaced everywhere (F-20).
+"""Find the organisations at which a wallet is registered, and rotate its keys at all of them.
 
-The chain has the last word: what a phrase restored, and what a crash left half done, is completed from it.
+The chain is the source of truth. It is used to complete a wallet that was restored from its backup phrase, and a
+rotation that was interrupted.
 """
 
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -22,12 +23,12 @@ from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.wallet.keyring import Persona, Wallet, WalletFile
 
 OpenAs: TypeAlias = Callable[[SigningKey], AbstractAsyncContextManager[LedgerClient]]
-"""A client in the name of a key; a person has another one at each organisation."""
+"""A function that opens a ledger client for a key. A person has a different key at each organisation."""
 
 
 @dataclass(frozen=True, slots=True)
 class Known:
-    """The owner of a wallet at an organisation where the chain knows it."""
+    """A wallet's registered identity at one organisation."""
 
     persona: Persona
     kind: str
@@ -35,7 +36,7 @@ class Known:
 
 
 async def known(open_as: OpenAs, wallet: Wallet, organisations: Sequence[bytes]) -> list[Known]:
-    """Where the chain knows the current keys of this wallet. Raises Unavailable."""
+    """Return the identities that the wallet's current keys have at these organisations. Raises Unavailable."""
     found = []
     for organisation in organisations:
         persona = wallet.at(organisation)
@@ -46,16 +47,16 @@ async def known(open_as: OpenAs, wallet: Wallet, organisations: Sequence[bytes])
 
 
 async def with_later(open_as: OpenAs, wallet: Wallet, founders: Sequence[bytes]) -> list[bytes]:
-    """These organisations, and all that were let in later, as the nodes say: the owner may be known there, too."""
+    """Return the founders plus all organisations admitted later, since the owner may be registered at those too."""
     async with open_as(wallet.at(founders[0]).signing) as ledger:
         return list(dict.fromkeys((*founders, *await ledger.organisations())))
 
 
 async def recognised(open_as: OpenAs, wallet: Wallet, organisations: Sequence[bytes]) -> tuple[Wallet, list[Known]]:
-    """A wallet that was restored from phrases, with the ids that the chain has for its keys (F-20).
+    """Complete a wallet restored from backup phrases with its ids on the chain. Return it with its identities.
 
-    Where some organisations still have the keys of the former phrase, its rotation was not finished: the wallet that
-    comes back is in the middle of it, and rotating goes on. Raises Unavailable.
+    If some organisations still have the previous phrase's keys, a rotation was interrupted. The returned wallet is then
+    in mid-rotation, and `rotate` finishes it. Raises Unavailable.
     """
     current = await known(open_as, wallet, organisations)
     learnt = wallet
@@ -77,19 +78,19 @@ async def recognised(open_as: OpenAs, wallet: Wallet, organisations: Sequence[by
 
 @dataclass(frozen=True, slots=True)
 class Rotated:
-    """One organisation has the new key."""
+    """The result of rotating the key at one organisation."""
 
     known: Known
     receipt: Receipt | None
-    """None where the chain had it already."""
+    """None if the chain already had the new key."""
 
 
 async def rotate(open_as: OpenAs, file: WalletFile, organisations: Sequence[bytes]) -> AsyncIterator[Rotated]:
-    """Put the keys of the pending secret in place wherever the owner is known, then make it the wallet's secret.
+    """Register the pending secret's keys at every organisation that knows the owner, then make it the main secret.
 
-    The wallet must be rotating already (`Wallet.rotating`) and kept so: the file has both secrets until the last
-    organisation has the new key. Doing it again after a crash or a refusal goes on where it stood. Raises InvalidInput
-    where the chain knows this wallet nowhere, and what `LedgerClient.submit` raises.
+    Call `Wallet.rotating` and save the result first: the file must hold both secrets until every organisation has the
+    new key. After a crash or a refusal, calling this again resumes the rotation. Raises InvalidInput if the wallet is
+    not registered anywhere, and the errors of `LedgerClient.submit`.
     """
     assert file.wallet.pending is not None, "the next secret is kept before it is used"
     done = 0
@@ -109,7 +110,7 @@ async def rotate(open_as: OpenAs, file: WalletFile, organisations: Sequence[byte
         done += 1
         yield Rotated(Known(replace(new, did=standing.identity), standing.role), receipt)
     if not done:
-        raise InvalidInput("the chain knows this wallet at no organisation: there is nothing to rotate")
+        raise InvalidInput("this wallet is not registered at any organisation: there is nothing to rotate")
     file.keep(file.wallet.rotated())
 
 
@@ -119,13 +120,13 @@ async def _standing(open_as: OpenAs, persona: Persona) -> Standing:
     return standing if standing.role != STRANGER else Standing(STRANGER, None)
 
 
-# What the chain says of them
+# Describing an identity
 
 
 async def as_known(ledger: LedgerClient, one: Known) -> dict[str, object]:
-    """Since when the current key counts, and the roles with their ends, proven at the last checkpoint.
+    """Return since when an identity's key is valid, and its roles with their expiry, as of the last checkpoint.
 
-    A key or a role that is newer than the checkpoint says so: it is proven from the next one on.
+    Anything newer than that checkpoint is described as not proven yet.
     """
     try:
         height, data = await ledger.state(state_keys.identity(one.persona.did))

@@ -1,7 +1,8 @@
-"""Key files: 32 bytes that stay in a file of mode 0600.
+"""Read and write key files: a 32-byte secret in a file with mode 0600.
 
-Sealed with a passphrase (`passphrase.py`), or plain, one line of hexadecimal digits, as in a member's home: for daemons
-and the demo, where nobody could type a passphrase. Wallets are files of the same two kinds (`keyring.py`).
+A key file is either encrypted with a passphrase (see `passphrase.py`) or a plain line of hexadecimal digits. Plain
+files are for daemons and the demo, where nobody can type a passphrase. Wallet files (`keyring.py`) come in the same two
+forms.
 """
 
 from collections.abc import Callable
@@ -15,11 +16,11 @@ _FORMAT = "p2pledger/sealed-key/1"
 _KEY_FILE_BYTES_MAX = 4096
 
 Ask = Callable[[Path], str]
-"""Gives the passphrase of a sealed file."""
+"""A function that returns the passphrase of an encrypted file."""
 
 
 def create_key(path: Path, secret: bytes, passphrase: str | None, strength: Strength = "moderate") -> None:
-    """Write a 32-byte secret; sealed unless `passphrase` is None. Raises InvalidInput where a file exists already."""
+    """Write a 32-byte secret, encrypted unless `passphrase` is None. Raises InvalidInput if the file exists."""
     assert len(secret) == 32, "a key file holds 32 bytes"
     make_private_folder(path.parent)
     plain = secret.hex().encode() + b"\n"
@@ -27,10 +28,10 @@ def create_key(path: Path, secret: bytes, passphrase: str | None, strength: Stre
 
 
 def read_key(path: Path, ask: Ask | None = None) -> bytes:
-    """The 32 bytes of a key file. `ask` is called for a sealed one only.
+    """Return the 32-byte secret in a key file. `ask` is called only if the file is encrypted.
 
-    Raises ConfigError where the file is missing, a link, another user's, open to others or malformed, where it is
-    sealed and nobody can be asked, and where the passphrase is wrong.
+    Raises ConfigError if the file is missing, malformed, a symbolic link, owned by another user or accessible to
+    others, or if its passphrase is wrong or unavailable.
     """
     secret, _ = read_secret(path, _KEY_FILE_BYTES_MAX, _FORMAT, ask)
     if len(secret) != 32:
@@ -39,14 +40,14 @@ def read_key(path: Path, ask: Ask | None = None) -> bytes:
 
 
 def read_secret(path: Path, bytes_max: int, form: str, ask: Ask | None) -> tuple[bytes, str | None]:
-    """(payload, passphrase or None where it lies plain) of a private file; raises ConfigError as `read_key` does."""
+    """Return a private file's payload and its passphrase (None if unencrypted). Raises ConfigError like `read_key`."""
     try:
         text = read_private(path, bytes_max)
     except FileNotFoundError as error:
         raise ConfigError(f"key file {path} is missing; restore it from a backup or make a new one") from error
     if is_sealed(text):
         if ask is None:
-            raise ConfigError(f"key file {path} is sealed with a passphrase and nobody can be asked for it")
+            raise ConfigError(f"key file {path} is encrypted, and its passphrase cannot be asked for here")
         passphrase = ask(path)
         return unseal(path, text, passphrase, form), passphrase
     try:

@@ -1,12 +1,13 @@
-"""Wallets: one secret of a person, and who its owner is at each organisation (F-20).
+"""Wallets: one secret per person, from which their id and keys at each organisation are derived.
 
-Keys are derived from the secret by keyed BLAKE2b over (organisation, purpose), and so is the id under which the owner
-first registers: who knows a patient's pid and keys at one custodian cannot tell them from a stranger's at another.
+Keys, and the id under which the owner first registers, are derived with keyed BLAKE2b over (organisation, purpose).
+Knowing a patient's pid and keys at one custodian therefore does not help to recognise them at another.
 
-Rotating changes the secret and keeps the ids, so the file holds what the secret no longer tells: the ids, the former
-secrets (records were sealed to their box keys), the box secrets of a lost wallet in whose place it is, and while a
-rotation is under way the secret that comes next with the organisations that have it already. A crash at any moment
-leaves a file that has every key the chain may know; what a phrase restores, the chain completes (`identities.py`).
+Rotation replaces the secret but keeps the ids, so the file also stores what can no longer be derived: the ids, the
+former secrets (older records are encrypted to their box keys), and any box secrets recovered from a lost wallet. During
+a rotation it also stores the next secret and the organisations that already have it. After a crash at any point, the
+file has every key that the chain may know. A wallet restored from its backup phrase is completed from the chain (see
+`identities.py`).
 """
 
 import secrets
@@ -33,11 +34,11 @@ from p2pledger.wallet.phrase import phrase_of, secret_of
 _FORMAT = "p2pledger/wallet/1"
 _FILE_BYTES_MAX = 64 * 1024
 FORMER_MAX = 64
-"""Rotations that a wallet can open old records for; one a year is a lifetime."""
+"""How many former secrets a wallet keeps for decrypting old records: a lifetime of yearly rotations."""
 
 
 class _Content(Record, frozen=True):
-    """What the file holds, in the order in which it is sealed."""
+    """The contents of a wallet file, in their encoded order."""
 
     secret: Bytes32
     former: Annotated[tuple[Bytes32, ...], Meta(max_length=FORMER_MAX)]
@@ -55,29 +56,29 @@ class Custodian:
     box: BoxKey
     handle_key: bytes
     algorithm: Algorithm = Algorithm.XCHACHA20_POLY1305
-    """What it encrypts records and manifests with; it opens both."""
+    """The cipher for new records and manifests. Both ciphers can be decrypted."""
 
     def __repr__(self) -> str:
         return f"Custodian({self.organisation.hex()})"
 
     @staticmethod
     def of_box_seed(organisation: bytes, box_seed: bytes) -> "Custodian":
-        """From the secret of the organisation's X25519 key alone."""
+        """Derive a custodian's secrets from the seed of the organisation's X25519 key."""
         handle_key = blake2b(b"handles", key=box_seed, digest_size=32, person=b"p2pl/vault/1").digest()
         return Custodian(organisation, BoxKey(box_seed), handle_key)
 
     def handle(self, pid: bytes, kind: str, name: str) -> bytes:
-        """The handle of a class, label or compartment of one patient: stable for us, random to everybody else."""
+        """Derive the handle of one patient's class, label or compartment. It is stable, and looks random to others."""
         return self.derived(encode(("handle", pid, kind, name)))
 
     def derived(self, data: bytes) -> bytes:
-        """16 bytes that only we can compute."""
+        """Return a 16-byte keyed hash of `data` that only this custodian can compute."""
         return blake2b(data, key=self.handle_key, digest_size=16, person=b"p2pl/vault/1").digest()
 
 
 @dataclass(frozen=True, slots=True)
 class Patient:
-    """To whom a batch belongs: a pid at this custodian and the patient's box key there."""
+    """A patient's pid and public box key at one custodian."""
 
     pid: bytes
     box: bytes
@@ -85,7 +86,7 @@ class Patient:
 
 @dataclass(frozen=True, slots=True)
 class Persona:
-    """A person as one organisation knows it: an id, a signing key and a box key that belong together."""
+    """A person's id, signing key and box key at one organisation."""
 
     organisation: bytes
     did: bytes
@@ -99,29 +100,29 @@ class Persona:
 
     @property
     def patient(self) -> Patient:
-        """To whom the custodian seals records."""
+        """The pid and public key to which the custodian encrypts this person's records."""
         return Patient(self.did, self.box.public)
 
     def registration(self, kind: IdentityKind, attestation_commit: bytes) -> IdentityRegister:
-        """The operation that enters this persona, to be sent by its own key and cosigned by the organisation."""
+        """Build the operation that registers this persona. Its own key sends it and the organisation cosigns."""
         return IdentityRegister(self.did, kind, self.account, self.box.public, self.organisation, attestation_commit)
 
 
 @dataclass(frozen=True, slots=True)
 class Wallet:
-    """The secret of a person, and all that is derived from it. Its text form shows nothing."""
+    """A person's secret and everything derived from it. Its `repr` reveals nothing."""
 
     secret: bytes = field(repr=False)
     former: tuple[bytes, ...] = field(default=(), repr=False)
-    """Secrets before this one, the newest first."""
+    """Earlier secrets, newest first."""
     pending: bytes | None = field(default=None, repr=False)
-    """The secret that a rotation is about to put in place."""
+    """The next secret, while a rotation is in progress."""
     moved: frozenset[bytes] = field(default=frozenset(), repr=False)
-    """The organisations where the pending secret's keys stand already."""
+    """The organisations at which the pending secret's keys are already registered."""
     ids: Mapping[bytes, bytes] = field(default_factory=dict, repr=False)
-    """Organisation -> id there, where it is not the one that this secret derives."""
+    """The owner's id by organisation, for ids that cannot be derived from the current secret."""
     recovered: Mapping[bytes, tuple[bytes, ...]] = field(default_factory=dict, repr=False)
-    """Organisation -> secrets of the box keys of a wallet that was lost, as its guardians let them be opened."""
+    """The box key secrets recovered from a lost wallet, by organisation."""
 
     def __post_init__(self) -> None:
         assert len(self.secret) == 32, "a wallet's secret has 32 bytes"
@@ -131,19 +132,21 @@ class Wallet:
 
     @staticmethod
     def create(path: Path, passphrase: str | None, strength: Strength = "moderate") -> "Wallet":
-        """A new wallet in a new file; raises InvalidInput where the file exists already."""
+        """Generate a wallet and write it to a new file. Raises InvalidInput if the file exists."""
         wallet = Wallet(secrets.token_bytes(32))
         create_wallet(path, wallet, passphrase, strength)
         return wallet
 
     @staticmethod
     def load(path: Path, ask: Ask | None = None) -> "Wallet":
-        """The wallet in a file; raises ConfigError as `read_key` does."""
+        """Read a wallet from a file. Raises ConfigError like `read_key`."""
         return open_wallet(path, ask).wallet
 
     @staticmethod
     def of_phrases(phrase: str, *former: str) -> "Wallet":
-        """From the words on paper; those of former secrets open what was sealed to them. Raises InvalidInput."""
+        """Restore a wallet from its backup phrase. Former phrases add the keys for older records. Raises
+        InvalidInput.
+        """
         found = [secret_of(text) for text in (phrase, *former)]
         if any(len(secret) != 32 for secret in found):
             raise InvalidInput("a wallet's backup phrase has 24 words")
@@ -155,23 +158,25 @@ class Wallet:
         return phrase_of(self.secret)
 
     def at(self, organisation: bytes) -> Persona:
-        """Who the owner is at an organisation: the same every time, unlike at every other."""
+        """Return the owner's persona at an organisation. It is deterministic, and unlinkable to their other
+        personas.
+        """
         secret = self.secret
         if self.pending is not None and organisation in self.moved:
             secret = self.pending
         return _persona(secret, organisation, self._id(organisation))
 
     def next_at(self, organisation: bytes) -> Persona:
-        """Who the owner will be there once the rotation under way is through."""
+        """Return the persona that the owner will have at an organisation after the current rotation."""
         assert self.pending is not None, "no rotation is under way"
         return _persona(self.pending, organisation, self._id(organisation))
 
     def former_boxes(self, organisation: bytes) -> list[BoxKey]:
-        """The box keys that the owner had there before, the newest first: they open what was sealed then."""
+        """Return the owner's earlier box keys at an organisation, newest first, for decrypting older records."""
         return [BoxKey(secret) for secret in self.box_secrets(organisation)[1:]]
 
     def box_secrets(self, organisation: bytes) -> tuple[bytes, ...]:
-        """The secrets of all box keys that the owner has and had there, the present one first."""
+        """Return the secrets of all the owner's box keys at an organisation, starting with the current one."""
         known = (self.secret, *self.former)
         if self.pending is not None and organisation in self.moved:
             known = (self.pending, *known)
@@ -179,38 +184,40 @@ class Wallet:
         return derived + self.recovered.get(organisation, ())
 
     def guardian_keys(self, pid: bytes, salt: bytes) -> list[SigningKey]:
-        """The keys with which the owner may guard a patient, the newest first: others at each pid, and for each salt.
+        """Return the keys that the owner may have used as guardian for this pid and salt, one per wallet secret.
 
-        Which of them the patient knows stands on the guardian's card; a rotation of this wallet changes nothing of it.
+        The guardian card says which one the patient registered. Rotating this wallet does not change that key.
         """
         known = (self.secret, *self.former) if self.pending is None else (self.secret, *self.former, self.pending)
         return [SigningKey(_derived(secret, pid + salt, "guardian")) for secret in known]
 
     def with_recovered(self, organisation: bytes, secrets_: Sequence[bytes]) -> "Wallet":
-        """The wallet that opens also what was sealed to a lost wallet's box keys."""
+        """Return a copy that also has the box key secrets recovered from a lost wallet."""
         return replace(self, recovered={**self.recovered, organisation: tuple(secrets_)})
 
     def known_as(self, organisation: bytes, identifier: bytes) -> "Wallet":
-        """The wallet that knows its owner's id at an organisation."""
+        """Return a copy that records the owner's id at an organisation."""
         return replace(self, ids={**self.ids, organisation: identifier})
 
     # Rotating
 
     def rotating(self) -> "Wallet":
-        """The wallet with a next secret; itself where a rotation is under way. Raises InvalidInput after too many."""
+        """Return a copy with a new pending secret, or this wallet if it has one. Raises InvalidInput after too many."""
         if self.pending is not None:
             return self
         if len(self.former) == FORMER_MAX:
-            raise InvalidInput(f"a wallet keeps {FORMER_MAX} former secrets; make a new wallet and register anew")
+            raise InvalidInput(f"a wallet keeps {FORMER_MAX} former secrets; make a new wallet and register again")
         return replace(self, pending=secrets.token_bytes(32), moved=frozenset())
 
     def moved_at(self, organisation: bytes) -> "Wallet":
-        """The wallet after the chain has put the pending key in place at an organisation."""
+        """Return a copy that records that the pending key is registered at an organisation."""
         assert self.pending is not None, "no rotation is under way"
         return replace(self, moved=self.moved | {organisation}).known_as(organisation, self._id(organisation))
 
     def rotated(self) -> "Wallet":
-        """The wallet after the last organisation: the pending secret is the secret, the old one is former."""
+        """Return a copy with the rotation completed: the pending secret is current, and the old one is a
+        former secret.
+        """
         assert self.pending is not None, "no rotation is under way"
         return Wallet(self.pending, (self.secret, *self.former), None, frozenset(), self.ids, self.recovered)
 
@@ -221,32 +228,32 @@ class Wallet:
 
 @dataclass(frozen=True, slots=True)
 class WalletFile:
-    """A wallet, where it lies and how it is sealed there; for those who change it."""
+    """A wallet with its path and passphrase, for callers that modify it."""
 
     path: Path
     wallet: Wallet
     passphrase: str | None = field(repr=False)
 
     def keep(self, wallet: Wallet, strength: Strength = "moderate") -> "WalletFile":
-        """Put a changed wallet in the old one's place, whole and durable; raises StoreError."""
+        """Atomically and durably replace the file's wallet. Raises StoreError."""
         put_private(self.path, _text(wallet, self.passphrase, strength))
         sync_folder(self.path.parent)
         return replace(self, wallet=wallet)
 
 
 def create_wallet(path: Path, wallet: Wallet, passphrase: str | None, strength: Strength = "moderate") -> None:
-    """Write a wallet into a new file, sealed unless `passphrase` is None; raises InvalidInput where one exists."""
+    """Write a wallet to a new file, encrypted unless `passphrase` is None. Raises InvalidInput if the file exists."""
     make_private_folder(path.parent)
     create_private(path, _text(wallet, passphrase, strength))
 
 
 def open_wallet(path: Path, ask: Ask | None = None) -> WalletFile:
-    """The wallet in a file, to be changed there; raises ConfigError as `read_key` does."""
+    """Open a wallet file for modification. Raises ConfigError like `read_key`."""
     payload, passphrase = read_secret(path, _FILE_BYTES_MAX, _FORMAT, ask)
     try:
         content = decode(_Content, payload, _FILE_BYTES_MAX)
     except InvalidInput as error:
-        raise ConfigError(f"{path} is no wallet: {error}; a member's keys are used with --home") from error
+        raise ConfigError(f"{path} is not a wallet: {error}; to use a member's keys, pass --home") from error
     wallet = Wallet(
         content.secret,
         content.former,
@@ -282,7 +289,7 @@ def _derived(secret: bytes, organisation: bytes, purpose: str) -> bytes:
 
 @dataclass(frozen=True, slots=True)
 class OrganisationWallet:
-    """An organisation's own keys: the account that signs for it, and its box key with what follows from that."""
+    """An organisation's keys: its account signing key and its custodian secrets."""
 
     organisation: bytes
     account: SigningKey
@@ -290,12 +297,12 @@ class OrganisationWallet:
 
     @staticmethod
     def of_seeds(organisation: bytes, account_seed: bytes, box_seed: bytes) -> "OrganisationWallet":
-        """From the two seeds of a member's home."""
+        """Build the wallet from a member's account seed and box seed."""
         return OrganisationWallet(organisation, SigningKey(account_seed), Custodian.of_box_seed(organisation, box_seed))
 
     @staticmethod
     def load(organisation: bytes, keys: Path, ask: Ask | None = None) -> "OrganisationWallet":
-        """From the folder `keys` of a member's home; raises ConfigError as `read_key` does."""
+        """Load the wallet from the `keys` directory of a member's home. Raises ConfigError like `read_key`."""
         return OrganisationWallet.of_seeds(
             organisation, read_key(keys / "account.key", ask), read_key(keys / "box.key", ask)
         )

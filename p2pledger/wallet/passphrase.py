@@ -1,8 +1,8 @@
-"""Secrets in a file that opens with a passphrase: Argon2id makes the key, XChaCha20-Poly1305 seals (F-20).
+"""Encrypt secrets with a passphrase, using Argon2id for key derivation and XChaCha20-Poly1305 for encryption.
 
-The file says which parameters made the key. They are bounded, so that a planted file cannot take a machine's memory,
-and authenticated, so that nobody makes them cheaper. A checksum over all of it tells damage from a wrong passphrase:
-whoever changes a file on purpose can mend the checksum, and then the seal does not open.
+The file stores the Argon2id parameters. They are bounded, so that a malicious file cannot exhaust memory, and
+authenticated, so that they cannot be weakened. A checksum distinguishes a damaged file from a wrong passphrase. An
+attacker can recompute the checksum, but decryption then fails.
 """
 
 import json
@@ -23,7 +23,7 @@ from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.primitives.json_text import read_json
 
 MEMORY_MAX = 1024 * 1024 * 1024
-"""A file must not make us take more memory than any level asks for."""
+"""The most memory that a file may ask Argon2id to use."""
 OPERATIONS_MAX = 16
 
 Strength = Literal["interactive", "moderate"]
@@ -36,12 +36,14 @@ _FIELDS = (*_HEADER, "nonce", "box")
 
 
 def is_sealed(text: bytes) -> bool:
-    """Whether this is what `seal` wrote, and not a plain line of digits."""
+    """Return whether a file's contents are encrypted, rather than plain hexadecimal digits."""
     return text.startswith(b"{")
 
 
 def seal(payload: bytes, passphrase: str, strength: Strength, form: str) -> bytes:
-    """The text of a file of this format that opens with `passphrase`; raises InvalidInput for an empty one."""
+    """Encrypt a payload and return the contents of a file in format `form`. Raises InvalidInput for an empty
+    passphrase.
+    """
     if not passphrase:
         raise InvalidInput("an empty passphrase protects nothing; ask for a plain key file instead")
     normal = _normal(passphrase)
@@ -55,10 +57,10 @@ def seal(payload: bytes, passphrase: str, strength: Strength, form: str) -> byte
 
 
 def unseal(path: Path, text: bytes, passphrase: str, form: str) -> bytes:
-    """The payload of a sealed file.
+    """Decrypt a file and return its payload.
 
-    Raises ConfigError that says which it is: another format, parameters beyond all levels, a damaged file, too little
-    memory to try, or a whole file that this passphrase does not open.
+    Raises ConfigError, which says whether the cause is an unknown format, excessive parameters, a damaged file, too
+    little memory or a wrong passphrase.
     """
     try:
         parts = read_json(text.decode(), "a key file")
@@ -78,13 +80,13 @@ def unseal(path: Path, text: bytes, passphrase: str, form: str) -> bytes:
         key = _key(candidate, salt, operations, memory)
         with suppress(InvalidInput, CryptoError, ValueError):
             return decrypt(key, nonce, box, header)
-    raise ConfigError(f"key file {path} is whole and does not open: wrong passphrase; try again")
+    raise ConfigError(f"key file {path} is intact but cannot be decrypted: wrong passphrase; try again")
 
 
 def _normal(passphrase: str) -> str:
-    """The same text from every keyboard, as RFC 8265 has it: composed letters, one kind of space; case counts.
+    """Normalise a passphrase as in RFC 8265: composed letters and one kind of space, preserving case.
 
-    Files of release 0.1.0 are sealed with what was typed, so opening tries other forms, too. Raises InvalidInput.
+    Release 0.1.0 did not normalise, so `unseal` also tries other forms. Raises InvalidInput.
     """
     if any("\ud800" <= letter <= "\udfff" for letter in passphrase):
         raise InvalidInput("the passphrase did not arrive as text: set the terminal and its locale to UTF-8")
@@ -97,7 +99,7 @@ def _key(passphrase: str, salt: bytes, operations: int, memory: int) -> bytes:
         return argon2id.kdf(32, passphrase.encode(), salt, opslimit=operations, memlimit=memory)
     except OutOfMemory as error:
         raise ConfigError(
-            f"a passphrase needs {memory // 2**20} MiB of free memory, and there is less: it was not tried. "
+            f"cannot check the passphrase: that needs {memory // 2**20} MiB of free memory. "
             "Close programs, or raise the memory limit of the container"
         ) from error
 

@@ -1,7 +1,7 @@
-"""Secrets as words that people write on paper: BIP-39, the English list.
+"""Convert secrets to and from backup phrases, using the English word list of BIP-39.
 
-The words are the secret itself with a checksum; no passphrase and no derivation stand between them. So a wallet that is
-made anew from its 24 words is the same wallet, and a miswritten word is noticed (all but one time in 256).
+The words encode the secret and a checksum directly, without BIP-39's passphrase or seed derivation. A wallet restored
+from its 24 words is identical to the original, and a wrong word is detected 255 times out of 256.
 """
 
 from functools import cache
@@ -13,13 +13,13 @@ from p2pledger.primitives.errors import InvalidInput
 
 _LIST_HASH = "2f5eed53a4727b4bf8880d8f3f199efc90e58503646d9ff8eff3a2ed3b24dbda"
 _LENGTHS = {12: 16, 15: 20, 18: 24, 21: 28, 24: 32}
-"""Words -> bytes of the secret."""
+"""The secret's length in bytes for each number of words."""
 _PREFIX = 4
 """No two words of the list begin with the same four letters."""
 
 
 def phrase_of(secret: bytes) -> str:
-    """The words of a secret of 16, 20, 24, 28 or 32 bytes, with spaces between them."""
+    """Encode a secret of 16, 20, 24, 28 or 32 bytes as space-separated words."""
     assert len(secret) in _LENGTHS.values(), f"a secret of {len(secret)} bytes has no words"
     bits_of_checksum = len(secret) // 4
     number = int.from_bytes(secret + sha256(secret)[:1], "big") >> (8 - bits_of_checksum)
@@ -29,14 +29,14 @@ def phrase_of(secret: bytes) -> str:
 
 
 def secret_of(phrase: str) -> bytes:
-    """The secret whose words these are, in any case; four letters of each are enough.
+    """Decode a backup phrase. Case is ignored, and the first four letters of each word are enough.
 
-    Raises InvalidInput that names the place of a word that is in no list, or says that the checksum does not fit. A
-    message never repeats a word: it would end in somebody's scrollback.
+    Raises InvalidInput for an unknown word or a wrong checksum. The message gives a word's position but never the word,
+    which would otherwise remain in the terminal's scrollback.
     """
     given = phrase.lower().split()
     if len(given) not in _LENGTHS:
-        raise InvalidInput(f"a backup phrase of {counted(len(given), 'word')}; it has 12, 15, 18, 21 or 24")
+        raise InvalidInput(f"a backup phrase of {counted(len(given), 'word')}; it must have 12, 15, 18, 21 or 24")
     number = 0
     for place, word in enumerate(given, start=1):
         index = _index().get(word[:_PREFIX])
@@ -47,9 +47,7 @@ def secret_of(phrase: str) -> bytes:
     bits_of_checksum = length // 4
     secret = (number >> bits_of_checksum).to_bytes(length, "big")
     if phrase_of(secret).split()[-1] != _words()[number & 0x7FF]:
-        raise InvalidInput(
-            "the checksum of the backup phrase does not fit: a word is wrong, or two have changed places"
-        )
+        raise InvalidInput("the checksum of the backup phrase does not match: a word is wrong, or two are swapped")
     return secret
 
 

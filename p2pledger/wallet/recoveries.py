@@ -1,4 +1,4 @@
-"""Guardians and the chain: naming them at all custodians at once, starting and ending recoveries, opening old boxes."""
+"""The guardian steps that need the chain: appointing guardians, querying their status and recovering old box keys."""
 
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
@@ -17,7 +17,7 @@ from p2pledger.wallet.keyring import Wallet
 
 @dataclass(frozen=True, slots=True)
 class Terms:
-    """What a patient says of its guardians everywhere alike."""
+    """A patient's guardian settings, which are the same at all custodians."""
 
     threshold: int
     delay_ms: int
@@ -27,9 +27,10 @@ class Terms:
 async def name_everywhere(
     open_as: OpenAs, wallet: Wallet, found: Sequence[Known], acceptances: Sequence[Acceptance], terms: Terms
 ) -> list[GuardianNaming]:
-    """What is to be sent where; nothing is sent yet, since the cards must be safe before the chain names them.
+    """Build the operations that appoint the guardians at every custodian, without submitting them.
 
-    Raises InvalidInput as `name_guardians` does, and Unavailable where a joint key is wanted and none is proven.
+    The caller must save the guardian cards before submitting. Raises InvalidInput like `name_guardians`, and
+    Unavailable if an escrow is requested but no threshold key is proven yet.
     """
     named = []
     for one in found:
@@ -39,8 +40,8 @@ async def name_everywhere(
                 _, _, active = await newest(ledger)
                 if active is None:
                     raise Unavailable(
-                        "no joint key of the validators is proven yet, so no box keys can be kept; try again after the "
-                        "key ceremony, or say --without-boxes: then a recovery does not open old records"
+                        "the validators have no threshold key yet, so the box keys cannot be saved; try again once "
+                        "it is generated, or pass --without-boxes (a recovery then cannot decrypt old records)"
                     )
                 boxes = wallet.box_secrets(one.persona.organisation)
                 escrow = guardians.keep_boxes(one.persona, boxes, ledger.founding.chain, active)
@@ -51,7 +52,7 @@ async def name_everywhere(
 async def guardings(
     open_as: OpenAs, wallet: Wallet, organisations: Sequence[bytes]
 ) -> AsyncIterator[tuple[bytes, bytes, Guarding]]:
-    """(organisation, pid, how it stands) wherever this wallet is guarded or is to take a lost one's place."""
+    """Yield (organisation, pid, status) wherever this wallet has guardians or is replacing a lost wallet."""
     for organisation in organisations:
         persona = wallet.at(organisation)
         identifier = guardians.recovery_id(persona.did, persona.account)
@@ -69,24 +70,24 @@ async def guardings(
 
 @dataclass(frozen=True, slots=True)
 class Opened:
-    """What a card has opened."""
+    """The box key secrets recovered with a guardian card."""
 
     boxes: tuple[bytes, ...]
     wrong: tuple[bytes, ...]
-    """Validators that sent something else than their share."""
+    """The validators that sent an invalid share."""
 
 
 async def open_place(ledger: LedgerClient, place: GuardedPlace, wallet: Wallet) -> Opened:
-    """The secrets of a lost wallet's box keys, with the shares of any t validators.
+    """Recover a lost wallet's box key secrets using the shares of any t validators.
 
-    Asked in the name of the recovered key. First as many shares as are needed; where those do not open it, all.
-    Raises Rejected(E_CAPSULE), TooFewShares, Unavailable naming who refused with which code.
+    `ledger` must act for the recovered key. The first t shares are tried first, and then all of them. Raises Rejected,
+    TooFewShares, or Unavailable with each failing validator's reason.
     """
     request = guardians.open_request(place, wallet)
     assert place.escrow is not None, "there was something to ask for"
     active = await of_epoch(ledger, place.escrow.key_epoch)
     if active is None:
-        raise Unavailable(f"joint key {place.escrow.key_epoch} is not proven yet; try again after the next checkpoint")
+        raise Unavailable(f"threshold key {place.escrow.key_epoch} is not proven yet; retry after the next checkpoint")
     failure: Exception | None = None
     for enough in (active.key.threshold, None):
         heard = await ledger.shares(request, enough)
@@ -102,7 +103,7 @@ async def open_place(ledger: LedgerClient, place: GuardedPlace, wallet: Wallet) 
 
 
 def _refused(heard: Heard, error: TooFewShares) -> Exception:
-    """What says most: the code of a refusal that more validators gave than may lie, else who is missing and why."""
+    """Return the most useful error: the refusal code if all agree and no share came, or else each node's failure."""
     codes = {failure.code for _, failure in heard.failures if isinstance(failure, Rejected)}
     if len(codes) == 1 and not heard.replies:
         (code,) = codes

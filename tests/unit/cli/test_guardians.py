@@ -155,4 +155,4 @@ def test_a_custodian_keeps_the_copy_that_is_nobodys(town: Town) -> None:
     own = run("guardian", "keep", card(town, "aunt"), *town.as_organisation(), expect=2)
     assert "is a guardian's own" in said(own)
     other = run("guardian", "keep", card(town, "copy"), *town.as_organisation(NAMES[1]), expect=2)
-    assert "about no patient of this custodian" in said(other)
+    assert "does not cover any patient of this custodian" in said(other)

@@ -148,7 +148,9 @@ def test_nothing_is_rotated_before_the_words_are_on_paper(town: Town, two_places
     assert "nothing was rotated" in said(shown)
     assert Wallet.load(town.file("ada")).at(town.homes[0].card.organisation).account == before
     run("wallet", "init", town.file("nobody"), "--no-passphrase")
-    assert "at no organisation" in said(run("wallet", "rotate", *as_owner(town, "nobody"), "--yes", expect=2))
+    assert "not registered at any organisation" in said(
+        run("wallet", "rotate", *as_owner(town, "nobody"), "--yes", expect=2)
+    )
 
 
 @pytest.mark.slow

@@ -314,7 +314,7 @@ def test_a_names_file_keeps_what_lasted() -> None:
     for broken in ({"months": [202601]}, {"record": "00"}, {"labels": None}, None):
         document = json.loads(names.dump())
         document["lasting"] = broken and [document["lasting"][0] | broken]
-        with pytest.raises(InvalidInput, match="names file: what lasting records are"):
+        with pytest.raises(InvalidInput, match="names file: 'lasting' is malformed"):
             Names.load(json.dumps(document))
 
 

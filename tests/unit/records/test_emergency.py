@@ -118,7 +118,7 @@ async def test_a_removed_or_changed_entry_shows(chain: Chain, shelf: EmergencySh
     folder = tmp_path / "emergency" / "openings"
     second = (folder / "00000002").read_bytes()
     (folder / "00000002").unlink()
-    with pytest.raises(InvalidInput, match="breaks off at number 2"):
+    with pytest.raises(InvalidInput, match="is broken at number 2"):
         shelf.openings()
     (folder / "00000002").write_bytes(second)
     (folder / "00000002").chmod(0o600)
@@ -137,7 +137,7 @@ async def test_a_capsule_is_kept_only_if_the_chain_knows_its_patient(chain: Chai
             await shelf.keep(ledger, capsule(chain, made_ms=4))
         await shelf.keep(ledger, newer)
         other = seal_summary(OWNER, id16("Berg"), chain.chain, HOUSE.public, SUMMARY, 1)
-        with pytest.raises(InvalidInput, match="for house"):
+        with pytest.raises(InvalidInput, match="for organisation"):
             await shelf.keep(ledger, other)
     assert shelf.open(PID, READER, "reason", chain.now_ms).content == b"newer"
     assert [one.made_ms for one in shelf.kept()] == [5]
@@ -150,7 +150,7 @@ async def test_what_is_needed_for_an_opening(chain: Chain, shelf: EmergencyShelf
     with pytest.raises(InvalidInput, match="written reason"):
         shelf.open(PID, READER, "  ", chain.now_ms)
     stranger = Persona(id16("Berg"), id16("nurse"), DOCTOR, OWNER.box)
-    with pytest.raises(InvalidInput, match="not of house"):
+    with pytest.raises(InvalidInput, match="not from organisation"):
         shelf.open(PID, stranger, "reason", chain.now_ms)
     assert shelf.openings() == []
 

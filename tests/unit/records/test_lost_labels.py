@@ -66,5 +66,5 @@ async def test_nobody_is_convicted_by_what_the_chain_does_not_have(house: House)
     with pytest.RaisesGroup(pytest.RaisesExc(Rejected, match="no batch"), flatten_subgroups=True):
         await compared(house, [(RecordRef(bytes(16), 0), proof)], BERG)
     for text in ("{}", "[]", json.dumps({"format": "p2pledger/record-proofs/1", "records": [{}]})):
-        with pytest.raises(InvalidInput, match="no proofs of records"):
+        with pytest.raises(InvalidInput, match="not a proofs file"):
             lost_labels.load(text)

@@ -383,5 +383,5 @@ def test_portions_fit_into_a_question_and_lose_nothing(ward: OneTimeWard) -> Non
 
 def test_what_is_no_one_time_capsule_is_named(ward: OneTimeWard) -> None:
     spoiled = replace(ward.vault.openings(ward.batch_id)[3], capsule=b"nothing")
-    with pytest.raises(Rejected, match=f"E_CAPSULE: record {ward.batch_id.hex()}/3: no one-time capsule"):
+    with pytest.raises(Rejected, match=f"E_CAPSULE: record {ward.batch_id.hex()}/3: invalid one-time capsule"):
         list(portions([spoiled]))

@@ -145,7 +145,7 @@ async def test_shares_under_another_index_or_of_another_sharing_are_named(ward: 
         ticket = await ward.allowed(ledger, allergies)
         with pytest.raises(Unavailable) as failed:
             await read_records(ledger, ward.own, ticket)
-    assert "Tal: says to hold share" in str(failed.value)
+    assert "Tal: claims to hold share" in str(failed.value)
     assert "See: sends shares of sharing 1.7, proven is 1.0" in str(failed.value)
 
 

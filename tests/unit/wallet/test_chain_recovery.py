@@ -35,7 +35,7 @@ def test_without_the_own_organisation_a_wallet_stays() -> None:
 
 
 def test_a_chain_that_goes_on_from_another_one_is_no_offer() -> None:
-    with pytest.raises(ProofError, match="does not go on from chain"):
+    with pytest.raises(ProofError, match="does not continue chain"):
         check_offer(GENESIS, Charters(founding_of(("North", "East"), rules=2)), id16("North"))
 
 
@@ -45,7 +45,7 @@ def test_a_key_that_is_new_to_the_owner_needs_the_organisation_s_word() -> None:
     later = replace(GENESIS, cards=tuple(cards))
     with pytest.raises(InvalidInput, match="a key that is new to you"):
         check_offer(later, old(), id16("North"))
-    with pytest.raises(InvalidInput, match="has told you of another chain"):
+    with pytest.raises(InvalidInput, match="gave you a different chain id"):
         check_offer(later, old(), id16("North"), ChainId(bytes(32)))
     assert check_offer(later, old(), id16("North"), later.chain) == cards[0]
 
@@ -67,10 +67,10 @@ def test_a_wallet_remembers_each_chain_by_itself(tmp_path: Path) -> None:
     wallet, new = tmp_path / "wallet", Founding(signed(GENESIS))
     tmp_path.chmod(0o700)
     require_consent(wallet, LOST.founding)
-    with pytest.raises(ConfigError, match="does not follow by itself"):
+    with pytest.raises(ConfigError, match="does not follow it automatically"):
         require_consent(wallet, new)
     remember(wallet, ChainId(new.chain[:4] + bytes(28)))
-    with pytest.raises(ConfigError, match="does not follow by itself"):
+    with pytest.raises(ConfigError, match="does not follow it automatically"):
         require_consent(wallet, new)
     remember(wallet, new.chain)
     require_consent(wallet, new)

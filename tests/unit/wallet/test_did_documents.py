@@ -58,10 +58,10 @@ async def test_a_revoked_key_leaves_a_document_without_authentication(chain: Cha
 async def test_dids_of_nobody_of_other_chains_and_of_others_patients(chain: Chain) -> None:
     """E_NOT_FOUND, InvalidInput, E_ROLE."""
     async with client_of(chain, [HonestNode(chain)], BERG) as client:
-        with pytest.raises(Rejected, match="nobody is called") as refusal:
+        with pytest.raises(Rejected, match="is not registered") as refusal:
             await resolve(client, Did(chain.chain, id16("nobody")))
         assert refusal.value.code is Code.E_NOT_FOUND
-        with pytest.raises(InvalidInput, match="of another chain"):
+        with pytest.raises(InvalidInput, match="does not belong to chain"):
             await resolve(client, Did(ChainId(bytes(32)), PID))
     async with client_of(chain, [HonestNode(chain)], DOCTOR) as client:
         with pytest.raises(Rejected, match="E_ROLE"):

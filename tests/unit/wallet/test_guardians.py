@@ -145,7 +145,7 @@ def test_a_guardian_that_rotated_its_wallet_still_guards(town: Town) -> None:
     assert guardians.approve_request(request, cards[0], rotated.rotated()) == before
     with pytest.raises(InvalidInput, match="not the guardian"):
         guardians.approve_request(request, cards[0], town.people["brother"])
-    with pytest.raises(InvalidInput, match="no guardian's"):
+    with pytest.raises(InvalidInput, match="is a backup copy"):
         guardians.approve_request(request, spare, town.people["aunt"])
 
 
@@ -163,12 +163,12 @@ def test_acceptances_are_checked(town: Town) -> None:
     for files, words in (
         ((forged, *accepted[1:]), "not proven"),
         ((elsewhere, *accepted[1:]), "invite this guardian there"),
-        ((accepted[0], accepted[0]), "stands in two"),
+        ((accepted[0], accepted[0]), "from the same guardian"),
         (accepted[:1], "1 guardian:"),
     ):
         with pytest.raises(InvalidInput, match=words):
             named(*files)
-    with pytest.raises(InvalidInput, match="at least 2"):
+    with pytest.raises(InvalidInput, match="threshold must be from 2"):
         named(*accepted, threshold=1)
 
 

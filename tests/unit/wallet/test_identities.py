@@ -122,7 +122,7 @@ async def test_a_refusal_in_the_middle_keeps_both_secrets(chain: Chain, tmp_path
 async def test_there_is_nothing_to_rotate_for_a_stranger(chain: Chain, tmp_path: Path) -> None:
     path = tmp_path / "wallets" / "mine"
     create_wallet(path, Wallet(hash32("stranger")).rotating(), None)
-    with pytest.raises(InvalidInput, match="at no organisation"):
+    with pytest.raises(InvalidInput, match="not registered at any organisation"):
         async for _ in rotate(opener(chain), open_wallet(path), HOUSES):
             raise AssertionError("nothing was there")
     assert open_wallet(path).wallet.pending is not None

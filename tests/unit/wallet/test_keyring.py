@@ -33,7 +33,7 @@ def test_a_sealed_key_opens_with_its_passphrase_only(tmp_path: Path) -> None:
     assert read_key(path, lambda _: "correct horse") == SECRET
     with pytest.raises(ConfigError, match="wrong passphrase"):
         read_key(path, lambda _: "battery staple")
-    with pytest.raises(ConfigError, match="nobody can be asked"):
+    with pytest.raises(ConfigError, match="cannot be asked for"):
         read_key(path)
     with pytest.raises(InvalidInput, match="empty passphrase"):
         create_key(tmp_path / "keys" / "other.key", SECRET, "")

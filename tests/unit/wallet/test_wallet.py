@@ -107,7 +107,7 @@ def test_damage_and_a_wrong_passphrase_are_told_apart(path: Path) -> None:
     """By the checksum; a change on purpose, checksum and all, still does not open."""
     create_wallet(path, Wallet(SECRET), "open sesame", "interactive")
     genuine = path.read_text()
-    with pytest.raises(ConfigError, match="whole and does not open: wrong passphrase"):
+    with pytest.raises(ConfigError, match="intact but cannot be decrypted: wrong passphrase"):
         open_wallet(path, lambda _: "x")
     place = genuine.index('"box"') + 12
     for damaged in (genuine[: len(genuine) // 2], genuine[:place] + "0f" + genuine[place + 2 :].replace("f", "e", 3)):
@@ -127,7 +127,7 @@ def test_a_forged_checksum_opens_nothing(path: Path) -> None:
     parts = json.loads(seal(b"payload", "open sesame", "interactive", form))
     cheaper = {**parts, "operations": 1, "memory": 8192}
     cheaper["checksum"] = passphrase._checksum(cheaper)
-    with pytest.raises(ConfigError, match="does not open"):
+    with pytest.raises(ConfigError, match="cannot be decrypted"):
         unseal(path, json.dumps(cheaper).encode(), "open sesame", form)
 
 
