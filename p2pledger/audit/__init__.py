@@ -1,1 +1,1 @@
-"""The access log for people: who read what and why, as tables, reports and the papers that laws ask for."""
+"""Present the access log to people: who read what and why, as tables, sentences and legally required reports."""

@@ -1,9 +1,8 @@
-"""The accounting of disclosures that 45 CFR 164.528 gives a patient a right to, from a proven access log (F-14).
+"""Build the accounting of disclosures that 45 CFR 164.528 entitles a patient to, from a proven access log.
 
-What is in it, and what is not, is decided here; `report.py` writes it down. A permission counts as a disclosure,
-because a reader can have the records from elsewhere; what validators report of released keys stands beside it. Denials
-disclosed nothing. What is exempt is listed apart
-and flagged, because a patient may want to see it all the same.
+This module decides what is included, and `report.py` formats it. Every allowed access counts as a disclosure, because
+the reader may get the records without a key release; reported releases are shown beside it. Denied accesses are left
+out. Exempt disclosures are listed separately, because the patient may still want to see them.
 """
 
 from collections.abc import Mapping, Sequence
@@ -33,11 +32,11 @@ class Suspension:
     until_ms: int
     is_oral: bool
     document: str
-    """Where the custodian keeps the statement."""
+    """A reference to the custodian's record of the statement."""
 
     @staticmethod
     def load(text: str) -> "Suspension":
-        """The statement in a JSON text; raises InvalidInput naming the rule that it breaks."""
+        """Parse a suspension from JSON. Raises InvalidInput, naming the rule that it breaks."""
         try:
             parts: Mapping[str, Any] = read_json(text, "a suspension of an accounting")
             if parts["format"] != _SUSPENSION:
@@ -47,19 +46,21 @@ class Suspension:
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
             raise InvalidInput(f"not a suspension of an accounting: {error}") from error
         if type(stated) is not int or type(until) is not int or type(is_oral) is not bool or len(agency) != 16:
-            raise InvalidInput("a suspension has an agency of 16 bytes, stated_ms and until_ms, and says if it is oral")
+            raise InvalidInput("a suspension needs a 16-byte agency, integers stated_ms and until_ms, and boolean oral")
         if not isinstance(document, str) or not 0 < len(document) <= _TEXT_MAX:
-            raise InvalidInput("a suspension names the document that the custodian keeps of it (164.528(a)(2)(i))")
+            raise InvalidInput("a suspension must name the custodian's document for it (164.528(a)(2)(i))")
         if not stated < until:
             period = f"{moment(stated)} to {moment(until)}"
-            raise InvalidInput(f"a suspension from {period}: it names for how long (164.528(a)(2)(i))")
+            raise InvalidInput(f"a suspension from {period}: it must end after it starts (164.528(a)(2)(i))")
         if is_oral and until - stated > ORAL_MS_MAX:
             days = (until - stated) / 86_400_000
-            raise InvalidInput(f"an oral suspension of {days:g} days; at most 30 without a writing (164.528(a)(2)(ii))")
+            raise InvalidInput(
+                f"an oral suspension of {days:g} days; more than 30 must be in writing (164.528(a)(2)(ii))"
+            )
         return Suspension(agency, stated, until, is_oral, document)
 
     def holds(self, row: Named, now_ms: int) -> bool:
-        """Whether this line must not be accounted for now."""
+        """Return whether this suspension currently excludes the line from the accounting."""
         return row.line.organisation == self.agency and self.stated_ms <= now_ms < self.until_ms
 
 
@@ -78,7 +79,7 @@ class Entry:
 
     @property
     def dates(self) -> str:
-        """The date; of several the first and the last, and how many there were."""
+        """The date or, for several disclosures, the first and last date and their number."""
         first, last = day(self.rows[0].line.time_ms), day(self.rows[-1].line.time_ms)
         if len(self.rows) == 1:
             return first
@@ -96,7 +97,7 @@ class Entry:
 
     @property
     def released(self) -> str:
-        """Whether keys were released; of several disclosures for how many."""
+        """Whether keys were released or, for several disclosures, for how many of them."""
         if len(self.rows) == 1:
             return self.first.released
         found = sum(row.release is not None and row.release.is_open for row in self.rows)
@@ -108,12 +109,12 @@ class Entry:
 
     @property
     def bases(self) -> tuple[str, ...]:
-        """All that they rest on, in words."""
+        """The distinct legal bases of the disclosures, in words."""
         return tuple(dict.fromkeys(row.basis for row in self.rows))
 
     @property
     def consents(self) -> tuple[str, ...]:
-        """References of the consents under which records of 42 CFR Part 2 went out."""
+        """References to the consents under which 42 CFR Part 2 records were disclosed."""
         found = (row.consent_reference or row.basis for row in self.rows if row.is_part2)
         return tuple(dict.fromkeys(found))
 
@@ -126,12 +127,12 @@ class Accounting:
     custodian: str
     chain: bytes
     height: int
-    """Up to which the log is proven complete."""
+    """The height up to which the log is proven to be complete."""
     proven_ms: int
     made_ms: int
     from_ms: int
     entries: tuple[Entry, ...]
-    """What must be accounted for."""
+    """The disclosures that must be accounted for."""
     exempt: tuple[Entry, ...]
 
     @property
@@ -159,10 +160,13 @@ def account(
     addresses: Mapping[str, str] | None = None,
     suspensions: Sequence[Suspension] = (),
 ) -> Accounting:
-    """The accounting as of `made_ms`; without `from_ms` six years back. Raises InvalidInput for an empty period."""
+    """Build the accounting from `from_ms` (by default six years back) to `made_ms`.
+
+    Raises InvalidInput if that is empty.
+    """
     start = years_before(made_ms, YEARS_BACK) if from_ms is None else from_ms
     if start >= made_ms:
-        raise InvalidInput(f"an accounting from {moment(start)}, made at {moment(made_ms)}, has no period")
+        raise InvalidInput(f"an accounting from {moment(start)}, made at {moment(made_ms)}, covers no time")
     rows = [
         row
         for row in proven.rows
@@ -185,7 +189,7 @@ def account(
 
 
 def _summed(rows: Sequence[Named], addresses: Mapping[str, str]) -> list[Entry]:
-    """Repeated disclosures to one recipient for one purpose on one basis as one entry, in the order of the first."""
+    """Merge repeated disclosures with the same recipient, purpose and exemption, in order of first occurrence."""
     groups: dict[tuple[Any, ...], list[Named]] = {}
     for row in rows:
         groups.setdefault((row.recipient, row.line.purpose, row.exemption, row.is_part2), []).append(row)

@@ -1,9 +1,8 @@
-"""The access log as FHIR R4 AuditEvents in the shapes of IHE's Basic Audit Log Patterns (BALP), for audit repositories.
+"""Export the access log as FHIR R4 AuditEvents that follow IHE's Basic Audit Log Patterns (BALP).
 
-Each decision is an AuthZconsent event. Once the reader had the keys, a permission is a PatientRead, too, and a
-PrivacyDisclosure by its source where the reader belongs to another organisation than the custodian: these patterns are
-for what succeeded. What happened is known from the chain alone: there are no device names and no network addresses, and
-the network of an agent is the name of its key or organisation.
+Each decision becomes an AuthZconsent event. If the reader obtained the keys, it also becomes a PatientRead and, for a
+reader outside the custodian's organisation, a PrivacyDisclosure. The events use only what the chain knows, so they have
+no device names or network addresses. An agent's network address is the URN of its key or organisation.
 """
 
 import json
@@ -34,7 +33,7 @@ _OK, _DENIED = "0", "8"
 
 
 def audit_bundle(rows: Sequence[Named], chain: ChainId) -> bytes:
-    """A collection Bundle with all events of a log, oldest first, as JSON."""
+    """Return all events of a log, oldest first, as a JSON collection Bundle."""
     entries = [
         {"fullUrl": f"{_URN}audit-event:{event['id']}", "resource": event}
         for row in rows
@@ -47,7 +46,7 @@ def audit_bundle(rows: Sequence[Named], chain: ChainId) -> bytes:
 
 
 def audit_events(row: Named, chain: ChainId) -> list[Resource]:
-    """The events of one line."""
+    """Return the AuditEvents for one line of the log."""
     events = [_decision(row, chain)]
     if row.is_open:
         events.append(_read(row, chain))
@@ -74,7 +73,7 @@ def _decision(row: Named, chain: ChainId) -> Resource:
 
 
 def _read(row: Named, chain: ChainId) -> Resource:
-    """PatientRead: the custodian's records could be read from here on."""
+    """PatientRead: the reader was able to decrypt the custodian's records."""
     rest = _coding("http://terminology.hl7.org/CodeSystem/audit-event-type", "rest", "RESTful Operation")
     event = _by_custodian(_event(row, chain, "PatientRead", "read", rest, "R"), row)
     event["subtype"] = [_coding("http://hl7.org/fhir/restful-interaction", "read", "read")]
@@ -88,7 +87,7 @@ def _read(row: Named, chain: ChainId) -> Resource:
 
 
 def _disclosure(row: Named, chain: ChainId) -> Resource:
-    """PrivacyDisclosure.Source: another organisation got it; under 42 CFR Part 2 with consent copy and notice."""
+    """PrivacyDisclosure.Source: the records went to another organisation."""
     export = _coding(_DCM, "110106", "Export")
     event = _by_custodian(_event(row, chain, "PrivacyDisclosure.Source", "disclosure", export, "R"), row)
     lifecycle = "http://terminology.hl7.org/CodeSystem/iso-21089-lifecycle"
@@ -110,7 +109,7 @@ def _disclosure(row: Named, chain: ChainId) -> Resource:
 
 
 def _event(row: Named, chain: ChainId, profile: str, kind: str, code: Resource, action: str) -> Resource:
-    """What all three have in common; `agent` and `entity` are still missing."""
+    """Build the fields that all three event types share. The caller adds `agent` and `entity`."""
     line = row.line
     return {
         "resourceType": "AuditEvent",
@@ -141,7 +140,7 @@ def _event(row: Named, chain: ChainId, profile: str, kind: str, code: Resource, 
 
 
 def _by_custodian(event: Resource, row: Named) -> Resource:
-    """An event by which records leave their custodian, who is its observer, as BALP has it."""
+    """Set the custodian as the event's observer, as BALP requires when records leave it."""
     kind = _coding("http://terminology.hl7.org/CodeSystem/security-source-type", "4", "Application Server")
     event["source"] = {"observer": _custodian(row), "type": [kind]}
     return event
@@ -215,7 +214,7 @@ def _data(row: Named) -> Resource:
 
 
 def _consent(row: Named) -> Resource:
-    """The consent on which it rests, or in words why there is none: the profile wants one in every decision."""
+    """Build the consent entity. The profile requires one for every decision, so without a consent it says why."""
     line = row.line
     what = (
         {"display": f"no consent; {row.basis}"}

@@ -1,4 +1,4 @@
-"""What a consent leaves out, or what a refusal lets through, in words; with names where its card has the document."""
+"""Describe a consent's exceptions in words, with names if its consent card includes the FHIR document."""
 
 import dataclasses
 from collections.abc import Sequence
@@ -17,7 +17,7 @@ _NAMED = {"record": "{}", "author": "what {} wrote", "encounter": "what belongs 
 
 
 def exceptions(terms: ConsentGrant, card: ConsentCard | None) -> str:
-    """Its exceptions, like `records from 2022-01 to 2022-12`; empty where there is none."""
+    """Describe a consent's exceptions, such as `records from 2022-01 to 2022-12`. Empty if it has none."""
     named = _of_document(card)
     if named:
         named = named if terms.base == "permit" else _permitted(named, [one.labels for one in terms.exceptions])
@@ -27,15 +27,15 @@ def exceptions(terms: ConsentGrant, card: ConsentCard | None) -> str:
 
 
 def opens_sensitive(terms: ConsentGrant, card: ConsentCard | None) -> bool:
-    """Whether the labels of a permitting base open any sensitive record, as far as its card tells."""
+    """Return whether a permitting consent's labels cover any sensitive record, as far as its card shows."""
     document = _document(card)
     return document is None or _opened(document.whole, [terms.labels]).labels != ()
 
 
 def _opened(permission: Provision, on_chain: Sequence[Sequence[bytes] | None]) -> Provision:
-    """A permission as it is: without `R`, which under rules 1 every sensitive record has, it opens none.
+    """Return what a permission really covers. Under protocol version 1, it covers no sensitive record without `R`.
 
-    Where the rules tell reasons apart, it has more labels on the chain than it names, and opens what it says.
+    Later versions add implied labels to the grant, so a different label count shows that it covers what it names.
     """
     labels = permission.labels
     is_limited = labels is not None and "R" not in labels and len(labels) in {len(one or ()) for one in on_chain}
@@ -43,16 +43,13 @@ def _opened(permission: Provision, on_chain: Sequence[Sequence[bytes] | None]) -
 
 
 def _permitted(permissions: Sequence[Provision], on_chain: Sequence[Sequence[bytes] | None]) -> Sequence[Provision]:
-    """What they open; of those for some readers only what goes beyond the one for everybody."""
+    """Return what these permissions cover, omitting those for named readers that repeat one for everybody."""
     opened = [_opened(one, on_chain) for one in permissions]
     return [one for one in opened if not one.actors or dataclasses.replace(one, actors=()) not in opened]
 
 
 def _is_of_later_ones(one: PolicyException, others: Sequence[PolicyException]) -> bool:
-    """Whether it says of records that are still to come what another says of the present ones.
-
-    Those are copies of some records, and what will have lasted into a time.
-    """
+    """Return whether an exception only extends another to future records: copies, or records that span months."""
     rest = replace(one, compartments=None)
     return one.compartments is not None and any(
         (other.records and replace(other, records=(), authors=(), encounters=()) == rest)
@@ -76,7 +73,7 @@ def _document(card: ConsentCard | None) -> PcfConsent | None:
 
 
 def _purposes(own: Sequence[str], terms: ConsentGrant) -> str:
-    """Where an exception is not about all that the consent is for."""
+    """Return a phrase with an exception's purposes, if they differ from the consent's."""
     return f" for {', '.join(own)}" if own and set(own) != set(terms.purposes) else ""
 
 
@@ -93,7 +90,7 @@ def _counted(one: PolicyException) -> str:
         (one.records, "single record", "single records"),
     ]
     parts = [counted(len(handles), singular, plural) for handles, singular, plural in kinds if handles]
-    # No numbers: an author has several handles, and so has what is unclear.
+    # Give no counts: one author can have several handles, and so can unknown authors.
     parts += ["records by some authors"] if one.authors else []
     parts += ["records of some encounters"] if one.encounters else []
     labels = None if one.labels is None else ("",) * len(one.labels)
@@ -111,7 +108,7 @@ def _sentence(parts: Sequence[str], labels: Sequence[str] | None, months: tuple[
 
 
 def period(months: tuple[int, int]) -> str:
-    """`from 2022-01 to 2022-12`; `from 2022-01 on` and `up to 2022-12` where it is open."""
+    """Format a range of months: `from 2022-01 to 2022-12`, `from 2022-01 on` or `up to 2022-12`."""
     first, last = (f"{month // 100}-{month % 100:02}" for month in months)
     if months[1] == MONTH_LAST:
         return f"from {first} on"

@@ -1,4 +1,4 @@
-"""The access log as CSV for spreadsheets: a row for each decision, with names and what could be opened."""
+"""Export the access log as CSV for spreadsheets, with one row per decision."""
 
 import csv
 import io
@@ -18,12 +18,12 @@ _FORMULA = ("=", "+", "-", "@", "\t", "\r")
 
 
 def to_csv(rows: Sequence[Named]) -> bytes:
-    """The access log."""
+    """Return the access log as CSV."""
     return table(COLUMNS, map(_values, rows))
 
 
 def table(columns: Sequence[str], rows: Iterable[Iterable[object]]) -> bytes:
-    """UTF-8, RFC 4180. A cell that a spreadsheet would take for a formula begins with an apostrophe."""
+    """Return rows as UTF-8 CSV (RFC 4180). A cell that looks like a spreadsheet formula gets a leading apostrophe."""
     text = io.StringIO()
     writer = csv.writer(text)
     writer.writerow(columns)
@@ -60,7 +60,7 @@ def _values(row: Named) -> list[object]:
 
 
 def _released(row: Named) -> list[object]:
-    """Whether, of how many records, by how many validators, and when the first of them said so."""
+    """Return the release columns: verdict, number of records, number of validators and time of the first report."""
     found = row.release
     if found is None:
         return [None] * 4

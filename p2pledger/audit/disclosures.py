@@ -1,8 +1,8 @@
-"""Lines of an access log as people and other programs need them: names, what was opened, who counts as recipient.
+"""Add readable details to the lines of an access log: names, the records requested, reasons and recipients.
 
-The chain holds commitments and handles. What stands behind them comes from whoever has it: names of compartments and
-labels from consent cards and manifests, record list and reason from the reader's slip. Nothing is taken from a card or
-a slip that does not open what the chain holds.
+The chain holds only commitments and handles. Compartment and label names come from consent cards and manifests. The
+record list and the reason come from the reader's access statement. A card or statement is used only if it matches its
+commitment on the chain.
 """
 
 import json
@@ -31,7 +31,7 @@ PART2_NOTICE = "42 CFR part 2 prohibits unauthorized use or disclosure of these 
 PART2_NOTICE_REFERENCE = "42 CFR 2.32(a)(2)"
 
 Exemption = Literal["individual", "treatment, payment or operations", "authorised", "use by the custodian itself"]
-"""Why a disclosure need not be accounted for, 45 CFR 164.528(a)(1); the last one is none at all."""
+"""Why a disclosure need not be accounted for (45 CFR 164.528(a)(1)). The last is not a disclosure at all."""
 
 _TPO: frozenset[str] = frozenset(
     {"TREAT", "ETREAT", "ERTREAT", "BTG", "COC", "POPHLTH"}
@@ -39,23 +39,24 @@ _TPO: frozenset[str] = frozenset(
     | {"HOPERAT", "CAREMGT", "HACCRED", "HCOMPL", "HDIRECT", "HDM", "HOUTCOMS", "HPRGRP", "HQUALIMP", "HSYSADMIN"}
     | {"LABELING", "METAMGT", "MEMADMIN", "PATADMIN", "PATSFTY", "PERFMSR", "RECORDMGT", "SYSDEV", "HTEST", "TRAIN"}
 )
-"""Not among them, though v3-ActReason has them under HOPERAT or TREAT: donation, fraud, government, decedents, legal
-proceedings, the military, and trials."""
+"""The purposes that count as treatment, payment or operations. Donation, fraud, government, decedents, legal
+proceedings, the military and trials do not, although v3-ActReason puts them under HOPERAT or TREAT.
+"""
 _INDIVIDUAL: frozenset[str] = frozenset({"PATRQT", "FAMRQT", "PWATRNY"})
 
 
 @dataclass(frozen=True, slots=True)
 class Slip:
-    """What opens one access: the reader keeps it and hands it to the patient or the custodian who ask (F-08)."""
+    """An access statement: the record list and reason of one access. The reader hands it over on request."""
 
     access_id: bytes
     salt: bytes = field(repr=False)
     records: tuple[RecordRef, ...]
-    """Empty: it gives the reason only."""
+    """The records requested. Empty if the statement gives only the reason."""
     reason: str | None
 
     def dump(self) -> str:
-        """The slip as JSON, always spelled the same."""
+        """Serialise the statement as canonical JSON."""
         document = {
             "format": _SLIP,
             "access": self.access_id.hex(),
@@ -67,51 +68,53 @@ class Slip:
 
     @staticmethod
     def load(text: str) -> "Slip":
-        """The slip in a text; raises InvalidInput."""
+        """Parse an access statement. Raises InvalidInput."""
         if len(text) > SLIP_CHARACTERS_MAX:
-            raise InvalidInput(f"access slip of {len(text)} characters, the limit is {SLIP_CHARACTERS_MAX}")
+            raise InvalidInput(f"access statement of {len(text)} characters, the limit is {SLIP_CHARACTERS_MAX}")
         try:
-            parts: Mapping[str, Any] = read_json(text, "an access slip")
+            parts: Mapping[str, Any] = read_json(text, "an access statement")
             if parts["format"] != _SLIP:
-                raise InvalidInput(f"not an access slip: format {parts['format']!r}, this version reads {_SLIP!r}")
+                raise InvalidInput(f"not an access statement: format {parts['format']!r}, this version reads {_SLIP!r}")
             access_id, salt = bytes.fromhex(parts["access"]), bytes.fromhex(parts["salt"])
             records = tuple(_ref(one) for one in parts["records"])
             reason = parts["reason"]
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
-            raise InvalidInput(f"not an access slip: {error}") from error
+            raise InvalidInput(f"not an access statement: {error}") from error
         if (len(access_id), len(salt)) != (16, SALT_BYTES) or not isinstance(reason, str | None):
-            raise InvalidInput(f"not an access slip: access {access_id.hex()!r} with a salt of {len(salt)} bytes")
+            raise InvalidInput(f"not an access statement: access {access_id.hex()!r} with a salt of {len(salt)} bytes")
         return Slip(access_id, salt, records, reason)
 
     def check(self, line: LogLine | AccessRequest) -> None:
-        """Raises InvalidInput unless it opens what the line, or the request before it, holds."""
+        """Raise InvalidInput unless this statement matches the commitments in a log line or an access request."""
         if self.records and scope_commit(self.salt, self.records) != line.scope_commit:
-            raise InvalidInput(f"the slip of access {self.access_id.hex()} lists other records than were asked for")
+            raise InvalidInput(f"the statement for access {self.access_id.hex()} does not match the requested records")
         own = None if self.reason is None else commit(self.salt, "text/plain", self.reason.encode())
         if own != line.reason_commit:
-            raise InvalidInput(f"the slip of access {self.access_id.hex()} gives another reason than the chain holds")
+            raise InvalidInput(
+                f"the statement for access {self.access_id.hex()} does not match the reason on the chain"
+            )
 
 
 def _ref(text: str) -> RecordRef:
     batch, _, index = text.partition("/")
     found = bytes.fromhex(batch)
     if len(found) != 16 or not index.isdecimal():
-        raise InvalidInput(f"not an access slip: {text!r} is not a record")
+        raise InvalidInput(f"not an access statement: {text!r} is not a record")
     return RecordRef(found, int(index))
 
 
 @dataclass(frozen=True, slots=True)
 class Openings:
-    """What is at hand to open a log with."""
+    """The off-chain information that is available for explaining a log."""
 
     names: Mapping[bytes, str] = field(default_factory=dict)
-    """What handles of compartments and labels stand for."""
+    """The names of compartments and labels, by handle."""
     records: Mapping[tuple[bytes, int], str] = field(default_factory=dict)
-    """What single records are."""
+    """Descriptions of records, by (batch id, index)."""
     slips: Mapping[bytes, Slip] = field(default_factory=dict)
-    """By access."""
+    """Access statements, by access id."""
     cards: Mapping[bytes, ConsentCard] = field(default_factory=dict)
-    """By consent."""
+    """Consent cards, by consent id."""
     people: Mapping[bytes, str] = field(default_factory=dict)
     """Readers' names or roles by id."""
 
@@ -119,11 +122,11 @@ class Openings:
     def of(
         cards: Iterable[ConsentCard] = (), manifests: Iterable[Manifest] = (), slips: Iterable[Slip] = ()
     ) -> "Openings":
-        """All that these papers open."""
+        """Collect the information in these consent cards, manifests and access statements."""
         names, records, by_consent = dict[bytes, str](), dict[tuple[bytes, int], str](), dict[bytes, ConsentCard]()
         for card in cards:
             by_consent[card.consent_id] = card
-            if card.document is None:  # else the commitment is to the document, and the names are anybody's
+            if card.document is None:  # otherwise only the document is committed to, and the names are unverified
                 names.update((one.handle, one.name) for one in card.compartments if one.name is not None)
         for manifest in manifests:
             names.update((one.handle, one.name) for one in manifest.handles)
@@ -136,38 +139,38 @@ class Openings:
 
 @dataclass(frozen=True, slots=True)
 class Named:
-    """A line with everything about it that can be said."""
+    """A line of the access log with all readable details that are known about it."""
 
     line: LogLine
     recipient: str
     custodian: str
     custodian_id: bytes
     is_outside: bool
-    """Whether the recipient is another organisation than the custodian: then it is a disclosure."""
+    """Whether the recipient is outside the custodian's organisation, which makes the access a disclosure."""
     description: str
-    """What was disclosed, as far as it could be opened."""
+    """What was disclosed, as far as it is known."""
     records: tuple[str, ...]
-    """The records of the list, where the slip opened it."""
+    """The records requested, if an access statement lists them."""
     reason: str | None
     labels: tuple[str, ...]
-    """Sensitive labels of what was asked for, as far as they are known."""
+    """The sensitive labels of the requested records, as far as they are known."""
     consent_commit: bytes | None
-    """Of the consent document on which it rests."""
+    """The commitment to the document of the consent that was used."""
     consent_copy: str | None
-    """The document itself, where its card is at hand."""
+    """That document, if its consent card is available."""
     released: str
     """Whether validators report that the keys were released, in words."""
     release: Release | None
-    """The same in numbers; None for a denial."""
+    """The same as numbers, or None if the access was denied."""
     reader: str | None = None
     """The person's name or role, where it is known."""
     parts: tuple[str, ...] = field(default=(), kw_only=True)
     """The parts of the chart that `description` names."""
     language: Language = field(default=ENGLISH, kw_only=True)
-    """Of all that is said in words."""
+    """The language of the text fields."""
 
     def translated(self, language: Language) -> "Named":
-        """The same in another language. Names, and what people wrote, stay as they are."""
+        """Return a copy in another language. Names and user-written text are not translated."""
         if language == self.language:
             return self
         return replace(
@@ -184,23 +187,23 @@ class Named:
 
     @property
     def is_open(self) -> bool:
-        """Whether the reader had the keys: given by the validators, its own, or those of an emergency summary."""
+        """Whether the reader had the keys: from the validators, as the patient, or through an emergency summary."""
         has_other_keys = self.line.basis == "owner" or (self.line.basis == "btg" and not self.line.compartments)
         return self.release is not None and (self.release.is_open or has_other_keys)
 
     @property
     def is_part2(self) -> bool:
-        """Whether 42 CFR Part 2 holds for it: then consent copy and notice go along."""
+        """Whether 42 CFR Part 2 applies, so that a copy of the consent and a notice must be included."""
         return not PART2_LABELS.isdisjoint(self.labels)
 
     @property
     def basis(self) -> str:
-        """What it rests on, in words."""
+        """The basis of the access, in words."""
         return document_terms.basis(self.language, self.line.basis, self.line.consent_id)
 
     @property
     def consent_reference(self) -> str | None:
-        """By which the consent copy is found and checked."""
+        """A reference with which the consent document can be found and verified."""
         if self.line.consent_id is None:
             return None
         if self.consent_commit is None:
@@ -209,7 +212,7 @@ class Named:
 
     @property
     def exemption(self) -> Exemption | None:
-        """Why it need not be accounted for; None: it must be (F-14)."""
+        """Why the access need not be accounted for, or None if it must be."""
         if self.line.basis in ("owner", "proxy") or self.line.purpose in _INDIVIDUAL:
             return "individual"
         if not self.is_outside:
@@ -227,9 +230,9 @@ def named(
     consents: Sequence[Consent] = (),
     releases: Releases = NOTHING_RELEASED,
 ) -> list[Named]:
-    """The lines with names, and with what is reported of their keys.
+    """Add names and key release reports to the lines of an access log.
 
-    Raises InvalidInput for a slip or a card that does not open what the chain holds.
+    Raises InvalidInput if an access statement or a consent card does not match the chain.
     """
     terms = {found.terms.consent_id: found.terms for found in consents}
     for card in openings.cards.values():

@@ -1,4 +1,4 @@
-"""Purposes, grounds and released keys as documents name them, in a language of the catalogue."""
+"""Translate purposes, bases of access and key releases into the wording used in documents."""
 
 from p2pledger.client.releases import Release
 from p2pledger.client.times import instant
@@ -9,27 +9,27 @@ from p2pledger.i18n import Language
 
 
 def purpose(language: Language, code: Purpose) -> str:
-    """`treatment (TREAT)`; the code alone where it has no words."""
+    """Return a purpose as `treatment (TREAT)`, or only its code if it has no translation."""
     name = language.group("terms.purposes").get(code)
     return code if name is None else f"{name} ({code})"
 
 
 def basis(language: Language, kind: BasisKind, consent_id: bytes | None) -> str:
-    """What an access rests on."""
+    """Describe the basis of an access."""
     if consent_id is None:
         return language.say(f"terms.bases.{kind}")
     return f"{language.say('terms.bases.consent')} {consent_id.hex()}"
 
 
 def disclosed(language: Language, line: LogLine, parts: tuple[str, ...]) -> str:
-    """How many records were asked for, and of which parts of the chart, as far as those can be named."""
+    """Describe how many records were requested, and from which parts of the chart."""
     unknown = len(line.compartments) - len(parts)
     others = [language.say("accounting.unnamed", count=unknown)] if unknown else []
     return f"{language.say('common.count', count=line.n_records)}: {', '.join([*parts, *others])}"
 
 
 def released(language: Language, line: LogLine, release: Release | None) -> str:
-    """Whether the reader got the keys. In English it is what `Releases.told` says."""
+    """Describe whether the reader got the keys. The English text equals that of `Releases.told`."""
     if release is None:
         return "-"
     if not release.validators and line.basis == "owner":
@@ -40,7 +40,7 @@ def released(language: Language, line: LogLine, release: Release | None) -> str:
 
 
 def reported(language: Language, release: Release) -> str:
-    """What validators report of an access or a recovery."""
+    """Describe the key releases that validators reported for an access or a recovery."""
     if release.first_ms is None:
         return language.say("accounting.released.no")
     return language.say(

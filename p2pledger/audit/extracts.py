@@ -1,6 +1,6 @@
-"""What the chain says of a study, a package or a gateway of vital signs: a file for auditors that verifies offline.
+"""Export the chain's data on a study, a medicine package or a vitals collector as a file that verifies offline.
 
-Its lines for people are made from its proofs, again when it is verified, so they cannot say anything else.
+The readable lines are generated from the proofs, and generated again during verification, so they cannot differ.
 """
 
 import json
@@ -33,11 +33,11 @@ COLUMNS = ("height", "when", "what", "detail")
 _TRIES = 10
 Subject: TypeAlias = Literal["study", "package", "vitals"]
 _Line: TypeAlias = tuple[int, int, str, str]
-"""As COLUMNS, with the time in milliseconds."""
+"""The values for `COLUMNS`, with the time in milliseconds."""
 
 
 class ExtractProofs(Record, frozen=True):
-    """The exact parts, as nodes answered them."""
+    """The raw proofs of an extract, exactly as nodes returned them."""
 
     subject: Subject
     identifier: Bytes16
@@ -49,7 +49,7 @@ class ExtractProofs(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class ChainExtract:
-    """Verified."""
+    """A verified extract: its subject, its readable lines and the contents of its file."""
 
     about: str
     lines: list[dict[str, object]]
@@ -59,7 +59,10 @@ class ChainExtract:
 async def ask_extract(
     ledger: LedgerClient, subject: Subject, identifier: bytes, receipts: Sequence[ReceiptEvidence] = ()
 ) -> ExtractProofs:
-    """As of the last checkpoint. `receipts`: those of a gateway's anchors. Raises Rejected, Unavailable."""
+    """Fetch the proofs for an extract at the last checkpoint. Raises Rejected or Unavailable.
+
+    For a vitals collector, pass the `receipts` of its anchors.
+    """
     if subject == "study":
         values = (await ask_history(ledger, identifier)).values
     elif subject == "package":
@@ -72,7 +75,7 @@ async def ask_extract(
 
 
 async def _ask_package(ledger: LedgerClient, handle: bytes) -> tuple[StateReply, ...]:
-    """The unit, its lot and the packs around it, all of one checkpoint."""
+    """Fetch a unit, its lot and the packs that contain it, all from one checkpoint."""
     for _ in range(_TRIES):
         values = [await ledger.proven(state_keys.unit(handle))]
         if values[0].value is not None:
@@ -88,7 +91,7 @@ async def _ask_package(ledger: LedgerClient, handle: bytes) -> tuple[StateReply,
 
 
 def extract_of(proofs: ExtractProofs, chain: ChainId) -> ChainExtract:
-    """What they prove on this chain; raises ProofError, and InvalidInput for more than a file holds."""
+    """Verify the proofs and build the extract. Raises ProofError, or InvalidInput if it is too large."""
     if len(data := encode(proofs)) > PROOFS_BYTES_MAX:
         raise InvalidInput(f"the proofs have {len(data)} bytes, the limit is {PROOFS_BYTES_MAX}: use --since")
     charters = Charters(check_founding(proofs.genesis, chain))
@@ -104,12 +107,12 @@ def extract_of(proofs: ExtractProofs, chain: ChainId) -> ChainExtract:
 
 
 def is_extract(data: bytes) -> bool:
-    """Whether a file says that it is one."""
+    """Return whether a file claims to be an extract."""
     return f'"{FORMAT}"'.encode() in data[:100]
 
 
 def verify_extract(data: bytes, chain: ChainId, known: Charters | None = None) -> ChainExtract:
-    """`known`: the members that the verifier has met. Raises ProofError naming the step."""
+    """Verify an extract file. `known` has the epochs that you already trust. Raises ProofError, naming the step."""
     try:
         written = bytes.fromhex(read_json(data.decode(), "an extract")["proofs"])
         proofs = decode(ExtractProofs, written, PROOFS_BYTES_MAX)
@@ -117,14 +120,14 @@ def verify_extract(data: bytes, chain: ChainId, known: Charters | None = None) -
         raise ProofError(f"text: not an extract: {error}") from error
     found = extract_of(proofs, chain)
     if found.file != data:
-        raise ProofError("text: what the file says for people is not what its bytes say")
+        raise ProofError("text: the readable part of the file does not match the proven data")
     if known is not None:
         check_history(proofs.passages, known)
     return found
 
 
 class _Checkpoint:
-    """Hands out an extract's values in their order, each proven, all of one height."""
+    """Verifies an extract's state values one by one against the same checkpoint."""
 
     def __init__(self, values: Sequence[StateReply], charters: Charters) -> None:
         if not values:
@@ -134,7 +137,7 @@ class _Checkpoint:
         self.at: tuple[int, int] = values[0].height, header.time_ms
 
     def next(self, key: bytes) -> bytes:
-        """Empty for one that is proven to be absent."""
+        """Verify and return the next value, which must be for `key`. It is empty if the key is proven to be absent."""
         reply = next(self._values, None)
         if reply is None:
             raise ProofError("state proof: one is missing")
@@ -185,7 +188,7 @@ def _package(proofs: ExtractProofs, charters: Charters) -> Iterator[_Line]:
 
 
 def _vitals(proofs: ExtractProofs, charters: Charters) -> Iterator[_Line]:
-    """From the first anchor shown to the last, none is left out; the final line says how many the chain has."""
+    """Yield a collector's anchors, checking for gaps, and then a line with the number of anchors on the chain."""
     state, last = _Checkpoint(proofs.values, charters), None
     for evidence in proofs.receipts:
         executed = check_receipt(evidence, charters)

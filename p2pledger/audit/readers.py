@@ -1,4 +1,4 @@
-"""Who readers are. Of people the chain knows ids and roles; a patient's consent documents have their names."""
+"""Find names and roles for readers. The chain has only ids and roles; names come from the patient's consents."""
 
 import json
 from collections.abc import Iterable, Iterator, Mapping
@@ -19,13 +19,13 @@ if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
 
 _AT_ONCE = 16
-"""Questions to the nodes."""
+"""How many requests are sent to the nodes concurrently."""
 
 
 def readers_in(cards: Iterable[ConsentCard]) -> Mapping[bytes, str]:
-    """Names by id, from cards that were checked against the chain.
+    """Return readers' names by id, from consent cards that have been checked against the chain.
 
-    A card is for one reader. Where its document names several people, it does not say which of them that is.
+    A card is for one reader. If its document names several people, the reader's name cannot be determined.
     """
     found = {}
     for card in cards:
@@ -37,12 +37,12 @@ def readers_in(cards: Iterable[ConsentCard]) -> Mapping[bytes, str]:
 
 
 async def roles_of(ledger: "LedgerClient", lines: Iterable[LogLine]) -> Mapping[bytes, str]:
-    """What those who asked are by their credentials, like `physician`, by id; nothing is missing without it."""
+    """Return the roles (such as `physician`) of the readers in these lines, by id. Failed lookups are skipped."""
     found: dict[bytes, list[str]] = {}
     at_once = trio.CapacityLimiter(_AT_ONCE)
 
     async def look(person: bytes, role: Role) -> None:
-        with suppress(Rejected, *FAULTS):  # nobody is told what another patient is, who may act for this one
+        with suppress(Rejected, *FAULTS):  # a proxy who is also a patient cannot be looked up
             async with at_once:
                 _, credential = await ledger.state(state_keys.credential(person, role))
             if credential is not None:
@@ -58,7 +58,7 @@ async def roles_of(ledger: "LedgerClient", lines: Iterable[LogLine]) -> Mapping[
 def _people(document: str) -> set[str]:
     try:
         consent = read_consent(document.encode())
-    except InvalidInput:  # granted by an earlier version, which read more
+    except InvalidInput:  # granted by an earlier release, which accepted more documents
         return set()
     shown = dict(_displays(json.loads(document)))
     return {shown.get(reference, reference) for reference in _references(consent)}
@@ -70,7 +70,7 @@ def _references(consent: PcfConsent) -> Iterator[str]:
 
 
 def _displays(value: Any) -> Iterator[tuple[str, str]]:
-    """(reference, name) wherever a resource says both."""
+    """Yield (reference, display name) for every reference in a resource that has both."""
     if isinstance(value, dict):
         if isinstance(value.get("reference"), str) and isinstance(value.get("display"), str):
             yield value["reference"], value["display"]

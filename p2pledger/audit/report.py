@@ -1,4 +1,4 @@
-"""An accounting of disclosures as a document to hand over, in HTML and PDF (F-14). Both say the same."""
+"""Render an accounting of disclosures as HTML or PDF, with the same content."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -25,7 +25,7 @@ _EXEMPTIONS: Mapping[Exemption, str] = {
     "use by the custodian itself": "custodian",
 }
 _BEYOND_LATIN_1 = {ord(sign): byte for byte in range(0x80, 0xA0) for sign in bytes([byte]).decode("cp1252", "ignore")}
-"""The built-in font has Windows-1252, with the apostrophe of French and Italian; fpdf hands it Latin-1."""
+"""Maps the extra characters of Windows-1252, such as the curly apostrophe, to the Latin-1 codes that fpdf accepts."""
 _WIDTHS = (22, 28, 32, 28)
 _STYLE = (
     "body{font:11pt/1.45 sans-serif;max-width:62em;margin:2em auto;padding:0 1em}"
@@ -40,21 +40,21 @@ class _Section:
     heading: str
     says: str
     rows: Sequence[tuple[str, ...]]
-    """A cell has several lines."""
+    """The table's rows. A cell may contain line breaks."""
 
 
 def to_html(accounting: Accounting) -> bytes:
-    """One page that needs nothing beside it, in English."""
+    """Render a self-contained HTML page in English."""
     return html_in(ENGLISH, accounting)
 
 
 def to_pdf(accounting: Accounting, font: Path | None = None) -> bytes:
-    """Pages to print, in English. Raises InvalidInput as `pdf_in` does."""
+    """Render a PDF in English. Raises InvalidInput like `pdf_in`."""
     return pdf_in(ENGLISH, accounting, font)
 
 
 def html_in(language: Language, accounting: Accounting) -> bytes:
-    """One page that needs nothing beside it."""
+    """Render a self-contained HTML page in the given language."""
     title = escape(language.say("accounting.title"))
     facts = "".join(f"<dt>{escape(name)}</dt><dd>{escape(value)}</dd>" for name, value in _facts(language, accounting))
     body = "".join(_html_section(section, _columns(language)) for section in _sections(language, accounting))
@@ -79,9 +79,9 @@ def _html_section(section: _Section, columns: Sequence[str]) -> str:
 
 
 def pdf_in(language: Language, accounting: Accounting, font: Path | None = None) -> bytes:
-    """Pages to print. The built-in font writes the letters of Western Europe; others need a TrueType font.
+    """Render a PDF in the given language. Text outside Western European scripts needs a TrueType `font`.
 
-    Raises InvalidInput that names the first text which the font cannot write, or the font file that is none.
+    Raises InvalidInput if the built-in font cannot render some text, or if `font` is not a usable font.
     """
     pdf = _document(language, accounting, font)
 
@@ -150,12 +150,12 @@ def _printable(text: str, font: Path | None) -> str:
         built_in.encode("latin-1")
     except UnicodeEncodeError as error:
         raise InvalidInput(
-            f"{text.strip()!r} has letters that the built-in font cannot write; say --font FILE.ttf, or use html"
+            f"{text.strip()!r} has letters that the built-in font cannot write; pass --font FILE.ttf, or use html"
         ) from error
     return built_in
 
 
-# What it says
+# Content
 
 
 def _columns(language: Language) -> list[str]:

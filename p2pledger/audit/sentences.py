@@ -1,7 +1,7 @@
-"""Visits, permissions and deletions in the sentences of the patient's pages, in any language of the catalogue.
+"""Describe accesses, consents and erasures to patients in any supported language, in the portal's own sentences.
 
-`web/src/patient/sentences.ts` chooses the same entries for the same facts. `words.py` has the terse English with
-codes that staff and programs read.
+`web/src/patient/sentences.ts` must choose the same sentences for the same facts. `words.py` has the terse English
+descriptions with codes, for staff and programs.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -41,14 +41,14 @@ _KINDS: Mapping[str, tuple[ResourceClass, ...]] = {
     "vaccinations": ("immunization",),
     "visits": ("encounter", "procedure"),
 }
-"""The kinds of records that the pages offer, with their classes."""
+"""The kinds of records that the portal offers, with their classes."""
 _ID_BYTES = 4
-"""Of a reader's id: enough to tell two physicians of a hospital apart."""
+"""How much of a reader's id is shown: enough to distinguish two physicians at one hospital."""
 
 
 @dataclass(frozen=True, slots=True)
 class Explainer:
-    """Tells a patient about their own affairs at one moment."""
+    """Describes a patient's accesses, consents and erasures in their language, as of `now_ms`."""
 
     language: Language
     members: Sequence[NamedMember]
@@ -57,11 +57,11 @@ class Explainer:
     # Visits
 
     def visit(self, line: LogLine, release: Release | None, name: str | None) -> dict[str, str]:
-        """`who`, `what` and `why` of a line. `name` is the reader's, where it is known."""
+        """Describe a log line as `who`, `what` and `why`. `name` is the reader's name, if known."""
         return {"who": self._reader(line, name), "what": self._deed(line, release), "why": self._purpose(line.purpose)}
 
     def roles(self, listed: str) -> str:
-        """What `roles_of` says of a reader, translated."""
+        """Translate a list of roles from `roles_of`."""
         known = self.language.group("terms.roles")
         return ", ".join(known.get(role, role) for role in listed.split(", "))
 
@@ -97,7 +97,7 @@ class Explainer:
         return self.language.say("wallet.reason", reason=self.language.group("terms.denials").get(name, name))
 
     def _purpose(self, code: str) -> str:
-        """Where the pages say "another purpose", there is room to name it."""
+        """Name a purpose. Unlike the portal, which says "another purpose", this names uncommon ones too."""
         known = {**self.language.group("terms.purposes"), **self.language.group("purposes")}
         return known.get("ETREAT" if code == "BTG" else code, f"{known['other']} ({code})")
 
@@ -107,7 +107,7 @@ class Explainer:
     # Permissions
 
     def permission(self, found: Consent, card: ConsentCard | None) -> dict[str, str]:
-        """`who`, `what`, `why` and `now` of a consent; without its card the chain knows no names."""
+        """Describe a consent as `who`, `what`, `why` and `now`. Names are only available with its card."""
         given = found.terms
         purposes = dict.fromkeys(self._purpose(code) for code in given.purposes)
         return {
@@ -144,7 +144,10 @@ class Explainer:
         return f"{say('extents.part')} ({parts})" if parts else say("extents.part")
 
     def _part(self, part: Compartment) -> str:
-        """`Results: laboratory`: a part may be less than its kind, so its own name stays."""
+        """Name a compartment as `Results: laboratory`.
+
+        Its own name is kept, because it may be narrower than its kind.
+        """
         resource_class = str(part).partition("/")[0]
         kind = next((kind for kind, classes in _KINDS.items() if resource_class in classes), None)
         return str(part) if kind is None else f"{self.language.say(f'records.groups.{kind}')}: {part}"
@@ -169,7 +172,7 @@ class Explainer:
     # Deletions
 
     def deletion(self, found: Erasure) -> dict[str, str]:
-        """`who` asked for `what`, and where it stands `now`."""
+        """Describe an erasure request as `who` asked, `what` for, and its status `now`."""
         say = self.language.say
         askers = {"patient": "looked.you", "proxy": "may.proxy", "custodian": "wallet.custodian"}
         return {
@@ -195,7 +198,7 @@ class Explainer:
     # Warnings
 
     def warnings(self, found: Guarding) -> Iterator[str]:
-        """What an owner must know at once: it may be a thief's doing, and there is a time to object."""
+        """Yield urgent warnings about a recovery, a guardian change or a freeze, any of which could be an attack."""
         say, held, recovery = self.language.say, found.guardianship, found.recovery
         if recovery is not None and recovery.progress == "pending":
             advice = say("wallet.noVeto" if recovery.is_beyond_veto else "wallet.veto")
@@ -206,18 +209,18 @@ class Explainer:
             yield f"{say('errors.frozen')} {say('may.until', when=moment(held.frozen_ms))}."
 
     def earlier_keys(self, recovery: bytes, release: Release) -> str:
-        """That validators have released the keys of a lost wallet."""
+        """Describe the validators' release of a lost wallet's keys."""
         return self.language.say(
             "wallet.earlierKeys", id=recovery.hex(), answer=document_terms.reported(self.language, release)
         )
 
     def alert(self, found: Alert) -> str:
-        """That a reader was given other bytes than were committed to."""
+        """Describe an integrity alert: a reader received a record that did not match its commitment."""
         record = RecordRef(found.terms.batch_id, found.terms.index)
         return self.language.say("wallet.alert", record=record, house=organisation(found.custodian, self.members))
 
 
 def is_partial(given: ConsentGrant) -> bool:
-    """Whether a consent has limits or exceptions other than "nothing sensitive"."""
+    """Return whether a consent has limits or exceptions other than "nothing sensitive"."""
     is_limited = any(limit is not None for limit in (given.compartments, given.months, given.classes))
     return is_limited or any((given.exceptions, given.labels, given.records, given.authors, given.encounters))

@@ -1,7 +1,7 @@
-"""Codes of the health layer in words that a patient understands (F-75). What has no words here shows its code.
+"""Describe the health application's codes and events in short English phrases. Unknown codes are shown as they are.
 
-Sentences that release 0.1.0 gave in JSON stay as they were, even "1 readers"; `counting.for_people` mends them in
-tables.
+Phrases that release 0.1.0 printed in JSON must stay the same, even "1 readers". `client.plurals.for_people` corrects
+them for tables.
 """
 
 import re
@@ -49,12 +49,12 @@ _ASKERS: Mapping[Asker, str] = {
 
 
 def purpose(code: Purpose) -> str:
-    """`treatment (TREAT)`."""
+    """Return a purpose as `treatment (TREAT)`."""
     return document_terms.purpose(ENGLISH, code)
 
 
 def decision(code: int) -> str:
-    """`ALLOWED`, or `DENIED(E_EXPIRED): the consent has expired`."""
+    """Return a decision as `ALLOWED` or `DENIED(E_EXPIRED): the consent has expired`."""
     if code == Code.OK:
         return "ALLOWED"
     known = next((text for denial, text in DENIALS.items() if denial == code), None)
@@ -62,12 +62,12 @@ def decision(code: int) -> str:
 
 
 def basis(kind: BasisKind, consent_id: bytes | None) -> str:
-    """What an access rests on."""
+    """Describe the basis of an access."""
     return document_terms.basis(ENGLISH, kind, consent_id)
 
 
 def event(told: AnyEvent) -> str:
-    """What a feed tells, in a line."""
+    """Describe an event from the feed in one line."""
     match told:
         case AccessDecided(basis="none") if told.is_allowed:
             return "records have new versions"
@@ -127,7 +127,7 @@ def _erasure_decided(told: ErasureDecided) -> str:
 
 
 def alert(told: Alert, cards: Sequence[NamedMember]) -> str:
-    """What an integrity alert says, in a line."""
+    """Describe an integrity alert in one line."""
     terms = told.terms
     record = RecordRef(terms.batch_id, terms.index)
     return (
@@ -137,18 +137,18 @@ def alert(told: Alert, cards: Sequence[NamedMember]) -> str:
 
 
 def organisation(identifier: bytes, cards: Sequence[NamedMember]) -> str:
-    """The public name, or the id of one that the genesis does not have."""
+    """Return an organisation's public name, or its id if it is not in `cards`."""
     return next((card.name for card in cards if card.organisation == identifier), identifier.hex())
 
 
 def person(identifier: bytes, names: Mapping[bytes, str]) -> str:
-    """A reader by name, if one is known, and by id."""
+    """Return a reader's id, with their name if it is known."""
     name = names.get(identifier)
     return f"person {identifier.hex()}" if name is None else f"{name} ({identifier.hex()})"
 
 
 def actor(opening: ActorOpening | None, cards: Sequence[NamedMember], names: Mapping[bytes, str] = NO_NAMES) -> str:
-    """Whom a consent means; None: nobody in particular."""
+    """Describe whom a consent names. None means any reader."""
     if opening is None:
         return "any reader"
     match opening.kind:
@@ -163,7 +163,7 @@ def actor(opening: ActorOpening | None, cards: Sequence[NamedMember], names: Map
 
 
 def limits(terms: ConsentGrant) -> str:
-    """How a consent is limited beside its compartments, as the end of a sentence; empty where it is not."""
+    """Describe a consent's limits other than its compartments, as the end of a sentence. Empty if it has none."""
     kinds = [
         (terms.classes, "kinds of records"),
         (terms.records, "single records"),
@@ -178,11 +178,11 @@ def limits(terms: ConsentGrant) -> str:
     return "".join(f", {one}" for one in found)
 
 
-# Sentences of a patient's wallet (F-75)
+# Sentences of a patient's wallet
 
 
 def consent(found: Consent, card: ConsentCard | None, cards: Sequence[NamedMember], now_ms: int) -> dict[str, str]:
-    """`who`, `what`, `why`, `until` and `now` of a consent; without its card the chain knows no names."""
+    """Describe a consent as `who`, `what`, `why`, `until` and `now`. Names are only available with its card."""
     terms = found.terms
     if card is not None:
         who = actor(card.actor if terms.actor_commits else None, cards, readers_in([card]))
@@ -197,7 +197,7 @@ def consent(found: Consent, card: ConsentCard | None, cards: Sequence[NamedMembe
 
 
 def extent(terms: ConsentGrant, card: ConsentCard | None, what: str) -> str:
-    """To which records a consent extends: `what` with its limits, and what it leaves out or lets through."""
+    """Describe the records that a consent covers, by adding its limits and exceptions to `what`."""
     but = exceptions(terms, card)
     if terms.base == "permit":
         opened = terms if opens_sensitive(terms, card) else replace(terms, labels=())
@@ -206,7 +206,7 @@ def extent(terms: ConsentGrant, card: ConsentCard | None, what: str) -> str:
 
 
 def log_line(line: LogLine, cards: Sequence[NamedMember], names: Mapping[bytes, str] = NO_NAMES) -> dict[str, object]:
-    """`who`, `why`, `answer`, `because` and `records` of a line."""
+    """Describe a log line as `who`, `why`, `answer`, `because` and `records`."""
     name = organisation(line.organisation, cards)
     if line.actor == line.organisation:
         return _new_versions(line, name)
@@ -221,7 +221,7 @@ def log_line(line: LogLine, cards: Sequence[NamedMember], names: Mapping[bytes, 
 
 
 def _new_versions(line: LogLine, custodian: str) -> dict[str, object]:
-    """No access: the custodian has changed records that it keeps."""
+    """Describe a line that records the custodian's revision of records, rather than an access."""
     lost = (
         f"; they lose {counted(len(line.labels), 'kind of sensitive label', 'kinds of sensitive labels')}"
         if line.labels
@@ -237,7 +237,7 @@ def _new_versions(line: LogLine, custodian: str) -> dict[str, object]:
 
 
 def erasure(found: Erasure, cards: Sequence[NamedMember], now_ms: int) -> dict[str, object]:
-    """`asked by`, `records` and `now` of a request for erasure (F-26, F-27)."""
+    """Describe an erasure request as `asked by`, `records` and `now`."""
     about = {"asked by": _ASKERS[found.request.asker], "records": found.request.n_records}
     return {**about, "now": _erasing(found, cards, now_ms)}
 

@@ -82,8 +82,9 @@ class Sending:
         """The errors so far, for each transaction that some node has rejected."""
 
     async def run(self) -> None:
-        """Try the nodes in turn until every transaction has an outcome. Failures are reported as outcomes,
-        not raised.
+        """Try the nodes in turn until every transaction has an outcome.
+
+        Failures are reported as outcomes, not raised.
         """
         failures: list[str] = []
         with trio.move_on_after(self._patience.total_s):

@@ -107,8 +107,9 @@ class Diagnosis:
 
     @cached_property
     def moves(self) -> bool:
-        """Whether the chain can commit blocks. One node that sees no obstacle is enough, because others may
-        be cut off.
+        """Whether the chain can commit blocks.
+
+        One node that sees no obstacle is enough, because others may be cut off.
         """
         return any(self._finds_it_moving(status, condition) for _, status, condition in self.answers)
 
@@ -139,8 +140,9 @@ class Diagnosis:
 
     @cached_property
     def still(self) -> frozenset[str]:
-        """The members whose nodes hang: connected, but unresponsive. Peers notice only when the connections
-        time out.
+        """The members whose nodes hang: connected, but unresponsive.
+
+        Peers notice only when the connections time out.
         """
         return frozenset(self.name(one.node) for one in self.visits if one.is_still)
 

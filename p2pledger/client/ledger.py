@@ -116,8 +116,9 @@ async def open_ledger(
 
 
 class LedgerClient(Submitter):
-    """A client that submits transactions and queries the chain. Create it with `open_ledger`. Calls may run
-    concurrently.
+    """A client that submits transactions and queries the chain.
+
+    Create it with `open_ledger`. Calls may run concurrently.
     """
 
     def __init__(
@@ -144,8 +145,9 @@ class LedgerClient(Submitter):
         return LedgerClient(self.founding, links, account, self._patience, self.time.now_s, self.epochs, self._lane)
 
     async def can(self, operation: type[Record]) -> bool:
-        """Return whether the chain's protocol version, as proven at the last checkpoint, has this operation. Members
-        only.
+        """Return whether the chain's protocol version, as proven at the last checkpoint, has this operation.
+
+        Members only.
         """
         header = (await self.proven(NEWEST_KEY)).anchor.headers[-1]
         if header.version > self.epochs.charters.newest.rules:
@@ -221,8 +223,9 @@ class LedgerClient(Submitter):
                 await self.organisations()
 
     async def reviews(self) -> list[BrokenGlass]:
-        """Return the unreviewed emergency accesses, earliest deadline first. Members only; the reply is not
-        verified.
+        """Return the unreviewed emergency accesses, earliest deadline first.
+
+        Members only; the reply is not verified.
         """
         reply = await self.ask_unverified(GetReviews(_ID), ReviewsReply)
         return [decode_broken_glass(data) for data in reply.uses]

@@ -122,8 +122,9 @@ class Sessions:
         return None if least.calls >= _CALLS_MAX and len(lanes) < _SESSIONS_MAX else least
 
     def _make_room(self, node: "Node", account: SigningKey) -> None:
-        """At the limit, close the idle connections of the least recently used account. Raises Unavailable if none is
-        idle.
+        """At the limit, close the idle connections of the least recently used account.
+
+        Raises Unavailable if none is idle.
         """
         own = self._account.public
         others = [place for place in self._lanes if place[0] == node.key and place[1] != own]

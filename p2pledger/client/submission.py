@@ -324,8 +324,9 @@ class Submitter(Asker):
         return self._unproven(transaction, objections)
 
     async def _decided_somewhere(self, transaction: Transaction, objections: Objections) -> Receipt:
-        """Submit through f + 1 nodes at a time until one proves a receipt. Raises Rejected once a rejection
-        is final.
+        """Submit through f + 1 nodes at a time until one proves a receipt.
+
+        Raises Rejected once a rejection is final.
         """
         width = self.epochs.faulty_max + 1
         while objections.refusal is None:
@@ -359,8 +360,9 @@ class Submitter(Asker):
         return receipts[0] if receipts else None
 
     async def _decided_at(self, node: Node, transaction: Transaction, *, is_repeated: bool) -> Receipt:
-        """Submit through one node. A resent transaction may already be in the chain, so a used nonce is not
-        an error.
+        """Submit through one node.
+
+        A resent transaction may already be in the chain, so a used nonce is not an error.
         """
         with trio.fail_after(self._patience.silence_s):
             try:

@@ -1,12 +1,14 @@
-"""Backups of a vault: sealed sets, each with a key of its own, so that one can be made unreadable wherever it lies.
+"""Encrypted backups of a vault. Each backup set has its own key, so destroying the key erases every copy of it.
 
-    vault-backups/<set>          in the home: what the set is, and its key
-    <folder>/<set>.p2pb          wherever backups go: a tar inside one XChaCha20-Poly1305 stream
+    vault-backups/<set>          in the home: the set's description and its key
+    <folder>/<set>.p2pb          in the backup location: a tar file inside one XChaCha20-Poly1305 stream
 
-Who carries a set out of the house carries nothing without its key. Erasing ends every set that has something of the
-record: a new one without it is written and read back, and then the old keys and the old files go. A backup of the home
-itself must leave `vault-backups` out or be made with the care of a key. Each erasure costs a full set: incremental ones
-would need a chain of keys that can be ended in the middle. Calls block; call them in a thread.
+Erasing a record destroys every set that contains it. A new set without the record is written and read back first, and
+then the old keys and files are deleted. A backup of the home must therefore exclude `vault-backups`, or be protected
+like a key.
+
+Each erasure costs a full backup, because incremental backups would need a chain of keys with removable links. All calls
+block, so run them in a thread.
 """
 
 import os
@@ -48,10 +50,10 @@ from p2pledger.vault.objects import OBJECT_BYTES_MAX, ObjectStore, is_content
 _MAGIC = b"p2pl/backup/1\n"
 _HEADER_BYTES = 24
 _CHUNK_BYTES = 64 * 1024
-_SEALED_MORE = 17
-"""Bytes that sealing adds to a chunk."""
+_CHUNK_OVERHEAD = 17
+"""The bytes that encryption adds to each chunk."""
 _SET_BYTES_MAX = 64 * 1024 * 1024
-"""A set's description: 50 bytes a batch, so for a million batches."""
+"""The size limit of a set's description. At 50 bytes per batch, it allows a million batches."""
 
 
 class BackupSet(Record, frozen=True):
@@ -62,7 +64,7 @@ class BackupSet(Record, frozen=True):
     created_ms: Millis
     folder: str
     manifests: Annotated[tuple[tuple[Bytes16, Bytes32], ...], Meta(max_length=1_000_000)]
-    """Each batch with the SHA-256 of its sealed manifest then."""
+    """Each batch id, with the SHA-256 of its encrypted manifest at the time of the backup."""
 
     @property
     def path(self) -> Path:
@@ -76,24 +78,24 @@ class Backups:
     """The backups of one vault."""
 
     def __init__(self, root: Path) -> None:
-        """Raises ConfigError where the folder of keys is not ours alone."""
+        """Raises ConfigError if the key directory is not private."""
         self._root = root
         make_private_folder(root)
 
     def sets(self) -> list[BackupSet]:
-        """All that have a key, the oldest first."""
+        """Return all sets whose key still exists, oldest first."""
         found = [self._read(path) for path in self._root.iterdir() if len(path.name) == 32]
         return sorted(found, key=lambda one: (one.created_ms, one.set_id))
 
     def set_of(self, set_id: bytes) -> BackupSet:
-        """A set by id; raises Rejected(E_NOT_FOUND) where its key is not here."""
+        """Return a set by id. Raises Rejected(E_NOT_FOUND) if its key is not here."""
         try:
             return self._read(self._key(set_id))
         except FileNotFoundError as error:
             raise Rejected(Code.E_NOT_FOUND, f"no key of a backup {set_id.hex()} in {self._root}") from error
 
     def moved(self, one: BackupSet, folder: Path) -> BackupSet:
-        """The same set after its file was moved to another folder, durably remembered; raises InvalidInput."""
+        """Durably record that a set's file has moved to `folder`. Raises InvalidInput if it is not there."""
         one = replace(one, folder=str(folder.absolute()))
         if not one.path.is_file():
             raise InvalidInput(f"{one.path} does not exist")
@@ -102,10 +104,9 @@ class Backups:
         return one
 
     def make(self, store: ObjectStore, folder: Path, now_ms: int) -> BackupSet:
-        """A new set with everything in the store, durable and read back when this returns.
+        """Back up the whole store as a new set, make it durable, and verify it by reading it back.
 
-        The key is kept after the bytes that it seals: a crash leaves a file that nobody can read, or a whole set.
-        Raises StoreError where folder or store do not take part.
+        The key is saved last, so a crash leaves either a complete set or an unreadable file. Raises StoreError.
         """
         one = BackupSet(secrets.token_bytes(16), secrets.token_bytes(32), Millis(now_ms), str(folder.absolute()), ())
         partial = one.path.with_suffix(".partial")
@@ -128,11 +129,14 @@ class Backups:
         return one
 
     def check(self, one: BackupSet) -> int:
-        """How many files are in it, each whole. Raises InvalidInput where it is not there, ProofError, StoreError."""
+        """Verify a set and return the number of files in it. Raises ProofError if it is damaged, or StoreError."""
         return sum(1 for _ in _members(one.path, one))
 
     def restore(self, one: BackupSet, store: ObjectStore) -> int:
-        """Put a set into a store, objects before manifests; how many files. Raises ProofError, Rejected, StoreError."""
+        """Restore a set into a store, objects first, and return the file count.
+
+        Raises ProofError, Rejected or StoreError.
+        """
         count = 0
         for name, data in _members(one.path, one):
             if is_content(name):
@@ -143,7 +147,7 @@ class Backups:
         return count
 
     def affected(self, store: ObjectStore, batches: Collection[bytes]) -> list[BackupSet]:
-        """Those that hold one of these batches as it was before, by its manifest."""
+        """Return the sets that contain an outdated manifest of one of these batches."""
         now = {batch: sha256(store.get(batch)) for batch in batches if store.has(batch)}
 
         def is_old(batch: bytes, manifest: bytes) -> bool:
@@ -152,10 +156,9 @@ class Backups:
         return [one for one in self.sets() if any(is_old(batch, manifest) for batch, manifest in one.manifests)]
 
     def drop(self, one: BackupSet) -> bool:
-        """Have a set no longer: its key is written over and removed, then its file; whether that was there to remove.
+        """Destroy a set: overwrite and delete its key, then delete its file. Return whether the file could be deleted.
 
-        A copy of the file that lies elsewhere can be read by nobody any more. What a disk keeps of an overwritten
-        sector is the medium's matter.
+        Other copies of the file become unreadable. Whether an overwritten sector can be recovered depends on the disk.
         """
         path = self._key(one.set_id)
         with suppress(FileNotFoundError):
@@ -182,8 +185,8 @@ class Backups:
         return self._root / set_id.hex()
 
 
-class _Sealing:
-    """What tar writes to: full chunks leave sealed, the last one says that it is the last."""
+class _EncryptingWriter:
+    """A file-like writer that encrypts tar's output in chunks, and tags the last chunk as final."""
 
     def __init__(self, file: BinaryIO, one: BackupSet) -> None:
         self._file, self._set = file, one
@@ -205,8 +208,8 @@ class _Sealing:
         self._file.write(crypto_secretstream_xchacha20poly1305_push(self._state, chunk, self._set.set_id, tag))
 
 
-class _Opening:
-    """What tar reads from. Raises ProofError where a byte is another or the end is missing."""
+class _DecryptingReader:
+    """A file-like reader that decrypts a set for tar. Raises ProofError if it was altered or truncated."""
 
     def __init__(self, file: BinaryIO, one: BackupSet) -> None:
         self._file, self._set = file, one
@@ -229,7 +232,7 @@ class _Opening:
         return taken
 
     def _pull(self) -> bytes:
-        sealed = self._file.read(_CHUNK_BYTES + _SEALED_MORE)
+        sealed = self._file.read(_CHUNK_BYTES + _CHUNK_OVERHEAD)
         try:
             chunk, tag = crypto_secretstream_xchacha20poly1305_pull(self._state, sealed, self._set.set_id)
         except (CryptoError, ValueError, TypeError) as error:
@@ -239,12 +242,12 @@ class _Opening:
 
 
 def _write(file: BinaryIO, one: BackupSet, store: ObjectStore) -> tuple[tuple[Bytes16, Bytes32], ...]:
-    """Write everything that is in the store; each manifest that was written with its hash.
+    """Write the whole store, and return each manifest's batch id and hash.
 
-    Manifests are listed before contents: of a batch that is being taken in meanwhile there is all or no manifest.
+    Manifests are listed before objects, so a batch that is being ingested is either complete or has no manifest.
     """
     batches = list(store.batches())
-    sealing = _Sealing(file, one)
+    sealing = _EncryptingWriter(file, one)
     manifests = []
     with tarfile.open(fileobj=sealing, mode="w|", format=tarfile.PAX_FORMAT) as tar:  # type: ignore[call-overload]
         for name in (*filter(is_content, store.names()), *batches):
@@ -259,7 +262,7 @@ def _write(file: BinaryIO, one: BackupSet, store: ObjectStore) -> tuple[tuple[By
 
 
 def _members(path: Path, one: BackupSet) -> Iterator[tuple[bytes, bytes]]:
-    """(name, bytes) of everything in a set, in its order; at the end it is sure that nothing is missing."""
+    """Yield (name, bytes) for every file in a set, and finally check that the stream is complete."""
     try:
         file = path.open("rb")
     except FileNotFoundError as error:
@@ -267,17 +270,17 @@ def _members(path: Path, one: BackupSet) -> Iterator[tuple[bytes, bytes]]:
     except OSError as error:
         raise StoreError(f"backup {path} cannot be read: {error.strerror}") from error
     with file:
-        opening = _Opening(file, one)
+        opening = _DecryptingReader(file, one)
         try:
             with tarfile.open(fileobj=opening, mode="r|") as tar:  # type: ignore[call-overload]
                 for member in tar:
                     content = tar.extractfile(member)
                     if content is None or member.size > OBJECT_BYTES_MAX:
-                        raise ProofError(f"{path}: {member.name!r} is no file of a vault")
+                        raise ProofError(f"{path}: {member.name!r} is not a vault file")
                     yield bytes.fromhex(member.name.rpartition("/")[2]), content.read()
         except (tarfile.TarError, ValueError) as error:
             raise ProofError(f"{path} is not a backup: {error}") from error
         while opening.read(_CHUNK_BYTES):
             pass
         if file.read(1):
-            raise ProofError(f"{path} goes on after its end")
+            raise ProofError(f"{path} has extra data after its end")

@@ -1,7 +1,7 @@
-"""The vault of a home: where its records lie, who keeps copies, and the process that serves both.
+"""The vault service process, and the configuration of a home's vault and its replicas.
 
-It is a process of its own: what it reads and sends must not hold up votes, and it may run on another machine than the
-node, with the same keys. It asks its own node before it hands anything to a reader.
+The service is a separate process, so that its I/O cannot delay votes. It can also run on another machine than the node,
+with the same keys. It checks with its own node before serving anything to a reader.
 """
 
 import json
@@ -61,18 +61,18 @@ from p2pledger.wallet.keyring import Custodian, OrganisationWallet
 POST_EVERY_S = 0.5
 ALARMS_MAX = 256
 _OTHER_FILES = 128
-"""Open beside the sessions: connections that have not said who they are, our own to others, records."""
+"""File descriptors reserved for unauthenticated connections, outgoing connections and record files."""
 RETRY_S = 5.0
 MEMBERS_EVERY_S = 60.0
-"""Members replace their machines, join and leave while the service runs."""
+"""How often to refresh the member list. Members can join, leave or replace their nodes at any time."""
 FETCHES_MAX = 4
-"""Readers whose records are gathered at the same time; others wait."""
+"""How many readers' records are loaded concurrently. Other readers wait."""
 
 log = structlog.get_logger()
 
 
 def own_store(home: Home) -> ObjectStore:
-    """Where the home's own records lie; raises ConfigError."""
+    """Return the store for this home's own records. Raises ConfigError."""
     vault = home.config.vault
     if vault.store:
         return BucketStore.at(vault.store, vault.s3_endpoint, vault.s3_region)
@@ -80,7 +80,7 @@ def own_store(home: Home) -> ObjectStore:
 
 
 def copies_of(home: Home, owner: Bytes16) -> ObjectStore:
-    """Where the copies for another custodian lie, beside our own records; raises ConfigError."""
+    """Return the store for the replica that this home keeps for another custodian. Raises ConfigError."""
     vault = home.config.vault
     if vault.store:
         url = f"{vault.store.rstrip('/')}/copies/{owner.hex()}"
@@ -89,7 +89,7 @@ def copies_of(home: Home, owner: Bytes16) -> ObjectStore:
 
 
 def holders_of(home: Home) -> list[VaultAddress]:
-    """Who keeps copies for this home; raises ConfigError."""
+    """Return the addresses of the vaults that keep replicas for this home. Raises ConfigError."""
     names, organisations = home.founding.names, _founders(home)
     members = custodians(home)
     present = {organisation: node for node, organisation in members.items()}
@@ -102,7 +102,7 @@ def holders_of(home: Home) -> list[VaultAddress]:
 
 
 def stand_ins_of(home: Home) -> list[int]:
-    """Which of `holders_of` also serve this home's readers, by their places; raises ConfigError."""
+    """Return the indices in `holders_of` of this home's failover replicas. Raises ConfigError."""
     vault = home.config.vault
     for name, address in vault.stand_ins.items():
         if vault.replicas.get(name) != address:
@@ -111,7 +111,7 @@ def stand_ins_of(home: Home) -> list[int]:
 
 
 def custodians(home: Home) -> dict[NodeId, Bytes16]:
-    """The organisations by their node keys: those with seats, as this home has learnt them, and other founders."""
+    """Return organisations by node key: the current validators known to this home, and founders that have none."""
     seats = Epochs(home.founding, home.layout.passages).charters.newest.validators.members
     seated = {seat.organisation for seat in seats}
     others = {node: organisation for node, organisation in _founders(home).items() if organisation not in seated}
@@ -123,28 +123,30 @@ def _founders(home: Home) -> dict[NodeId, Bytes16]:
 
 
 def keepers_of(home: Home) -> dict[Bytes16, str]:
-    """The same as organisations: id and name. Raises ConfigError, also for a later member of whom it has not learnt."""
+    """Return the names of the replica holders by organisation id. Raises ConfigError if one is not a known member."""
     names, members = home.founding.names, _founders(home) | custodians(home)
     found: dict[Bytes16, str] = {}
     for node in home.vault_replicas():
         if node not in members:
-            raise ConfigError(f"vault.replicas names node {node.hex()}, and this home knows of no member with that one")
+            raise ConfigError(
+                f"vault.replicas names node {node.hex()}, which belongs to no member that this home knows"
+            )
         found[members[node]] = names.get(node, f"node {node[:4].hex()}")
     return found
 
 
 def gateways_of(setting: str, named: Mapping[str, str]) -> frozenset[AccountKey]:
-    """The keys in `vault.gateways` or `vault.partners`; raises ConfigError."""
+    """Parse the keys in `vault.gateways` or `vault.partners`. Raises ConfigError."""
     found = set()
     for name, key in named.items():
         if not re.fullmatch("[0-9a-fA-F]{64}", key):
-            raise ConfigError(f"{setting}.{name} = {key!r} is no account key of 64 hexadecimal digits")
+            raise ConfigError(f"{setting}.{name} = {key!r} is not an account key of 64 hexadecimal digits")
         found.add(AccountKey(bytes.fromhex(key)))
     return frozenset(found)
 
 
 def replicas_of(home: Home, vault: Vault) -> Replicas:
-    """The home's own store with the copies elsewhere; raises ConfigError."""
+    """Return this home's own store together with its remote replicas. Raises ConfigError."""
     return Replicas(
         vault.store,
         holders_of(home),
@@ -162,7 +164,7 @@ class VaultProcess:
         """Raises ConfigError."""
         self.home = home
         self.members: dict[NodeId, Bytes16] = {}
-        """Who may keep copies here, by node key."""
+        """The organisations that may store replicas here, by node key."""
         self._node = node
         self.replicas = replicas = replicas_of(home, vault)
         self.look_at_members()
@@ -178,7 +180,7 @@ class VaultProcess:
             Custodian.of_box_seed(house, home.office().box.seed),
         )
         layout, staff = home.layout, home.layout.root / settings.staff
-        self._office = Desk(
+        self._dispatcher = Desk(
             lambda: node.ledger,
             lambda: OrganisationWallet(house, node.account, custodian),
             vault,
@@ -208,7 +210,7 @@ class VaultProcess:
         self.board = Board()
 
     async def run(self, *, task_status: trio.TaskStatus[dict[str, int]] = trio.TASK_STATUS_IGNORED) -> None:
-        """Serve until cancelled; reports the bound ports. Raises ConfigError, StoreError."""
+        """Serve until cancelled, reporting the bound ports through `task_status`. Raises ConfigError or StoreError."""
         registry = CollectorRegistry()
         service = self.service
         registry.register(VaultMetrics(service.counters, lambda: len(service.sessions), self.home.layout.vault_audit))
@@ -226,9 +228,9 @@ class VaultProcess:
                 for place, briefer in self._briefers.items():
                     nursery.start_soon(briefer.brief_always, partial(self._open_holder, place))
                 if self.home.config.vault.gateways:
-                    nursery.start_soon(self._office.staff.check_always)
-                    nursery.start_soon(self._office.staff.enter_always)
-                    nursery.start_soon(self._office.summaries.anchor_always)
+                    nursery.start_soon(self._dispatcher.staff.check_always)
+                    nursery.start_soon(self._dispatcher.staff.enter_always)
+                    nursery.start_soon(self._dispatcher.summaries.anchor_always)
                 ports = {"vault": port, "ops": ops.port}
                 _write_ports(self.home, ports)
                 log.info("vault_started", version=__version__, **ports)
@@ -249,7 +251,7 @@ class VaultProcess:
             self.look_at_members()
 
     def look_at_members(self) -> None:
-        """Know the custodians, and the keys of those who keep our copies, as the home has learnt them by now."""
+        """Reload the custodians and our replica holders' keys from the home's epoch cache."""
         self.members.clear()
         self.members.update((node, one) for node, one in custodians(self.home).items() if node != self.home.node)
         self.replicas.holders = tuple(holders_of(self.home))
@@ -264,9 +266,9 @@ class VaultProcess:
             async with self._gathering:
                 return await self._own.answer(caller.key, question)
         if isinstance(question, OfficeQuestion):
-            return await self._office.answer(caller, question)
+            return await self._dispatcher.answer(caller, question)
         if not isinstance(question, FetchRecords):
-            raise Rejected(Code.E_ROLE, f"{type(question).__name__} is for custodians, who show their node key")
+            raise Rejected(Code.E_ROLE, f"{type(question).__name__} is only for custodians, using their node key")
         async with self._gathering:
             return await self._records.fetch(caller.key, question)
 
@@ -275,7 +277,7 @@ class VaultProcess:
 
     async def _answer_custodian(self, owner: Bytes16, question: Question) -> Answer:
         if isinstance(question, Briefing):
-            # Terms replace the last ones, and must arrive: they say what is withheld.
+            # Accept terms even on a full disk: they replace the old ones, and say what is withheld.
             if not isinstance(question, StandInTerms) and not has_room(self.home, self.home.layout.root):
                 raise Rejected(Code.E_BUSY, "this vault has no room for more cards and keys")
             return await self._stand_in(owner).learn(question)
@@ -285,7 +287,7 @@ class VaultProcess:
         return answer
 
     def _stand_in(self, owner: Bytes16) -> StandIn:
-        """Raises Rejected for what is no other member."""
+        """Return the failover replica for a custodian. Raises Rejected unless it is another member."""
         if owner not in self.members.values():
             raise Rejected(Code.E_UNAVAILABLE, f"this vault keeps no copies for organisation {owner.hex()}")
         if owner not in self._standing_in:
@@ -297,17 +299,17 @@ class VaultProcess:
         return open_vault(self.replicas.holders[place], self.home.keys.node, self.home.founding.chain)
 
     def _note(self, ref: RecordRef, spoiled: Spoiled) -> None:
-        """A changed byte in our own store: the chain is told, once for each record (F-36)."""
+        """Queue an integrity alert for a corrupt object in our own store, once per record."""
         if (ref.batch_id, ref.index) in self._told:
             return
         self._told.add((ref.batch_id, ref.index))
         log.error("object_spoiled", batch=ref.batch_id[:4].hex(), index=ref.index)
         alarm = alert(ref, spoiled.name, spoiled.found)
-        with suppress(trio.WouldBlock):  # the store is in ruins: it has been told often enough
+        with suppress(trio.WouldBlock):  # a full queue already has plenty of alerts
             trio.from_thread.run_sync(self._tell.send_nowait, alarm)
 
     async def _raise_alarms(self) -> None:
-        """One after the other: while the node cannot take an alert, it waits."""
+        """Submit the queued alerts in order, retrying while the node is unavailable."""
         async for alarm in self._alarms:
             while not await self._submitted(alarm):
                 await trio.sleep(RETRY_S)
@@ -316,7 +318,7 @@ class VaultProcess:
         try:
             await self._node.ledger.submit(alarm)
         except Refused as error:
-            log.info("alert_refused", code=int(error.code))  # told before this process started
+            log.info("alert_refused", code=int(error.code))  # already reported by an earlier run
         except (Unavailable, PeerFault, Rejected) as error:  # or our account was used elsewhere at the same time
             log.warning("alert_waits", reason=str(error))
             return False
@@ -328,7 +330,7 @@ class VaultProcess:
 
 @dataclass(frozen=True, eq=False)  # a registry finds its collectors by identity
 class VaultMetrics(Collector):
-    """The service's counters and the last audit as metrics, read when they are asked for."""
+    """A Prometheus collector for the service's counters and the result of the last audit."""
 
     counters: ClientCounters
     callers: Callable[[], int]
@@ -359,7 +361,7 @@ class VaultMetrics(Collector):
 
 
 def committed_batches(home: Home) -> list[bytes] | None:
-    """Ids of what this house has committed to, by the last checkpoint; None where no node's state is in the home."""
+    """Return the ids of this organisation's batches at the last checkpoint, or None if the home has no node state."""
     if not home.state.is_dir():
         return None
     state = LmdbStateStore(home.state, home.founding.chain, home.map_size)
@@ -375,13 +377,13 @@ def committed_batches(home: Home) -> list[bytes] | None:
 
 
 def note_audit(home: Home, findings: Sequence[Finding], now_ms: int) -> None:
-    """Leave for the service's metrics what an audit has found."""
+    """Save an audit's result for the service's metrics."""
     failed = sum(not one.is_good for one in findings)
     _replace(home.layout.vault_audit, {"time_ms": now_ms, "holders": len(findings), "failed": failed})
 
 
 def last_audit(path: Path) -> tuple[float, int]:
-    """(time in seconds, holders that failed) of the last audit; zeros where there was none, or its note is damaged."""
+    """Return the last audit's (time in seconds, failed holders), or zeros if its file is missing or damaged."""
     try:
         parts = json.loads(path.read_text())
         return parts["time_ms"] / 1000, int(parts["failed"])
@@ -400,7 +402,7 @@ def _replace(path: Path, document: Mapping[str, int]) -> None:
 
 
 async def serve_vault(home: Home, vault: Vault, node: OwnNode) -> None:
-    """Run the home's vault service until SIGTERM or SIGINT, one for each home. Raises ConfigError, StoreError."""
+    """Run the vault service until SIGTERM or SIGINT. Only one can run per home. Raises ConfigError or StoreError."""
     with exclusive_lock(home.layout.vault_lock), trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         async with node.reached(), trio.open_nursery() as nursery:
             await node.tell_members()

@@ -1,15 +1,15 @@
-"""Erasing at a holder: everything that could open the record is destroyed, step by step, each of them repeatable.
+"""Carry out an erasure by destroying everything that could decrypt the records, in idempotent steps.
 
-    letter   the patient tells its custodian, sealed, which records it means; the chain has a commitment to them
-    order    what the chain has decided, as names of objects: kept before the first is deleted, since nothing says
-             afterwards what they were called
-    objects, capsules and what a crash of taking them in has left behind   deleted in every store
-    manifest   sealed anew without the entries; what a leaf hashed to stays, so that the others of the batch prove
-    backups  a new set is written and read back, then every set that has something of it loses its key and its file
-    report   what was deleted where; the certificate on the chain names its hash
+    letter    The patient sends the custodian an encrypted list of the records. The chain has a commitment to it.
+    order     The chain's decision is turned into object names, and saved before anything is deleted, because the
+              names cannot be worked out afterwards.
+    objects   Objects, capsules and any leftovers of an interrupted ingest are deleted from every store.
+    manifest  It is re-encrypted without the entries. Their leaf hashes stay, to keep the other records provable.
+    backups   A new set is written and verified. Then every set that has the records loses its key and its file.
+    report    It lists what was deleted where. The certificate on the chain contains its hash.
 
-After a crash anywhere, doing it again ends in the same. Only one order is worked on at a time: the manifest that one
-of them seals must not bring back what another one has erased. Calls block; call them in a thread.
+After a crash at any point, running the erasure again gives the same result. Only one order runs at a time, so that
+rewriting a manifest cannot restore what another order erased. All calls block, so run them in a thread.
 """
 
 import secrets
@@ -56,16 +56,16 @@ from p2pledger.wallet.keyring import Custodian, Patient
 T = TypeVar("T")
 
 _FILE_BYTES_MAX = 4 * 1024 * 1024
-"""An order or a letter about ten thousand records is below one."""
+"""An order or a letter for 10,000 records takes less than 1 MiB."""
 _DECIDED_AT_ONCE = 3_000
-"""Single records in 256 batches: some 20 KB, so that two decisions fit into a transaction."""
+"""Records per decision. Spread over 256 batches they take about 20 KB, so two decisions fit in a transaction."""
 
 
 # The letter
 
 
 class EraseLetter(Record, frozen=True):
-    """What the custodian is told and the chain is not."""
+    """The private part of an erasure request: the list of records, which only the custodian sees."""
 
     erase_id: Bytes16
     pid: Bytes16
@@ -73,24 +73,24 @@ class EraseLetter(Record, frozen=True):
     refs: Annotated[tuple[RecordRef, ...], Meta(min_length=1, max_length=limits.FHIR_ENTRIES_MAX)]
 
     def request(self, asker: Asker) -> EraseRequest:
-        """What the chain is told."""
+        """Build the on-chain request, which contains only a commitment to the records."""
         return EraseRequest(self.erase_id, self.pid, asker, scope_commit(self.salt, self.refs), len(self.refs))
 
     def sealed(self, custodian_box: bytes) -> bytes:
-        """For the custodian alone."""
+        """Encrypt the letter to the custodian."""
         return seal_to(custodian_box, encode(self))
 
     @staticmethod
     def of(pid: bytes, refs: Collection[RecordRef]) -> "EraseLetter":
-        """A new request about these records; raises InvalidInput for none, too many, or one that is named twice."""
+        """Create a letter for these records. Raises InvalidInput if there are none, too many, or duplicates."""
         named = tuple(sorted(refs, key=lambda ref: (ref.batch_id, ref.index)))
         if not 1 <= len(named) <= limits.FHIR_ENTRIES_MAX or len(set(named)) < len(named):
-            raise InvalidInput(f"{len(named)} records to erase; each once, and 1 to {limits.FHIR_ENTRIES_MAX}")
+            raise InvalidInput(f"{len(named)} records to erase; give 1 to {limits.FHIR_ENTRIES_MAX} distinct ones")
         return EraseLetter(secrets.token_bytes(16), Bytes16(pid), Bytes32(secrets.token_bytes(SALT_BYTES)), named)
 
     @staticmethod
     def opened(sealed: bytes, box: BoxKey, asked: EraseRequest) -> "EraseLetter":
-        """The letter of a request. Raises InvalidInput where it is sealed to another or is another request's."""
+        """Decrypt a letter and check it against its request. Raises InvalidInput if either step fails."""
         letter = decode(EraseLetter, box.open(sealed), _FILE_BYTES_MAX)
         if letter.request(asked.asker) != asked:
             raise InvalidInput(f"the letter is not about the records of request {asked.erase_id.hex()}")
@@ -98,7 +98,7 @@ class EraseLetter(Record, frozen=True):
 
 
 def letters_of(pid: bytes, refs: Collection[RecordRef]) -> list[EraseLetter]:
-    """As many requests about these records as it takes, each small enough for one decision."""
+    """Split the records into letters that are each small enough for one decision."""
     portions: list[list[RecordRef]] = []
     batches = set[bytes]()
     for ref in sorted(refs, key=lambda ref: (ref.batch_id, ref.index)):
@@ -112,7 +112,7 @@ def letters_of(pid: bytes, refs: Collection[RecordRef]) -> list[EraseLetter]:
 
 
 def further_copies(vault: Vault, pid: bytes, refs: Collection[RecordRef]) -> list[RecordRef]:
-    """Where else in a patient's chart the same records stand, also other versions; raises as `Vault.chart`."""
+    """Return the other copies and versions of these records in a patient's chart. Raises like `Vault.chart`."""
     chart = [
         (manifest.ref(entry.index), copies_of(entry), sources.get(entry.index, ""))
         for manifest in vault.chart(pid)
@@ -132,7 +132,7 @@ def further_copies(vault: Vault, pid: bytes, refs: Collection[RecordRef]) -> lis
 
 
 def parts_of(refs: Collection[RecordRef], sizes: Callable[[bytes], int]) -> tuple[ErasedPart, ...]:
-    """The records as a decision names them: a batch of which all are meant without its indices."""
+    """Group records by batch, as a decision lists them. A batch that is erased completely has no indices."""
     by_batch: dict[bytes, list[int]] = {}
     for ref in sorted(refs, key=lambda ref: (ref.batch_id, ref.index)):
         by_batch.setdefault(ref.batch_id, []).append(ref.index)
@@ -146,28 +146,28 @@ def parts_of(refs: Collection[RecordRef], sizes: Callable[[bytes], int]) -> tupl
 
 
 async def proven_erasure(ledger: LedgerClient, erase_id: bytes) -> Erasure:
-    """The request as the chain proves it; members only. Nothing is destroyed because a node says so.
+    """Return a decided erasure, verified by proof: nothing is destroyed on one node's word. Members only.
 
-    Raises Unavailable where no checkpoint has it as decided yet: then a later one has.
+    Raises Unavailable if the last checkpoint does not include the decision yet.
     """
     height, data = await ledger.state(state_keys.erasure(erase_id))
     found = None if data is None else decode_erasure(data)
     if found is None or found.decided is None:
         raise Unavailable(
-            f"erasure {erase_id.hex()} is not decided at checkpoint {height}: what is decided is proven from the next "
-            "checkpoint on"
+            f"erasure {erase_id.hex()} is not decided at checkpoint {height}: if it has been decided since, try "
+            "again after the next checkpoint"
         )
     return found
 
 
 async def certify(ledger: LedgerClient, papers: "Papers", erase_id: bytes) -> Receipt | None:
-    """Sign the report on the chain; None where the chain has it already. Then the order goes: nobody needs it.
+    """Submit the certificate for an erasure's report and delete the order. Return None if the chain already had it.
 
-    Raises Rejected(E_NOT_FOUND) without a report, and what `LedgerClient.submit` raises.
+    Raises Rejected(E_NOT_FOUND) if there is no report, and the errors of `LedgerClient.submit`.
     """
     report = papers.report(erase_id)
     if report is None:
-        raise Rejected(Code.E_NOT_FOUND, f"no report on erasure {erase_id.hex()} here: 'erase run' comes first")
+        raise Rejected(Code.E_NOT_FOUND, f"no report on erasure {erase_id.hex()} here: run 'erase run' first")
     try:
         receipt = await ledger.submit(report.certificate())
     except Refused as error:
@@ -182,14 +182,14 @@ async def certify(ledger: LedgerClient, papers: "Papers", erase_id: bytes) -> Re
 
 
 class EraseOrder(Record, frozen=True):
-    """What to delete, by name. It holds no salt, no key and nothing of the record."""
+    """The names of the objects to delete. It contains no salts, keys or record content."""
 
     erase_id: Bytes16
     pid: Bytes16
     custodian: Bytes16
     parts: Annotated[tuple[ErasedPart, ...], Meta(min_length=1, max_length=limits.ERASED_BATCHES_MAX)]
     names: Annotated[tuple[Bytes32, ...], Meta(max_length=4 * limits.FHIR_ENTRIES_MAX)]
-    """Objects and capsules, ascending."""
+    """The names of objects and capsules, sorted."""
 
     @property
     def batches(self) -> tuple[bytes, ...]:
@@ -197,16 +197,16 @@ class EraseOrder(Record, frozen=True):
 
 
 class SignedOrder(Record, frozen=True):
-    """An order for a holder of replicas, which must not delete because just anybody says so."""
+    """An order that the custodian has signed. A replica holder deletes nothing without one."""
 
     order: EraseOrder
     manifests: Annotated[tuple[tuple[Bytes16, Bytes32], ...], Meta(max_length=limits.ERASED_BATCHES_MAX)]
-    """Each batch with the hash of its new sealed manifest; of others nothing is kept."""
+    """Each batch id with the hash of its new manifest. A replica deletes any other manifest of that batch."""
     signature: Signature
 
 
 def sign_order(order: EraseOrder, store: ObjectStore, chain: ChainId, custodian: SigningKey) -> SignedOrder:
-    """The order in the custodian's name, once its own store is done."""
+    """Sign an order as the custodian. Call this after erasing from the custodian's own store."""
     there = [batch for batch in order.batches if store.has(batch)]
     manifests = tuple((Bytes16(batch), Bytes32(sha256(store.get(batch)))) for batch in there)
     signature = custodian.sign(signed_bytes(Domain.ERASE_ORDER, chain, encode((order, manifests))))
@@ -214,7 +214,7 @@ def sign_order(order: EraseOrder, store: ObjectStore, chain: ChainId, custodian:
 
 
 async def account_of(ledger: LedgerClient, organisation: bytes) -> bytes:
-    """The account key of an organisation as the chain proves it; members only. Raises Rejected(E_NOT_FOUND)."""
+    """Return an organisation's proven account key. Members only. Raises Rejected(E_NOT_FOUND)."""
     height, data = await ledger.state(state_keys.organisation(organisation))
     if data is None:
         raise Rejected(Code.E_NOT_FOUND, f"no organisation {organisation.hex()} at checkpoint {height}")
@@ -222,7 +222,7 @@ async def account_of(ledger: LedgerClient, organisation: bytes) -> bytes:
 
 
 def check_order(data: bytes, chain: ChainId, account: bytes, asked: Erasure) -> SignedOrder:
-    """The order of an erasure that the chain has decided. Raises InvalidInput where it is not the custodian's."""
+    """Parse a signed order and check its signature and that it matches the chain's decision. Raises InvalidInput."""
     signed = decode(SignedOrder, data, _FILE_BYTES_MAX)
     order = signed.order
     if not verify(
@@ -231,19 +231,19 @@ def check_order(data: bytes, chain: ChainId, account: bytes, asked: Erasure) -> 
         raise InvalidInput(f"order {order.erase_id.hex()} is not signed by account {account.hex()}")
     decided = () if asked.decided is None else asked.decided.terms.parts
     if (order.erase_id, order.custodian, order.parts) != (asked.request.erase_id, asked.custodian, decided):
-        raise InvalidInput(f"order {order.erase_id.hex()} says something else than the chain")
+        raise InvalidInput(f"order {order.erase_id.hex()} does not match the chain's decision")
     return signed
 
 
 def make_order(vault: Vault, box: BoxKey, chain: ChainId, asked: Erasure) -> EraseOrder:
-    """What a decided erasure means in the custodian's vault. Raises Rejected where the vault is spoiled."""
+    """Build the order for a decided erasure from the custodian's vault. Raises Rejected if the vault is corrupt."""
     assert asked.decided is not None, "an order follows a decision"
     parts, request = asked.decided.terms.parts, asked.request
     return EraseOrder(request.erase_id, request.pid, asked.custodian, parts, _names_in(vault, box, chain, parts))
 
 
 def _names_in(vault: Vault, box: BoxKey, chain: ChainId, parts: Collection[ErasedPart]) -> tuple[Bytes32, ...]:
-    """Everything in a vault that could open these records, ascending."""
+    """Return the sorted names of all objects and capsules in a vault that belong to these records."""
     names: set[bytes] = set()
     referenced = {
         name for batch in vault.batches() for entry in vault.manifest(batch).entries for name in names_of(entry)
@@ -261,7 +261,7 @@ def _names_in(vault: Vault, box: BoxKey, chain: ChainId, parts: Collection[Erase
 
 
 def indices_of(part: ErasedPart, manifest: Manifest) -> frozenset[int]:
-    """Which records of a batch a part means."""
+    """Return the indices of the records that one part of a decision covers."""
     return frozenset(part.indices or range(len(manifest.entries) + len(manifest.erased)))
 
 
@@ -271,20 +271,20 @@ def _left_behind(
     about: Sequence[tuple[Manifest, Collection[int]]],
     opener: tuple[BoxKey, ChainId],
 ) -> Iterator[bytes]:
-    """Objects and capsules of these records that no manifest names: a crash while a batch was taken in leaves such."""
+    """Yield these records' objects and capsules that no manifest lists. An interrupted ingest leaves them behind."""
     for name in store.names():
         if not is_content(name) or name in referenced:
             continue
         try:
             sealed = store.get(name)
         except Rejected:
-            continue  # spoiled, so nobody can open it
+            continue  # corrupt, so nobody can decrypt it
         if any(_is_of(sealed, manifest, index, *opener) for manifest, indices in about for index in indices):
             yield name
 
 
 def _is_of(sealed: bytes, manifest: Manifest, index: int, box: BoxKey, chain: ChainId) -> bool:
-    """Whether this is a sealed object of the record, or a capsule with its label."""
+    """Return whether these bytes are the record's encrypted object, or a capsule with its label."""
     ref = manifest.ref(index)
     try:
         if len(sealed) <= CAPSULE_BYTES_MAX:
@@ -300,7 +300,7 @@ def _is_of(sealed: bytes, manifest: Manifest, index: int, box: BoxKey, chain: Ch
 
 
 def erase_in_vault(order: EraseOrder, vault: Vault, custodian: Custodian, patient: Patient) -> Iterator[str]:
-    """The custodian's own store; after each step, which is durable, its name."""
+    """Erase the records from the custodian's own store, yielding each step's name once it is durable."""
     for name in order.names:
         vault.store.delete(name)
     yield "objects"
@@ -318,7 +318,7 @@ def _seal_without(part: ErasedPart, vault: Vault, custodian: Custodian, patient:
 
 
 def erase_in_replica(signed: SignedOrder, store: ObjectStore) -> Iterator[str]:
-    """A replica: objects and old manifests go; a new one that the custodian has not sent yet comes with its repair."""
+    """Delete the objects and outdated manifests from a replica. The custodian's next repair sends the new manifests."""
     order, fresh = signed.order, dict(signed.manifests)
     for name in order.names:
         store.delete(name)
@@ -329,7 +329,7 @@ def erase_in_replica(signed: SignedOrder, store: ObjectStore) -> Iterator[str]:
 
 
 def erase_in_backups(order: EraseOrder, store: ObjectStore, backups: Backups, now_ms: int) -> Iterator[str]:
-    """A new set, then the end of every set that has something of it. Raises StoreError where it cannot be written."""
+    """Make a new backup, then destroy every set that has the records. Yields each step's name. Raises StoreError."""
     affected = backups.affected(store, order.batches)
     if affected and not _is_newest_clean(affected, backups):
         fresh = backups.make(store, Path(affected[-1].folder), now_ms)
@@ -340,12 +340,12 @@ def erase_in_backups(order: EraseOrder, store: ObjectStore, backups: Backups, no
 
 
 def _is_newest_clean(affected: Sequence[object], backups: Backups) -> bool:
-    """Whether the new set was made already, before a crash."""
+    """Return whether the replacement backup already exists, from a run that was interrupted."""
     return backups.sets()[-1] not in affected
 
 
 def remains(order: EraseOrder, stores: Sequence[ObjectStore]) -> list[bytes]:
-    """Names of the order that still lie in one of the stores."""
+    """Return the order's objects that still exist in any of the stores."""
     return [name for name in order.names if any(store.has(name) for store in stores)]
 
 
@@ -353,7 +353,7 @@ def remains(order: EraseOrder, stores: Sequence[ObjectStore]) -> list[bytes]:
 
 
 async def erased_parts(ledger: LedgerClient, batches: Collection[bytes]) -> list[ErasedPart]:
-    """What of these batches is erased, as the chain proves it; members only."""
+    """Return the erased parts of these batches, verified by proof. Members only."""
     found = []
     for batch_id in batches:
         _, data = await ledger.state(state_keys.erased(batch_id))
@@ -365,7 +365,10 @@ async def erased_parts(ledger: LedgerClient, batches: Collection[bytes]) -> list
 
 
 def recheck(house: "House", parts: Mapping[ErasedPart, Patient]) -> int:
-    """Delete again what came back out of a copy or an old backup; how many objects that were. Raises as `carry_out`."""
+    """Delete erased records that a replica or an old backup brought back, and return the number of objects deleted.
+
+    Raises like `carry_out`.
+    """
     vault, custodian = house.vault, house.custodian
     names = [name for name in _names_in(vault, custodian.box, house.chain, parts) if vault.store.has(name)]
     for name in names:
@@ -375,53 +378,53 @@ def recheck(house: "House", parts: Mapping[ErasedPart, Patient]) -> int:
     return len(names)
 
 
-# The papers in the home
+# Orders and reports in the home
 
 
 class EraseReport(Record, frozen=True):
-    """What a holder has done; the chain has its hash."""
+    """A holder's report of a completed erasure. The chain stores its hash."""
 
     erase_id: Bytes16
     holder: Bytes16
     names: U64
-    """Objects and capsules that were deleted."""
+    """The number of objects and capsules deleted."""
     steps: tuple[str, ...]
     finished_ms: Millis
 
     def certificate(self) -> EraseCertificate:
-        """What the chain is told."""
+        """Build the operation that certifies this report on the chain."""
         return EraseCertificate(self.erase_id, Bytes32(sha256(encode(self))), self.finished_ms)
 
 
 class Papers:
-    """Orders that are being carried out, and reports, in a folder of the home."""
+    """The erasure orders in progress and the finished reports, in a directory of the home."""
 
     def __init__(self, root: Path) -> None:
-        """Raises ConfigError where the folder is not ours alone."""
+        """Raises ConfigError if the directory is not private."""
         self._root = root
         make_private_folder(root)
 
     def order(self, erase_id: bytes) -> EraseOrder | None:
-        """The order that is being carried out, where there is one. Raises StoreError."""
+        """Return an erasure's order if it is in progress. Raises StoreError."""
         return self._read(EraseOrder, self._path(erase_id, "order"))
 
     def begin(self, order: EraseOrder) -> None:
-        """Keep an order, durable when this returns. Raises InvalidInput while another one is not finished."""
+        """Store an order durably. Raises InvalidInput if another erasure is unfinished."""
         others = [path.stem for path in self._root.glob("*.order") if path.stem != order.erase_id.hex()]
         if others:
             raise InvalidInput(f"erasure {others[0]} is not finished here: run and certify it first")
         create_private(self._path(order.erase_id, "order"), encode(order))
 
     def report(self, erase_id: bytes) -> EraseReport | None:
-        """The report, where it is done. Raises StoreError."""
+        """Return an erasure's report if it has been carried out. Raises StoreError."""
         return self._read(EraseReport, self._path(erase_id, "report"))
 
     def keep(self, report: EraseReport) -> None:
-        """Keep the report, durable when this returns."""
+        """Store a report durably."""
         create_private(self._path(report.erase_id, "report"), encode(report))
 
     def finish(self, erase_id: bytes) -> None:
-        """The chain has the certificate: nobody needs the names any more."""
+        """Delete an order, which is no longer needed once the chain has the certificate."""
         with suppress(FileNotFoundError):
             self._path(erase_id, "order").unlink()
         sync_folder(self._root)
@@ -438,12 +441,12 @@ class Papers:
             raise StoreError(f"{path} is damaged: {error}") from error
 
 
-# All of it, for a custodian
+# The whole procedure for a custodian
 
 
 @dataclass(frozen=True, slots=True)
 class House:
-    """Where a custodian keeps what an erasure ends."""
+    """The stores and keys that a custodian needs in order to carry out an erasure."""
 
     vault: Vault
     chain: ChainId
@@ -453,10 +456,10 @@ class House:
 
 
 def carry_out(asked: Erasure, house: House, patient: Patient, now_ms: int) -> Iterator[str]:
-    """Every step of an erasure in the custodian's house up to the report; after each step, which is durable, its name.
+    """Run all steps of an erasure at the custodian, up to the report, yielding each step's name once it is durable.
 
-    Raises InvalidInput while another one is not finished, Rejected, StoreError. Doing it again after a crash goes on;
-    when it is done, it does nothing.
+    It resumes after a crash, and does nothing if the report exists. Raises InvalidInput if another erasure is
+    unfinished, Rejected or StoreError.
     """
     erase_id = asked.request.erase_id
     if house.papers.report(erase_id) is not None:
@@ -469,13 +472,13 @@ def carry_out(asked: Erasure, house: House, patient: Patient, now_ms: int) -> It
     steps = []
     in_vault = erase_in_vault(order, house.vault, house.custodian, patient)
     in_backups = erase_in_backups(order, house.vault.store, house.backups, now_ms)
-    for step in chain_of(in_vault, in_backups):  # lazily: a step is done when it is named
+    for step in chain_of(in_vault, in_backups):  # lazy: each step is yielded once it is done
         steps.append(step)
         yield step
     left = remains(order, [house.vault.store])
     if left:
         raise StoreError(
-            f"{counted(len(left), 'object')} of erasure {erase_id.hex()} remained, {left[0].hex()} for one"
+            f"{counted(len(left), 'object')} of erasure {erase_id.hex()} could not be deleted, e.g. {left[0].hex()}"
         )
     holder = house.custodian.organisation
     house.papers.keep(EraseReport(erase_id, Bytes16(holder), len(order.names), tuple(steps), Millis(now_ms)))

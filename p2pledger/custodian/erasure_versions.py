@@ -1,7 +1,7 @@
-"""An erasure reaches all versions of a record, and so may need further requests, each small enough for one decision.
+"""Store the extra requests that are needed to erase all versions of a record when one decision is too small.
 
-They are written down before the first is sent. Whoever was interrupted gives the same decision again: what the chain
-has already is passed over, and the rest follows, even if the first part was carried out meanwhile.
+They are saved before the first is sent. After an interruption, repeat the same decision: the requests that the chain
+already has are skipped and the rest are sent, even if the first part has been carried out in the meantime.
 """
 
 from pathlib import Path
@@ -23,15 +23,15 @@ class _Planned(Record, frozen=True):
 
 
 class Plans:
-    """The further requests of decisions that are being sent, in a folder of the home."""
+    """The extra requests of the decisions in progress, in a directory of the home."""
 
     def __init__(self, root: Path) -> None:
-        """Raises ConfigError where the folder is not ours alone."""
+        """Raises ConfigError if the directory is not private."""
         make_private_folder(root)
         self._root = root
 
     def of(self, erase_id: bytes) -> tuple[EraseLetter, ...]:
-        """Those that go with this decision; none where it has not begun. Raises StoreError."""
+        """Return a decision's extra requests, or none if it has not been started. Raises StoreError."""
         path = self._path(erase_id)
         try:
             return decode(_Planned, read_private(path, _BYTES_MAX), _BYTES_MAX).letters
@@ -41,12 +41,12 @@ class Plans:
             raise StoreError(f"{path} is damaged: {error}") from error
 
     def keep(self, erase_id: bytes, letters: tuple[EraseLetter, ...]) -> None:
-        """Durable when this returns."""
+        """Store a decision's extra requests durably."""
         put_private(self._path(erase_id), encode(_Planned(letters)))
         sync_folder(self._root)
 
     def finish(self, erase_id: bytes) -> None:
-        """All were sent."""
+        """Delete a decision's plan once all its requests have been sent."""
         self._path(erase_id).unlink(missing_ok=True)
         sync_folder(self._root)
 

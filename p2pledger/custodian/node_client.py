@@ -1,4 +1,4 @@
-"""A home's own node, as the vault service beside it asks it: as the organisation, over sessions that stay open."""
+"""The vault service's client for its own node. It acts as the organisation and keeps its connections open."""
 
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
@@ -24,12 +24,12 @@ JUDGE_S_MAX = 10.0
 
 
 class OwnNode:
-    """Trusted for what it says about its own state; receipts are proven all the same."""
+    """A client of the organisation's own node. Its replies about state are trusted, but receipts are still verified."""
 
     def __init__(
         self, home: Home, where: Callable[[], NodeAddress], account: SigningKey, now_s: Callable[[], float] = time
     ) -> None:
-        """`where`: it may come back at another port than it left."""
+        """`where` returns the node's current address, because a restarted node may use another port."""
         self.home, self.where, self.account, self._now_s = home, where, account, now_s
         self._epochs = Epochs(home.founding, home.layout.passages)
         self._nursery: trio.Nursery | None = None
@@ -37,7 +37,7 @@ class OwnNode:
 
     @asynccontextmanager
     async def reached(self) -> AsyncIterator[None]:
-        """While this lasts, it can be asked."""
+        """Keep the connections open for the duration of the block. Requests are only possible inside it."""
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             yield
@@ -45,7 +45,7 @@ class OwnNode:
 
     @property
     def ledger(self) -> LedgerClient:
-        """The ledger through this node alone, wherever it is now."""
+        """A ledger client that uses only this node, at its current address."""
         assert self._nursery is not None, "reached() comes first"
         address = self.where()
         if self._ledger is None or self._ledger.nodes != (address,):
@@ -56,17 +56,17 @@ class OwnNode:
         return self._ledger
 
     def now_ms(self) -> int:
-        """By this machine's clock, also while the node is down."""
+        """Return this machine's time, which is available even while the node is down."""
         return int(self._now_s() * 1000)
 
     def follow_account(self) -> None:
-        """Sign with the organisation's present key, which 'keys rotate' may have replaced. Raises ConfigError."""
+        """Reload the organisation's account key, which `keys rotate` may have replaced. Raises ConfigError."""
         account = SigningKey(load_seed(self.home.layout.account_present))
         if account.public != self.account.public:
             self.account, self._ledger = account, None
 
     async def ask(self, question: Question, kind: type[R]) -> R:
-        """What it answers; raises Unavailable for whatever is in the way, PeerFault."""
+        """Send a request and return the reply. Raises Unavailable, also for a rejection or timeout, or PeerFault."""
         address, what = self.where(), type(question).__name__
         try:
             return await self.ledger.ask_one(address, question, kind)
@@ -76,11 +76,11 @@ class OwnNode:
             raise Unavailable(f"our own {address} refuses {what}: {error.detail}") from error
 
     async def judge(self, request: ReleaseRequest, reader: AccountKey) -> Code:
-        """What it says of a request by this reader; raises as `ask` does."""
+        """Return the code with which the node would answer this reader's request for shares. Raises like `ask`."""
         reply = await self.ask(Judge(0, request, reader), JudgeReply)
         return Code(reply.code) if reply.code in Code.__members__.values() else Code.E_INTERNAL
 
     async def tell_members(self) -> None:
-        """Have the home learn who has a seat now. Without an answer it knows what it knew."""
+        """Update the home's epoch cache with the current validators. On failure, the cache stays as it is."""
         with trio.move_on_after(JUDGE_S_MAX), suppress(P2PLedgerError, PeerFault):
             await self.ledger.update_epochs()

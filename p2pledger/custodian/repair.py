@@ -1,8 +1,8 @@
-"""Mending a custodian's vault from its replicas, without what the chain says is erased (F-09, F-26).
+"""Repair a custodian's vault from its replicas, without restoring erased records.
 
-A replica that was away when a record was erased still has it. So the manifests come first: each is held against what
-the chain proves of its batch and sealed anew without the erased entries where it names some. Then comes back what these
-manifests name, and nothing else: what no manifest names belongs to no record that anybody could be owed.
+A replica that was offline during an erasure still has the record. Manifests are therefore repaired first: each is
+checked against the erasures proven on the chain, and re-encrypted without any erased entries. Then only the objects
+that these manifests list are restored. An object that no manifest lists belongs to no readable record.
 """
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
@@ -22,39 +22,39 @@ from p2pledger.vault.replicas import Mended, Replicas
 from p2pledger.wallet.keyring import Custodian, Patient
 
 ErasedOf = Callable[[Sequence[Manifest]], Awaitable[Sequence[tuple[ErasedPart, Patient]]]]
-"""What of these batches is erased, as the chain proves it, and to whom their manifests are sealed."""
+"""A function that returns the proven erased parts of these batches, each with its patient."""
 
 
 async def proven_erased(ledger: LedgerClient, manifests: Sequence[Manifest]) -> list[tuple[ErasedPart, Patient]]:
-    """As the chain proves it at a checkpoint; members only. Raises what `LedgerClient.state` raises."""
+    """Return the erased parts of these batches with their patients. Members only. Raises like `LedgerClient.state`."""
     pids = {manifest.batch_id: manifest.pid for manifest in manifests}
     parts = await erased_parts(ledger, list(pids))
     return [(part, await patient_of(ledger, pids[part.batch_id])) for part in parts]
 
 
 async def nothing_erased(manifests: Sequence[Manifest]) -> list[tuple[ErasedPart, Patient]]:
-    """For who has no replicas: nobody is there to bring anything back."""
+    """Report no erasures. Use this if there are no replicas, since nothing can then be restored."""
     return []
 
 
 @dataclass(slots=True)
 class Restored:
-    """What came of it."""
+    """The result of a repair."""
 
     mended: Mended
     wanted: int
     erased: set[bytes] = field(default_factory=set)
-    """Objects and capsules of erased records that somebody still has; not taken back."""
+    """The objects and capsules of erased records that some store still has. They were not restored."""
     unnamed: int = 0
-    """Objects at replicas that no manifest names; not taken back."""
+    """The number of objects at replicas that no manifest lists. They were not restored."""
 
 
 async def mend(
     vault: Vault, custodian: Custodian, replicas: Replicas, erased_of: ErasedOf, known: Sequence[bytes] = ()
 ) -> Restored:
-    """Have everything in our own store and at every replica again; raises what `erased_of` does, before it writes.
+    """Restore missing objects to our own store and to every replica. Errors from `erased_of` precede any write.
 
-    `known` is what replicas keep for us (`Replicas.known`), for who has lost batches: those among it come back, too.
+    Pass `Replicas.known` as `known` to also restore batches that our own store has lost completely.
     """
     batches = sorted({*await trio.to_thread.run_sync(_batches, vault), *(one for one in known if not is_content(one))})
     manifests, lost = await _manifests(replicas, custodian, batches)
@@ -90,7 +90,7 @@ def _there(vault: Vault, names: Collection[bytes]) -> set[bytes]:
 async def _manifests(
     replicas: Replicas, custodian: Custodian, batches: Collection[bytes]
 ) -> tuple[list[Manifest], list[bytes]]:
-    """(those of our own store or else of a replica, batches whose manifest is to be had nowhere)."""
+    """Return the manifests found locally or at a replica, and the ids of the batches whose manifest is lost."""
     found, lost = [], []
     for batch_id in batches:
         try:

@@ -1,9 +1,10 @@
-"""Every sentence that patients read, for the pages, the commands and documents. A language model translated them.
+"""The catalogue of all text that patients read in the portal, in commands and in documents.
 
-A folder is an area, with one JSON file per language. `{name}` is a placeholder. A group with exactly the keys `one` and
-`other` is a plural of `{count}`. `web/i18n.ts` compiles the same files for browsers.
+A language model made the translations. Each directory is one area, with one JSON file per language. `{name}` is a
+placeholder. A group with exactly the keys `one` and `other` gives the plural forms for `{count}`. `web/i18n.ts`
+compiles the same files for browsers.
 
-The English of `terms`, `accounting` and `common.count` also stands in JSON, CSV and FHIR that programs read: keep it.
+Do not change the English text of `terms`, `accounting` or `common.count`: it appears in JSON, CSV and FHIR output.
 """
 
 import json
@@ -20,7 +21,7 @@ LANGUAGES = ("en", "de", "fr", "it", "es")
 
 @dataclass(frozen=True, slots=True)
 class Language:
-    """The sentences of one language, by paths like `may.stop`. Raises InvalidInput for an unknown one."""
+    """One language's sentences, looked up by paths like `may.stop`. Raises InvalidInput for an unknown language."""
 
     code: str
 
@@ -29,7 +30,7 @@ class Language:
             raise InvalidInput(f"no language {self.code!r}; there are {', '.join(LANGUAGES)}")
 
     def say(self, path: str, /, **values: object) -> str:
-        """The sentence with its values. Raises KeyError where the sentence or a value is missing."""
+        """Return a sentence with its placeholders filled in. Raises KeyError if the sentence or a value is missing."""
         found = self._at(path)
         if not isinstance(found, str):
             is_one = values["count"] == 1 or (self.code == "fr" and values["count"] == 0)
@@ -37,7 +38,7 @@ class Language:
         return str(found).format_map(values)
 
     def group(self, path: str) -> Mapping[str, str]:
-        """Sentences without placeholders by their keys, for example by the codes that they explain."""
+        """Return a group of sentences without placeholders, by key."""
         return dict(self._at(path))
 
     def _at(self, path: str) -> Any:

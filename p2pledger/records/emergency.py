@@ -1,12 +1,13 @@
 """Emergency summaries, which a hospital can open even while the chain is unavailable.
 
-- The patient signs a summary and encrypts it to one organisation's box key.
-- The organisation stores it, after checking the patient's key against the chain.
-- While there is no quorum, a member of staff can open it. A signed, numbered and hash-linked journal entry is made
-  durable first, and only then is the summary decrypted.
-- When the quorum is back, `anchor` submits the entries in order. Each creates a line in the patient's access log, an
-  alert and a pending review. While any entry is over a day old and not anchored, no summary can be opened.
-- The journal relies on the organisation's honesty: anybody with its box key could decrypt a summary by other means.
+1. The patient signs a summary and encrypts it to one organisation's box key.
+2. The organisation stores it, after checking the patient's key against the chain.
+3. While there is no quorum, a member of staff can open it. A signed, numbered and hash-linked journal entry is made
+   durable first, and only then is the summary decrypted.
+4. When the quorum is back, `anchor` submits the entries in order. Each creates a line in the patient's access log, an
+   alert and a pending review. While any entry is over a day old and not anchored, no summary can be opened.
+
+The journal relies on the organisation's honesty: anybody with its box key could decrypt a summary by other means.
 """
 
 import secrets

@@ -36,8 +36,9 @@ def opening_of(sealed: SealedRecord) -> RecordOpening:
 
 
 def secret_of(opening: RecordOpening) -> tuple[int, int]:
-    """Return (key epoch, deposit table), the latter 0 for a threshold key. Records with equal pairs can share a
-    request.
+    """Return (key epoch, deposit table), the latter 0 for a threshold key.
+
+    Records with equal pairs can share a request.
 
     Raises Rejected(E_CAPSULE) if a capsule that should be for a one-time secret is malformed.
     """

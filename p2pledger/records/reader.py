@@ -307,8 +307,9 @@ class _Opening:
         return len(self._shares)
 
     def add(self, replies: Sequence[SharesReply]) -> None:
-        """Add shares and recover as many keys as possible. Run it in a thread: 0.6 ms per record with four
-        validators.
+        """Add shares and recover as many keys as possible.
+
+        Run it in a thread: 0.6 ms per record with four validators.
         """
         for reply in replies:
             self._take(reply)

@@ -65,8 +65,9 @@ class Tickets:
         create_private(self._path(ticket.access_id), encode(ticket))
 
     def load(self, access_id: bytes) -> Ticket:
-        """Return the ticket of an access. Raises Rejected(E_NOT_FOUND), InvalidInput if it is malformed, or
-        ConfigError.
+        """Return the ticket of an access.
+
+        Raises Rejected(E_NOT_FOUND), InvalidInput if it is malformed, or ConfigError.
         """
         try:
             data = read_private(self._path(access_id), _BYTES_MAX)

@@ -12,8 +12,9 @@ from p2pledger.fhir.pcf import PcfConsent, Provision
 
 
 def unopened(read: PcfConsent, handles: Container[str]) -> Iterator[str]:
-    """Yield a warning for each permission that grants less than its labels suggest. `handles` is from the
-    names file.
+    """Yield a warning for each permission that grants less than its labels suggest.
+
+    `handles` is from the names file.
     """
     for permission in (read.whole,) if read.base == "permit" else read.exceptions:
         labels = permission.labels or ()

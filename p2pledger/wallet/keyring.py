@@ -144,8 +144,9 @@ class Wallet:
 
     @staticmethod
     def of_phrases(phrase: str, *former: str) -> "Wallet":
-        """Restore a wallet from its backup phrase. Former phrases add the keys for older records. Raises
-        InvalidInput.
+        """Restore a wallet from its backup phrase.
+
+        Former phrases add the keys for older records. Raises InvalidInput.
         """
         found = [secret_of(text) for text in (phrase, *former)]
         if any(len(secret) != 32 for secret in found):
@@ -158,8 +159,9 @@ class Wallet:
         return phrase_of(self.secret)
 
     def at(self, organisation: bytes) -> Persona:
-        """Return the owner's persona at an organisation. It is deterministic, and unlinkable to their other
-        personas.
+        """Return the owner's persona at an organisation.
+
+        It is deterministic, and unlinkable to their other personas.
         """
         secret = self.secret
         if self.pending is not None and organisation in self.moved:

@@ -1,1 +1,1 @@
-"""What a house does in its own name for its gateways: say who may read what, take records in, enrol its staff."""
+"""The custodian service, which acts for an organisation's gateways: it previews access, ingests and enrols staff."""

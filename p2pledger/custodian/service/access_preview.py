@@ -1,7 +1,8 @@
-"""Which records a reader would be allowed now, as the house's own node foresees it, and in how few requests.
+"""Preview which records a reader would be allowed now, and group them into as few access requests as possible.
 
-What a request says of its records decides about all of them. So the whole chart is asked about first, then each kind of
-record that a request can tell apart, and then as many of the allowed ones together as the chain would still allow.
+The chain allows or denies a request as a whole. So the organisation's own node is first asked about the whole chart,
+and then about each group of records that a request can distinguish. Finally, allowed groups are merged as long as the
+chain would still allow the result.
 """
 
 from collections.abc import Awaitable, Callable, Iterator, Sequence
@@ -24,50 +25,53 @@ from p2pledger.wallet.consents import ConsentCard
 from p2pledger.wallet.keyring import Persona
 
 Foresee = Callable[[Sequence[AccessRequest]], Awaitable[Sequence[int]]]
-"""The code of each decision."""
+"""A function that returns the decision code that each request would get."""
 
 KINDS_MAX = 4_096
-"""Kinds of records in one chart that are told apart; those beyond are left out."""
+"""How many groups of records are distinguished in one chart. Records in further groups are left out."""
 _NOT_AFTER_MS = 2**50
 _NOBODY = SigningKey(bytes(32))
-"""Signs what is never sent."""
+"""A dummy key for signing preview requests, which are never submitted."""
 
 
 @dataclass(frozen=True, slots=True)
 class Way:
-    """How a request can rest on a consent."""
+    """One way of making a request: the consent card to present, and how much to declare."""
 
     card: ConsentCard | None
     declared: bool = False
     by_name: bool = False
-    """Both as `ask_for` takes them: consents that are limited to such things need them."""
+    """`declared` and `by_name` are passed to `ask_for`. Consents that are limited by such attributes need them."""
 
 
 @dataclass(frozen=True, slots=True)
 class Reach:
-    """Records that one request may be about."""
+    """A group of records that one request would be allowed to read."""
 
     way: Way
     places: tuple[int, ...]
-    """In the chart's index."""
+    """The records' positions in the chart's index."""
 
 
 @dataclass(frozen=True, slots=True)
 class Question:
-    """Who asks about which chart."""
+    """The subject of a preview: the reader's organisation, the purpose and the chart."""
 
     chain: ChainId
     organisation: bytes
-    """The reader's."""
+    """The reader's organisation."""
     purpose: Purpose
     chart: ChartIndex
 
 
 async def allowed(question: Question, ways: Sequence[Way], foresee: Foresee) -> list[Reach]:
-    """The parts that would be allowed; what one way opens is not asked about again. Raises what `foresee` does."""
+    """Return the groups of records that would be allowed, trying each way on the records that are still left.
+
+    Raises the errors of `foresee`.
+    """
     left, found = set(range(len(question.chart.entries))), list[Reach]()
     for way in ways:
-        parts = await _On(question, way, foresee).of(sorted(left))
+        parts = await _Search(question, way, foresee).of(sorted(left))
         found += parts
         left -= {place for part in parts for place in part.places}
         if not left:
@@ -76,8 +80,8 @@ async def allowed(question: Question, ways: Sequence[Way], foresee: Foresee) -> 
 
 
 @dataclass(frozen=True, slots=True)
-class _On:
-    """One way."""
+class _Search:
+    """The search for allowed records using one `Way`."""
 
     question: Question
     way: Way
@@ -92,7 +96,7 @@ class _On:
         return [Reach(self.way, tuple(part)) for part in await self._joined(halves)]
 
     async def _halved(self, kinds: Sequence[Sequence[int]]) -> list[list[int]]:
-        """Kinds that are allowed each, in parts that are, too: an exception may touch what two of them say together."""
+        """Bisect individually allowed groups into allowed unions. A union can match an exception that no group does."""
         if not kinds:
             return []
         whole = sorted(place for kind in kinds for place in kind)
@@ -102,7 +106,7 @@ class _On:
         return await self._halved(kinds[:middle]) + await self._halved(kinds[middle:])
 
     async def _joined(self, parts: Sequence[list[int]]) -> list[list[int]]:
-        """Those together that the chain would also allow together."""
+        """Merge the parts that the chain would also allow together."""
         found: list[list[int]] = []
         for part in parts:
             wider = [sorted(one + part) for one in found]
@@ -114,7 +118,7 @@ class _On:
         return found
 
     def _kinds(self, places: Sequence[int]) -> Iterator[list[int]]:
-        """Records that a request cannot tell apart on this way, together; no more than one may be about."""
+        """Group the records that a request cannot distinguish, splitting groups that exceed the limit per request."""
         found: dict[object, list[int]] = {}
         for place in places:
             name = _declaration(self.question.chart.entries[place], place, self.way)
@@ -139,11 +143,11 @@ class _On:
 
     @property
     def _good(self) -> frozenset[int]:
-        """Whoever breaks the glass still has to find a colleague who signs as well."""
+        """The codes that count as allowed. A break-the-glass preview lacks its cosigner, who is added later."""
         return frozenset({Code.OK, Code.E_COSIGNERS} if self.question.purpose == "BTG" else {Code.OK})
 
     def _request(self, places: Sequence[int]) -> AccessRequest | None:
-        """None where more would have to be declared than fits."""
+        """Build a preview request, or return None if its declarations do not fit."""
         question, way = self.question, self.way
         chart = question.chart
         part = ChartIndex(chart.pid, chart.custodian, tuple(chart.entries[place] for place in places))

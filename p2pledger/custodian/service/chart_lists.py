@@ -1,4 +1,4 @@
-"""What of a chart a reader is told: the records that the chain would allow now, and that could then be given."""
+"""List the records of a chart that the chain would allow a reader now, and that the vault can actually serve."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import replace
@@ -32,14 +32,14 @@ from p2pledger.vault.custodian_wire import (
 )
 
 LISTS_MAX = 4
-"""Charts that are looked through at the same time; others wait."""
+"""How many charts are listed concurrently. Other requests wait."""
 COMMITTED_MAX = 100_000
-"""Batches that are remembered."""
+"""How many batch ids are cached as committed."""
 _QUESTIONS_AT_ONCE = 64
 
 
 class ChartLists:
-    """Of one house."""
+    """The handler for `ListAllowed` and `ListVersions` on one vault."""
 
     def __init__(self, ledger: Callable[[], LedgerClient], vault: Vault, cards: Cards) -> None:
         self._ledger, self._vault, self._cards = ledger, vault, cards
@@ -48,7 +48,7 @@ class ChartLists:
         """Batches that the chain is known to have."""
 
     async def allowed(self, reader: AccountKey, question: ListAllowed) -> AllowedReply:
-        """Raises Unavailable, StoreError."""
+        """Return the records that the reader would be allowed. Raises Unavailable or StoreError."""
         async with self._listing:
             chart, manifests = await self._chart(question.pid)
             if not chart.entries:
@@ -58,7 +58,10 @@ class ChartLists:
         return AllowedReply(tuple(_told(part, chart, entries) for part in parts))
 
     async def versions(self, reader: AccountKey, question: ListVersions) -> VersionsReply:
-        """Of one record; for purposes that read earlier versions. Raises Unavailable, StoreError."""
+        """Return the allowed versions of one record.
+
+        Only some purposes see old ones. Raises Unavailable or StoreError.
+        """
         async with self._listing:
             chart, manifests = await self._chart(question.pid, with_earlier=question.purpose in KEEPING)
             refs = Lineage(manifests).all_of(question.record)[::-1]
@@ -80,7 +83,7 @@ class ChartLists:
         return await allowed(asked, await self._ways(question.pid), foresee)
 
     async def _chart(self, pid: Bytes16, *, with_earlier: bool = False) -> tuple[ChartIndex, list[Manifest]]:
-        """The records that somebody could be given, and the batches that they are in."""
+        """Return the index of the records that can be served, and their manifests."""
         kept = await trio.to_thread.run_sync(lambda: list(self._vault.chart(pid)))
         manifests, gone = await self._standing(kept)
         if not manifests:
@@ -95,7 +98,7 @@ class ChartLists:
         return replace(chart, entries=tuple(there)), manifests
 
     async def _standing(self, kept: Sequence[Manifest]) -> tuple[list[Manifest], dict[bytes, ErasedOf]]:
-        """The batches that the chain has, and what of each is being erased: of others nobody can be given anything."""
+        """Return the batches that are committed on the chain, and the erased records of each."""
         gone: dict[bytes, ErasedOf] = {}
         failures: list[P2PLedgerError] = []
 
@@ -129,7 +132,7 @@ class ChartLists:
         return True
 
     async def _ways(self, pid: bytes) -> list[Way]:
-        """All on which a request could be allowed, those first that say least of the records."""
+        """Return all ways in which a request could be allowed, starting with those that declare the least."""
         cards = [None, *await self._cards.of(pid)]
         ways = [Way(card, declared) for declared in (False, True) for card in cards]
         if any(names_records(consent.terms) for consent in await self._ledger().consents(pid)):

@@ -1,4 +1,6 @@
-"""The consent cards that patients have given to the house: without a card nobody can show that a consent means him."""
+"""Store the consent cards that patients give to the organisation. A reader needs one to use a consent that
+names them.
+"""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -17,16 +19,16 @@ TABLE = "cards"
 
 @dataclass(frozen=True, slots=True)
 class Cards:
-    """Those of all patients."""
+    """The consent cards of all patients."""
 
     tables: Tables
     ledger: Callable[[], LedgerClient]
-    """Through the house's own node."""
+    """Returns a client of the organisation's own node."""
 
     async def keep(self, text: str) -> None:
-        """Durable when this returns. Raises InvalidInput, and Rejected where the chain has no such consent.
+        """Check a card against the chain and store it durably, dropping the cards of consents that have ended.
 
-        Cards of consents that have ended make room.
+        Raises InvalidInput, or Rejected if the chain has no such consent.
         """
         card = ConsentCard.load(text)
         consents = {one.terms.consent_id: one for one in await self.ledger().consents(card.pid)}
@@ -46,6 +48,6 @@ class Cards:
         await trio.to_thread.run_sync(self.tables.put, TABLE, rows)
 
     async def of(self, pid: bytes) -> tuple[ConsentCard, ...]:
-        """The cards of a patient. Raises StoreError."""
+        """Return a patient's cards. Raises StoreError."""
         data = await trio.to_thread.run_sync(self.tables.get, TABLE, pid)
         return () if data is None else tuple(map(ConsentCard.load, decode(tuple[str, ...], data, ROW_BYTES_MAX)))

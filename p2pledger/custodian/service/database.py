@@ -1,7 +1,7 @@
-"""The office's tables in one file of the home: who is who, and which consent cards the house was given.
+"""The custodian service's encrypted SQLite database, which holds identifiers, staff and consent cards.
 
-Names are keyed hashes and values are encrypted, with a key that follows from the house's box key. So a copy of the disk
-tells how much is in them, and nothing else. Every process of the home may use them at the same time.
+Row names are keyed hashes and values are encrypted, with keys derived from the organisation's box key. A copy of the
+file reveals only the number and size of the rows. All processes of a home can use it concurrently.
 """
 
 import os
@@ -18,7 +18,7 @@ from p2pledger.primitives.errors import InvalidInput, StoreError
 from p2pledger.wallet.keyring import Custodian
 
 _WAIT_S = 30.0
-"""For another process that writes."""
+"""How long to wait for another process's write lock."""
 _NONCE_BYTES = 24
 _PAGE_BYTES = 512 * 1024
 ROW_BYTES_MAX = 128 * 1024 * 1024
@@ -26,7 +26,7 @@ _creating = Lock()
 
 
 class Tables:
-    """All of them. Its calls block; call them in a thread."""
+    """A set of encrypted key-value tables. All calls block, so run them in a thread."""
 
     def __init__(self, path: Path, custodian: Custodian) -> None:
         self._path = path
@@ -37,14 +37,14 @@ class Tables:
         return f"Tables({self._path})"
 
     def get(self, table: str, name: bytes) -> bytes | None:
-        """The value of this name. Raises StoreError."""
+        """Return the value stored under a name, or None. Raises StoreError."""
         place = self._place(table, name)
         with self._opened() as store:
             row = store.execute("SELECT value FROM entries WHERE name = ?", (place,)).fetchone()
         return None if row is None else self._read(place, row[0])[1]
 
     def several(self, table: str, names: Iterable[bytes]) -> dict[bytes, bytes]:
-        """The values of those names that are there. Raises StoreError."""
+        """Return the values of those names that exist. Raises StoreError."""
         found = {}
         with self._opened() as store:
             for name in names:
@@ -55,7 +55,7 @@ class Tables:
         return found
 
     def put(self, table: str, rows: Mapping[bytes, bytes]) -> None:
-        """Values by their names, in place of those that are there; durable when this returns. Raises StoreError."""
+        """Durably insert or replace rows. Raises StoreError."""
         sealed = []
         for name, value in rows.items():
             place = self._place(table, name)
@@ -86,7 +86,7 @@ class Tables:
         return page
 
     def count(self, table: str) -> int:
-        """How many names it has."""
+        """Return the number of rows in a table."""
         with self._opened() as store:
             return int(store.execute("SELECT COUNT(*) FROM entries WHERE kind = ?", (table,)).fetchone()[0])
 
@@ -97,19 +97,19 @@ class Tables:
         try:
             data = decrypt(self._key, sealed[:_NONCE_BYTES], sealed[_NONCE_BYTES:], place)
         except InvalidInput as error:
-            raise StoreError(f"{self._path} was changed, or belongs to another house's key") from error
+            raise StoreError(f"{self._path} was changed, or was encrypted with another organisation's key") from error
         return decode(tuple[bytes, bytes], data, ROW_BYTES_MAX)
 
     @contextmanager
     def _opened(self) -> Iterator[sqlite3.Connection]:
-        """One transaction, kept unless it raises."""
+        """Yield a connection in one transaction, which is committed unless the block raises."""
         try:
             _create(self._path)
             with closing(sqlite3.connect(self._path, timeout=_WAIT_S)) as store, store:
                 store.execute(
                     "CREATE TABLE IF NOT EXISTS entries (name BLOB PRIMARY KEY, kind TEXT, value BLOB) WITHOUT ROWID"
                 )
-                # The staff is gone through each minute, beside perhaps a million patients.
+                # The staff table is scanned every minute, and shares the file with up to a million patients.
                 store.execute("CREATE INDEX IF NOT EXISTS kinds ON entries (kind)")
                 yield store
         except (sqlite3.Error, OSError) as error:
@@ -117,9 +117,9 @@ class Tables:
 
 
 def _create(path: Path) -> None:
-    """Make the file, for its owner alone, unless it is there. Raises OSError, StoreError.
+    """Create the file with mode 0600 if it does not exist. Raises OSError or StoreError.
 
-    Only SQLite may open it after that: closing any descriptor of a file ends all locks that the process has on it.
+    Only SQLite may open it after that, because closing any descriptor of a file releases all the process's locks on it.
     """
     with _creating, suppress(FileExistsError):
         os.close(os.open(path, os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600))

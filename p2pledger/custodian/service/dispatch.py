@@ -1,4 +1,4 @@
-"""Where gateways' questions arrive: who may ask which, and who answers it."""
+"""Authorise the requests that reach the custodian service, and route each to its handler."""
 
 from collections.abc import Callable, Collection
 from pathlib import Path
@@ -80,7 +80,7 @@ _NOBODY = Bytes16(bytes(16))
 
 
 class Desk:
-    """Of one house."""
+    """The request dispatcher of one organisation's custodian service."""
 
     def __init__(
         self,
@@ -94,9 +94,9 @@ class Desk:
         own: Collection[AccountKey],
         emergency: Path,
     ) -> None:
-        """`wallet`: as it is now; `own`: the house's own gateways.
+        """`wallet` returns the organisation's current keys, and `own` has the keys of its own gateways.
 
-        `labels`: the folder of its tables of codes; `emergency`: that of the summaries that patients have left here.
+        `labels` is the directory of its code tables, and `emergency` that of its patients' emergency summaries.
         """
         self._ledger, self._wallet, self._own = ledger, wallet(), own
         tables, custodian = Tables(tables_file, self._wallet.custodian), self._wallet.custodian
@@ -109,7 +109,7 @@ class Desk:
         self.summaries = Summaries(emergency, ledger, self._wallet, self.staff, self._readers)
 
     async def answer(self, caller: Caller, question: OfficeQuestion) -> Answer:
-        """Raises Rejected, Unavailable, StoreError."""
+        """Check that the caller may make this request, and handle it. Raises Rejected, Unavailable or StoreError."""
         is_for_readers = isinstance(question, ListAllowed | ListVersions | KeepSlip)
         if caller.gateway not in self._own and not (caller.gateway is not None and is_for_readers):
             await self._require_own(caller.key, question)
@@ -170,7 +170,7 @@ class Desk:
         assert_never(question)
 
     async def _chart(self, pid: Bytes16) -> ChartReply:
-        """Nobody's takes as long."""
+        """Describe a chart. An unknown pid takes the same steps, so that timing does not reveal who is a patient."""
         is_ours = await self._is_ours(pid)
         consents = await self._ledger().ask_unverified(GetConsents(0, pid), ConsentsReply)
         cards = await self._cards_of(pid)
@@ -181,19 +181,19 @@ class Desk:
         return tuple(card.dump() for card in await self._cards.of(pid))
 
     async def _require_own(self, account: AccountKey, question: OfficeQuestion) -> None:
-        """Patients may ask about themselves what gateways ask about them. Raises Rejected(E_ROLE) for all else."""
+        """Raise Rejected(E_ROLE) unless the caller is a patient making a permitted request about themselves."""
         pid = _patient_in(question)
         patient = None if pid is None else await self._patient(pid)
         if patient is None or patient.key != account or patient.is_suspended:
             what = type(question).__name__
             raise Rejected(
                 Code.E_ROLE,
-                f"{what} is for gateways of this house (vault.gateways), and for its patients about themselves",
+                f"{what} is only for this organisation's gateways (vault.gateways), and its patients about themselves",
             )
 
     async def _proposed(self, question: ProposeConsent | ProposeEnd | ListProposed) -> Answer:
         if not await self._is_ours(question.pid):
-            raise Rejected(Code.E_ROLE, "a house proposes consents to its own patients")
+            raise Rejected(Code.E_ROLE, "an organisation can only propose consents to its own patients")
         match question:
             case ProposeConsent():
                 return ProposedReply(await self._proposals.propose(question))
@@ -206,14 +206,14 @@ class Desk:
     async def _node_says(self, question: AskNode) -> NodeReply:
         asked = _asked_of_node(question)
         if asked.pid is None or not await self._is_ours(asked.pid):
-            raise Rejected(Code.E_ROLE, "a house asks about its own patients")
+            raise Rejected(Code.E_ROLE, "an organisation can only ask about its own patients")
         return NodeReply(encode(await self._ledger().ask_unverified(asked, Record)))
 
     async def _is_ours(self, pid: bytes) -> bool:
         return await self._patient(pid) is not None
 
     async def _patient(self, pid: bytes) -> Identity | None:
-        """One of this house."""
+        """Return the identity of one of this organisation's patients, or None for any other pid."""
         data = await self._ledger().current(state_keys.identity(pid))
         identity = None if data is None else decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
         is_ours = identity is not None and identity.organisation == self._wallet.organisation
@@ -225,7 +225,7 @@ def _asked_of_node(question: AskNode) -> _AboutPatients:
 
 
 def _patient_in(question: OfficeQuestion) -> Bytes16 | None:
-    """Whom a question is about that patients may ask themselves; None for others."""
+    """Return the pid that a request is about, or None if patients may not make this kind of request."""
     match question:
         case ListAllowed() | ListVersions() | DescribeChart() | ListCards() | ListSlips():
             return question.pid

@@ -1,6 +1,6 @@
-"""Why the house's people broke the glass: written reasons, kept for the patient and for whoever reviews the access.
+"""Store the written reasons for breaking the glass, for the patient and for whoever reviews the access.
 
-The chain has a commitment to each; without the slip that opens it nobody could read why.
+The chain has only a commitment to each reason. The reader's access statement has the text and the salt.
 """
 
 from dataclasses import dataclass
@@ -19,24 +19,24 @@ TABLE = "slips"
 
 @dataclass(frozen=True, slots=True)
 class Slips:
-    """Those of all patients."""
+    """The access statements of all patients' emergency accesses."""
 
     tables: Tables
 
     async def keep(self, text: str, request: AccessRequest) -> None:
-        """Durable when this returns. Raises Rejected(E_COMMIT_MISMATCH) for the slip of another access."""
+        """Store an access statement durably. Raises Rejected(E_COMMIT_MISMATCH) if it does not match the request."""
         try:
             slip = Slip.load(text)
             slip.check(request)
         except InvalidInput as error:
             raise Rejected(Code.E_COMMIT_MISMATCH, str(error)) from error
         if slip.access_id != request.access_id:
-            raise Rejected(Code.E_COMMIT_MISMATCH, f"the slip is of access {slip.access_id.hex()}")
+            raise Rejected(Code.E_COMMIT_MISMATCH, f"the access statement is for access {slip.access_id.hex()}")
         kept = [one for one in await self.of(request.pid) if Slip.load(one).access_id != slip.access_id]
         rows = {request.pid: encode((*kept, slip.dump())[-SLIPS_MAX:])}
         await trio.to_thread.run_sync(self.tables.put, TABLE, rows)
 
     async def of(self, pid: bytes) -> tuple[str, ...]:
-        """Of a patient, the oldest first. Raises StoreError."""
+        """Return a patient's access statements, oldest first. Raises StoreError."""
         data = await trio.to_thread.run_sync(self.tables.get, TABLE, pid)
         return () if data is None else decode(tuple[str, ...], data, ROW_BYTES_MAX)

@@ -1,7 +1,7 @@
-"""Emergency summaries that patients have sealed to the house (`records/emergency.py`), for its own staff.
+"""Let an organisation's staff open the emergency summaries that patients left with it (see `records/emergency.py`).
 
-With a quorum the chain decides, as about any broken glass. Without one nobody does: the person signs an entry, which is
-durable before anything is opened, and the house brings it onto the chain as soon as that moves.
+If the chain has a quorum, it decides as for any break-the-glass access. Otherwise the reader signs a journal entry,
+which is made durable before the summary is decrypted, and is submitted once the chain resumes.
 """
 
 from collections.abc import Callable
@@ -35,23 +35,23 @@ _log = structlog.get_logger()
 
 @dataclass(frozen=True)
 class Summaries:
-    """Of one house."""
+    """The handler for one organisation's emergency summaries."""
 
     folder: Path
     ledger: Callable[[], LedgerClient]
-    """In the house's name, through its own node."""
+    """Returns a client of the organisation's own node that acts as the organisation."""
     wallet: OrganisationWallet
     staff: Staff
     readers: ReaderDirectory
 
     @cached_property
     def shelf(self) -> EmergencyShelf:
-        """Raises ConfigError where its folder is not ours alone."""
+        """The store of summaries. Raises ConfigError if its directory is not private."""
         chain = self.ledger().founding.chain
         return EmergencyShelf(self.folder, chain, self.wallet.organisation, self.wallet.custodian.box)
 
     async def answer(self, question: PrepareOpening | OpenSummary | ShowSummary) -> PreparedReply | SummaryReply:
-        """Raises Rejected, with E_STATE for an entry that does not follow the last one, and StoreError."""
+        """Handle a request. Raises Rejected (E_STATE for a journal entry that is out of sequence) or StoreError."""
         match question:
             case PrepareOpening():
                 account, now_ms = await self.staff.require_rescuer(question.subject), self.ledger().time.now_ms()
@@ -77,7 +77,7 @@ class Summaries:
         assert_never(question)
 
     async def anchor_always(self) -> None:
-        """Bring openings onto the chain, soon after it moves again."""
+        """Periodically submit unanchored openings to the chain, until cancelled."""
         while True:
             await trio.sleep(ANCHOR_EVERY_S)
             try:
@@ -86,7 +86,7 @@ class Summaries:
                 _log.warning("emergency_openings_not_anchored", reason=str(error))
 
     async def anchor(self) -> int:
-        """How many are on the chain now that were not."""
+        """Submit the unanchored openings, and return how many there were."""
         if not (self.folder / "openings").is_dir():
             return 0
         return await self.shelf.anchor(self.ledger())

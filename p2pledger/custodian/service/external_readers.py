@@ -1,4 +1,4 @@
-"""Readers of other houses, as the house's own node knows them: who they are, and whether an access of theirs stands."""
+"""Look up readers from other organisations, and their accesses, on the organisation's own node."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -24,21 +24,21 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class ReaderDirectory:
-    """Those of all houses. All calls raise Unavailable."""
+    """Lookups of readers at any organisation. Every call may raise Unavailable."""
 
     ledger: Callable[[], LedgerClient]
-    """Through the house's own node."""
+    """Returns a client of the organisation's own node."""
 
     async def describe(self, account: AccountKey) -> ReaderReply:
-        """As a contract would see the person. Raises Rejected: E_UNKNOWN_ACTOR, or E_SUSPENDED."""
+        """Return a reader's identity, roles and groups. Raises Rejected with E_UNKNOWN_ACTOR or E_SUSPENDED."""
         owner = await self._value(state_keys.key_owner(account), KeyOwner)
         is_person = owner is not None and owner.kind == "identity" and owner.retired is None
         person = await self._value(state_keys.identity(owner.id), Identity) if owner is not None and is_person else None
         if person is None or person.kind == "patient":
-            raise Rejected(Code.E_UNKNOWN_ACTOR, "nobody who may read has this key")
-        house = await self._value(state_keys.organisation(person.organisation), Organisation)
-        if person.is_suspended or house is None or not house.is_active:
-            raise Rejected(Code.E_SUSPENDED, "who has this key may read nothing now")
+            raise Rejected(Code.E_UNKNOWN_ACTOR, "this key does not belong to a registered reader")
+        employer = await self._value(state_keys.organisation(person.organisation), Organisation)
+        if person.is_suspended or employer is None or not employer.is_active:
+            raise Rejected(Code.E_SUSPENDED, "this key's owner or their organisation is suspended")
         held = await self._credentials(person.did)
         groups = [group for one in held for group in one.groups]
         return ReaderReply(
@@ -50,7 +50,10 @@ class ReaderDirectory:
         )
 
     async def access(self, question: ShowAccess) -> AccessReply:
-        """Raises Rejected(E_ROLE) where it is somebody else's."""
+        """Return an access request and whether it is still allowed.
+
+        Raises Rejected(E_ROLE) if it is another reader's.
+        """
         ledger = self.ledger()
         data = await ledger.current(state_keys.access(question.access_id))
         if data is None:
@@ -61,14 +64,14 @@ class ReaderDirectory:
         return AccessReply(await ledger.recheck_access(question.access_id), decided.request)
 
     async def request(self, access_id: bytes) -> AccessRequest:
-        """What somebody has asked the chain for. Raises Rejected(E_NOT_FOUND)."""
+        """Return the request of an access. Raises Rejected(E_NOT_FOUND)."""
         data = await self.ledger().current(state_keys.access(access_id))
         if data is None:
             raise Rejected(Code.E_NOT_FOUND, f"the chain has no access {access_id.hex()}")
         return decode_access(data).request
 
     async def _credentials(self, did: bytes) -> list[Credential]:
-        """Those that are valid now."""
+        """Return a person's currently valid credentials."""
         found, failures, now_ms = dict[Role, Credential | None](), list[P2PLedgerError](), self.ledger().time.now_ms()
 
         async def look(role: Role) -> None:

@@ -1,7 +1,7 @@
-"""Serving the readers of another custodian from its copies, so that its whole house may be down (F-09).
+"""Serve another custodian's readers from its replica, so that they can read while that custodian is down.
 
-The code that lists and hands out our own records does it, and our own node judges. What leaves is sealed: validators
-release its keys to the reader, never to us. The custodian's side is `briefing`.
+It uses the same code that lists and serves our own records, and our own node checks each request. Records stay
+encrypted: validators release the keys to the reader, never to us. The custodian's side is in `replica_handover.py`.
 """
 
 from collections.abc import Callable
@@ -35,17 +35,17 @@ from p2pledger.vault.wire import (
 
 
 class StandIn:
-    """For one custodian. Its calls raise StoreError."""
+    """The failover replica for one custodian. Every call may raise StoreError."""
 
     def __init__(self, copies: ObjectStore, tables: Tables, ledger: Callable[[], LedgerClient], judge: Judge) -> None:
-        """`tables`: for this custodian alone. `ledger` and `judge` ask our own node."""
+        """`tables` must be used for this custodian only. `ledger` and `judge` query our own node."""
         self.vault = CopiedVault(copies, tables)
         self._tables, self._ledger, self._judge = tables, ledger, judge
         self._lists = ChartLists(ledger, self.vault, Cards(tables, ledger))
         self._learning = trio.Lock()
 
     async def learn(self, told: Briefing) -> Answer:
-        """Keep what the custodian itself says."""
+        """Store the terms, consent cards or manifest keys that the custodian sends."""
         async with self._learning:
             return await trio.to_thread.run_sync(self._learn, told)
 
@@ -62,12 +62,15 @@ class StandIn:
         assert_never(told)
 
     async def answer(self, caller: Caller, question: ReaderQuestion) -> Answer:
-        """As the custodian would, to gateways that both houses list. Raises Rejected, Unavailable."""
+        """Answer a reader as the custodian would, if both organisations list its gateway.
+
+        Raises Rejected or Unavailable.
+        """
         terms = await trio.to_thread.run_sync(self.vault.terms)
         if terms.until_ms <= self._ledger().time.now_ms():
-            raise Rejected(Code.E_UNAVAILABLE, "that custodian has not lately named this vault in vault.stand_ins")
+            raise Rejected(Code.E_UNAVAILABLE, "that custodian has not recently listed this vault in vault.stand_ins")
         if caller.gateway not in terms.gateways:
-            raise Rejected(Code.E_UNAVAILABLE, "a stand-in serves gateways that both it and the custodian list")
+            raise Rejected(Code.E_UNAVAILABLE, "the failover replica and the custodian must both list this gateway")
         if isinstance(question, FetchRecords):
             sealed = self.vault.sealed_records
             return await hand_out(caller.key, question, lambda refs: trio.to_thread.run_sync(sealed, refs), self._judge)

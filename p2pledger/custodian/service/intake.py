@@ -1,7 +1,7 @@
-"""Records that a gateway hands in: labelled, sealed, kept, and committed to in one transaction, or not taken at all.
+"""Ingest records from a gateway atomically: label, encrypt and store them, and commit to them in one transaction.
 
-The same records give the same batches (`ingest.batch_id_of`). So a request that is made again, because nobody heard the
-answer, finds what it has begun and gets the answer of the first one.
+The same records always give the same batch ids. A request that is retried after a lost reply therefore resumes its
+earlier work and gets the same reply.
 """
 
 from collections.abc import Callable, Sequence
@@ -41,18 +41,18 @@ AT_ONCE_MAX = 4
 
 @dataclass(slots=True)
 class _Found:
-    """What a request comes to, before anything is kept."""
+    """The batches that a request results in, before anything is stored."""
 
     batches: list[bytes] = field(default_factory=list)
     fresh: list[Prepared] = field(default_factory=list)
     relied_on: set[bytes] = field(default_factory=set)
-    """Batches with records that are there already."""
+    """Existing batches that already contain some of the records."""
     names: dict[tuple[str, str], Person] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
 class RecordIntake:
-    """Of one house."""
+    """The handler for one organisation's ingest requests."""
 
     ledger: Callable[[], LedgerClient]
     vault: Vault
@@ -60,13 +60,16 @@ class RecordIntake:
     custodian: Custodian
     people: PeopleTable
     labels: Path
-    """The folder of the house's tables of codes."""
+    """The directory of the organisation's code tables."""
     _locks: WeakValueDictionary[bytes, trio.Lock] = field(default_factory=WeakValueDictionary)
-    """One request at a time for each patient: what a record supersedes must not change meanwhile."""
+    """One lock per patient, so that the version that a record supersedes cannot change during a request."""
     _room: trio.Semaphore = field(default_factory=lambda: trio.Semaphore(AT_ONCE_MAX))
 
     async def take(self, question: TakeIn) -> TakenReply:
-        """Raises Rejected, Refused and InvalidInput where nothing was taken in, Unavailable where it may still be."""
+        """Ingest a request's records.
+
+        Raises Rejected, Refused or InvalidInput if nothing was ingested, and Unavailable if the outcome is unknown.
+        """
         async with self._room, AsyncExitStack() as stack:
             for pid in sorted({pid for _, pid in question.patients}):
                 await stack.enter_async_context(self._locks.setdefault(pid, trio.Lock()))
@@ -80,18 +83,18 @@ class RecordIntake:
             return TakenReply(await trio.to_thread.run_sync(self._records, found.batches))
 
     async def revise(self, question: ReviseRecord) -> TakenReply:
-        """Take a record in as the next version of another. Raises as `take` does, and as the question says."""
+        """Ingest a record as the next version of another. Raises like `take`; see also `ReviseRecord`."""
         name, pid = question.patient
         async with self._room, self._locks.setdefault(pid, trio.Lock()):
             patient = await self._patient(pid)
             taken = TakeIn(with_meta(question.data, lastUpdated=instant(self.ledger().time.now_ms())), ((name, pid),))
             origin = await self._origin(taken, [patient])
             if not origin.tells_reasons:
-                raise Rejected(Code.E_UNKNOWN_KIND, "the rules of this chain know no versions of records")
+                raise Rejected(Code.E_UNKNOWN_KIND, "this chain's protocol version does not support record versions")
             charts = await trio.to_thread.run_sync(_read, taken)
             (part, *others) = charts.parts(name)
             if others or len(part.items) != 1:
-                raise Rejected(Code.E_FHIR_INVALID, "more than one record: each has its own earlier version")
+                raise Rejected(Code.E_FHIR_INVALID, "more than one record: revise one record per request")
             digest = sha256(question.data + str(question.earlier).encode())  # the same request gives the same batch
             part = replace(part, digest=digest, taken=[(0, question.earlier)])
             found = await trio.to_thread.run_sync(self._revised, part, patient, origin)
@@ -100,7 +103,7 @@ class RecordIntake:
             return TakenReply(await trio.to_thread.run_sync(self._records, found.batches))
 
     def _revised(self, part: Part, patient: Patient, origin: Origin) -> _Found:
-        """Raises Rejected: E_NOT_FOUND where the earlier one is another record, E_STATE where it is not the last."""
+        """Prepare a new version. Raises Rejected: E_NOT_FOUND for a wrong earlier record, E_STATE if it is outdated."""
         ((_, earlier),) = part.taken or ()
         assert earlier is not None, "a revision names the version before it"
         chart = {manifest.batch_id: manifest for manifest in self.vault.chart(patient.pid)}
@@ -109,7 +112,7 @@ class RecordIntake:
             return _Found([batch_id])
         held = chart[earlier.batch_id].entry(earlier.index) if earlier.batch_id in chart else None
         if held is None or (held.resource_type, held.fhir_id) != (item.resource_type, item.resource.get("id")):
-            raise Rejected(Code.E_NOT_FOUND, f"record {earlier} is no earlier version of this one")
+            raise Rejected(Code.E_NOT_FOUND, f"record {earlier} is not an earlier version of this one")
         if Lineage(chart.values()).later(earlier) is not None:
             raise Rejected(Code.E_STATE, f"record {earlier} has a newer version already")
         source = chart[earlier.batch_id].sources.get(earlier.index, "")
@@ -117,7 +120,7 @@ class RecordIntake:
         return _Found([batch_id], [prepared], {earlier.batch_id})
 
     async def _patient(self, pid: bytes) -> Patient:
-        """As our node knows the patient now; raises Rejected(E_NOT_FOUND)."""
+        """Look up a patient on our own node. Raises Rejected(E_NOT_FOUND)."""
         data = await self.ledger().current(state_keys.identity(pid))
         identity = None if data is None else decode(Identity, data, limits.STATE_VALUE_BYTES_MAX)
         if identity is None or identity.kind != "patient":
@@ -128,7 +131,7 @@ class RecordIntake:
         ledger = self.ledger()
         capsules = await capsules_of(ledger)
         if capsules is None:
-            raise Unavailable("there is no joint key yet, so no reader could ever open these records")
+            raise Unavailable("there is no threshold key yet, so no reader could decrypt these records; try later")
         judges = await trio.to_thread.run_sync(Judges.of_folder, self.labels)
         return await house_origin(ledger, self.vault, self.custodian, judges, patients, capsules, question.source)
 
@@ -139,7 +142,7 @@ class RecordIntake:
             standing = ChartStanding(self.vault, patient.pid, origin, knows_versions=origin.tells_reasons)
             parts = list(charts.parts(name))
             if len(parts) > 1:
-                raise Rejected(Code.E_TOO_LARGE, "more records of one patient than a batch holds: hand in a part")
+                raise Rejected(Code.E_TOO_LARGE, "too many records of one patient for one batch: split the request")
             person = Person(Bytes16(self.custodian.organisation), Bytes16(patient.pid))
             for part in parts:
                 described = (item.resource for item in part.items if item.resource_type == "Patient")
@@ -151,7 +154,7 @@ class RecordIntake:
                 portions = standing.portions(replace(part, judged=judge(part, origin, patient)))
                 for number, portion in enumerate(portions):
                     if number:
-                        raise Rejected(Code.E_FHIR_INVALID, "several versions of one record: hand in one at a time")
+                        raise Rejected(Code.E_FHIR_INVALID, "several versions of one record: send one at a time")
                     prepared = prepare_part(portion, origin, patient)
                     found.batches.append(prepared.operation.batch_id)
                     found.fresh.append(prepared)
@@ -164,7 +167,7 @@ class RecordIntake:
             self.vault.put_batch(prepared.operation.batch_id, prepared.sealed_manifest, prepared.objects)
 
     async def _commit(self, found: _Found) -> None:
-        """All in one transaction."""
+        """Replicate the new batches, and commit to all of them in one transaction."""
         ledger = self.ledger()
         await commit_missing(ledger, self.vault, found.relied_on - {*found.batches}, self.replicas)
         open_ = [batch_id for batch_id in found.batches if await ledger.current(state_keys.batch(batch_id)) is None]
@@ -173,7 +176,7 @@ class RecordIntake:
         if lost:
             await self._drop(fresh)
             raise Rejected(
-                Code.E_DUP, "the chain has these records, and the vault has lost them: 'vault repair --restore'"
+                Code.E_DUP, "these records are on the chain but not in the vault: run 'vault repair --restore'"
             )
         if not open_:
             return
@@ -188,13 +191,13 @@ class RecordIntake:
             raise
 
     async def _drop(self, batches: Sequence[bytes]) -> None:
-        """Without its manifest nothing of a batch is there. What another program has committed to meanwhile stays."""
+        """Remove these batches by deleting their manifests, unless another process has committed them meanwhile."""
         for batch_id in batches:
             if not await self._has_chain(batch_id):
                 await trio.to_thread.run_sync(self.vault.drop_batch, batch_id)
 
     async def _has_chain(self, batch_id: bytes) -> bool:
-        """Whether the chain has the batch as it lies in the vault, and not an earlier one that the vault has lost."""
+        """Return whether the chain has the batch that is in the vault, rather than a lost one with the same id."""
         data = await self.ledger().current(state_keys.batch(batch_id))
         if data is None:
             return False
@@ -203,7 +206,7 @@ class RecordIntake:
         return bool(manifest.erased) or batch_operation(manifest).root == recorded.terms.root
 
     def _operations(self, batches: Sequence[bytes]) -> tuple[list[Record], list[bytes]]:
-        """(what commits to them, the names of what belongs to them)."""
+        """Return the operations that commit these batches, and the names of their objects."""
         manifests = [self.vault.manifest(batch_id) for batch_id in batches]
         operations: list[Record] = [batch_operation(manifest) for manifest in manifests]
         for manifest in manifests:
@@ -219,7 +222,9 @@ class RecordIntake:
 
 
 def _read(question: TakeIn) -> Charts:
-    """Raises Rejected(E_FHIR_INVALID), also for records about others than the named patients, InvalidInput."""
+    """Parse a request's records. Raises InvalidInput, or Rejected(E_FHIR_INVALID), also for patients it
+    does not name.
+    """
     charts = Charts()
     charts.read_data(question.data, "request")
     charts.leave_missing_pages()

@@ -1,4 +1,4 @@
-"""Who a patient is on the ledger, by the identifiers that houses use: (system, value) → (custodian, pid), and back."""
+"""Map hospitals' patient identifiers, (system, value), to ledger ids, (custodian, pid), and back."""
 
 import re
 from collections import defaultdict
@@ -27,24 +27,27 @@ class Person(Record, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class PeopleTable:
-    """The table. Its calls block; call them in a thread."""
+    """The index of patient identifiers. All calls block, so run them in a thread."""
 
     tables: Tables
 
     def find(self, system: str, value: str) -> Person | None:
-        """Return the patient with this identifier. A trailing slash on the system is ignored. Raise StoreError."""
+        """Return the patient with this identifier, or None.
+
+        A trailing slash on the system is ignored. Raises StoreError.
+        """
         names = [encode((one, value)) for one in _spellings(system)]
         rows = self.tables.several(TABLE, names)
         return next((decode(Person, rows[name], 64) for name in names if name in rows), None)
 
     def called(self, system: str, value: str) -> list[tuple[str, str]]:
-        """All identifiers of who has this one, the last one last. Raises StoreError."""
+        """Return all identifiers of the patient who has this one, oldest first. Raises StoreError."""
         person = self.find(system, value)
         names = [] if person is None else self._names(person.pid)
-        return [name for name in names if self.find(*name) == person]  # some may be somebody else's by now
+        return [name for name in names if self.find(*name) == person]  # some may have been reassigned
 
     def enter(self, people: Mapping[tuple[str, str], Person]) -> None:
-        """More of them, or others in the place of those with the same identifiers. Raises StoreError."""
+        """Add identifiers, replacing any existing entries for them. Raises StoreError."""
         if not people:
             return
         names = defaultdict[bytes, list[tuple[str, str]]](list)
@@ -56,19 +59,19 @@ class PeopleTable:
         self.tables.put(NAMES, {pid: encode(tuple(own)) for pid, own in names.items()})
 
     def name(self, system: str, pid: bytes) -> str | None:
-        """What a system calls this patient; the last name that was entered. Raises StoreError."""
+        """Return a patient's newest identifier in a system, or None. Raises StoreError."""
         return next((value for known, value in reversed(self._names(pid)) if known in _spellings(system)), None)
 
     def _names(self, pid: bytes) -> list[tuple[str, str]]:
-        """All that were entered, the last one last."""
+        """Return all identifiers ever entered for a pid, oldest first."""
         found = self.tables.get(NAMES, pid)
         return [] if found is None else [*decode(_NAMES, found, ROW_BYTES_MAX)]
 
 
 def read_people(text: str, own: bytes, others: Mapping[str, bytes]) -> dict[tuple[str, str], Person]:
-    """Parse a CSV table with the columns system, value, pid and optionally custodian, which is a member's name.
+    """Parse a CSV table with the columns system, value, pid and optionally custodian (a member's name).
 
-    `own` is the custodian of rows that name none. Raise InvalidInput with the line and the rule that it breaks.
+    Rows without a custodian get `own`. Raises InvalidInput with the line number and the reason.
     """
     found: dict[tuple[str, str], Person] = {}
     for line, row in read_headed(text, "identifier table", _COLUMNS, "custodian"):
@@ -92,7 +95,7 @@ def _spellings(system: str) -> tuple[str, str]:
 
 
 def identifiers_in(resources: Iterable[Mapping[str, object]]) -> list[tuple[str, str]]:
-    """Those of Patient resources."""
+    """Return the (system, value) identifiers of Patient resources."""
     found = []
     for resource in resources:
         names = resource.get("identifier")

@@ -1,7 +1,7 @@
-"""Consents that somebody has written for a patient who keeps the key: they wait for the signature, and open nothing.
+"""Hold consents that were written for patients who keep their own key, until they sign. They grant nothing before.
 
-The wallet signs a draft (`p2pledger tx sign`), which is made when somebody asks for it, since it lasts a few hours.
-Once the chain has the consent, the house has its cards.
+The patient signs a draft with `p2pledger tx sign`. Drafts expire within hours, so they are created on demand. Once the
+consent is on the chain, its cards are added to the organisation's consent cards.
 """
 
 import re
@@ -44,40 +44,41 @@ _log = structlog.get_logger(__name__)
 
 
 class ConsentProposal(Record, frozen=True):
-    """What a patient is asked to sign."""
+    """A grant or revocation that a patient is asked to sign."""
 
     consent_id: Bytes16
     operations: bytes
     cards: tuple[str, ...]
-    """Empty where the consent is to end."""
+    """The consent cards. Empty for a revocation."""
     until_ms: Millis
 
     def is_signed(self, consents: Sequence[Consent]) -> bool:
-        """Whether the chain has it."""
+        """Return whether the proposal has taken effect on the chain."""
         found = next((one for one in consents if one.terms.consent_id == self.consent_id), None)
         return found is not None and (bool(self.cards) or found.revoked is not None)
 
 
 @dataclass(frozen=True, slots=True)
 class Proposals:
-    """Those of all patients of one house. All calls raise Unavailable and StoreError."""
+    """The pending consents of one organisation's patients. Every call may raise Unavailable or StoreError."""
 
     tables: Tables
     cards: Cards
     ledger: Callable[[], LedgerClient]
-    """Through the house's own node."""
+    """Returns a client of the organisation's own node."""
     vault: Vault
     custodian: Custodian
     _changing: trio.Lock = field(default_factory=trio.Lock)
 
     async def propose(self, question: ProposeConsent) -> Bytes16:
-        """Its id, the same for the same document while it waits.
+        """Queue a consent and return its id. Proposing the same document while it is pending returns the same id.
 
-        Raises Rejected: E_CONSENT_INCOMPLETE and E_UNENFORCEABLE with the element, E_NOT_FOUND for nothing to replace.
+        Raises Rejected with E_CONSENT_INCOMPLETE or E_UNENFORCEABLE, or E_NOT_FOUND if the consent to replace is
+        unknown.
         """
         read = read_consent(question.document.encode())
         if not read.is_own:
-            raise Rejected(Code.E_UNENFORCEABLE, "Consent.performer[0]: others sign with a wallet of their own")
+            raise Rejected(Code.E_UNENFORCEABLE, "Consent.performer[0]: a proxy must sign with their own wallet")
         await self.settle(question.pid)
         names = await self._names(question.pid, read)
         patient = ConsentingPatient(question.patient, question.pid, self.custodian.organisation)
@@ -99,7 +100,7 @@ class Proposals:
         return new.consent_id
 
     async def propose_end(self, pid: bytes, consent_id: bytes) -> bool:
-        """Whether the patient has to sign for it; a proposal that nobody has signed just goes.
+        """Queue a revocation and return True, or delete the consent and return False if it is still unsigned.
 
         Raises Rejected(E_NOT_FOUND).
         """
@@ -116,7 +117,7 @@ class Proposals:
         return True
 
     async def settle(self, pid: bytes) -> None:
-        """Take the cards of those that were signed, and forget what has waited too long."""
+        """Store the cards of the proposals that have been signed, and drop those that have expired."""
         if not await self._waiting(pid):
             return
         consents, now_ms = await self.ledger().consents(pid), self.ledger().time.now_ms()
@@ -133,7 +134,7 @@ class Proposals:
                 await self._keep(pid, left)
 
     async def drafts(self, pid: bytes) -> tuple[ProposedConsent, ...]:
-        """What waits, each with a draft that can be signed for some hours."""
+        """Return a patient's pending proposals, each with a fresh draft to sign."""
         await self.settle(pid)
         waiting = await self._waiting(pid)
         if not waiting:
@@ -141,12 +142,12 @@ class Proposals:
         ledger = self.ledger()
         data = await ledger.current(state_keys.identity(pid))
         if data is None:
-            raise Rejected(Code.E_NOT_FOUND, "nobody to sign it")
+            raise Rejected(Code.E_NOT_FOUND, "this patient is not registered on the chain")
         signer, found = decode(Identity, data, limits.STATE_VALUE_BYTES_MAX).key, list[ProposedConsent]()
         number = await ledger.current(accounts.account(signer))
         window = None if number is None else await ledger.current(accounts.nonces(decode(int, number, 5)))
         used = EMPTY if window is None else UsedNumbers.decode(window)
-        # Far from those that the person's own programs take next, and each draft with one of its own.
+        # Give each draft its own nonce, far ahead of those that the patient's own programs will use next.
         ahead = SystemRandom().sample(range(limits.NONCE_WINDOW // 2, limits.NONCE_WINDOW), len(waiting))
         expires_ms = Millis(ledger.time.now_ms() + _DRAFT_MS)
         for one, place in zip(waiting, ahead, strict=True):
@@ -157,9 +158,9 @@ class Proposals:
         return tuple(found)
 
     async def _names(self, pid: bytes, read: PcfConsent) -> Names:
-        """What the document's references and words are on the chain: of the chart in the vault, and of readers.
+        """Resolve a document's references, using the chart in the vault and the readers on the chain.
 
-        Readers go by their ids on the ledger: `Organization/` and `Practitioner/` with 32 hexadecimal digits.
+        A reader's reference is `Organization/` or `Practitioner/` followed by their ledger id in 32 hexadecimal digits.
         """
         tells_reasons = self.ledger().epochs.can(RecordSupersede)
         has_times = read.base == "permit" and any(one.months is not None for one in read.exceptions)
@@ -175,7 +176,7 @@ class Proposals:
         return replace(names, actors=actors)
 
     async def _reader(self, reference: str, kind: str) -> bytes | None:
-        """Who this is on the ledger."""
+        """Return the ledger id for a reader's reference, or None if there is no such reader."""
         name = reference.partition("/")[2]
         if not _ID.fullmatch(name):
             return None

@@ -1,6 +1,6 @@
-"""Keeping a stand-in able to serve our readers (`stand_in`): our terms, consent cards, and the keys of manifests.
+"""Send a failover replica what it needs to serve our readers: our terms, consent cards and manifest keys.
 
-The stand-in says which keys it lacks, so it does not matter which of our programs has sent it a batch.
+The replica (see `failover.py`) reports which keys it lacks, so it does not matter which process sent it a batch.
 """
 
 from collections.abc import Callable, Collection, Iterator, Sequence
@@ -20,30 +20,30 @@ from p2pledger.vault.connection import VaultConnection
 from p2pledger.vault.wire import BriefCards, BriefKeys, Done, NamesReply, StandInTerms, TermsReply
 
 TERM_MS = 7 * 24 * 3_600_000
-"""A stand-in that hears nothing for so long stops: it no longer knows what we withhold."""
+"""A failover replica stops serving after this long without contact, because its list of withheld records is stale."""
 _PAUSE_S_MIN, _PAUSE_S_MAX = 5.0, 300.0
 _PAUSE_PER_WORK = 10
-"""A round looks at all cards, so a large house pauses for longer."""
+"""The pause as a multiple of a round's duration. Each round reads all cards, so large hospitals pause longer."""
 _CARDS_BYTES = 1024 * 1024
-"""A question takes no further row beyond this."""
+"""No more rows are added to a request once it reaches this size."""
 _log = structlog.get_logger(__name__)
 
 
 @dataclass(slots=True)
 class Briefer:
-    """Of one stand-in."""
+    """Keeps one failover replica up to date."""
 
     vault: Vault
     tables: Tables
     gateways: Collection[AccountKey]
     now_ms: Callable[[], int]
     _until_ms: int = 0
-    """Of the last terms that it has confirmed."""
+    """The expiry of the last terms that the replica confirmed."""
     _sent: dict[bytes, bytes] = field(default_factory=dict)
-    """By patient, the hash of the cards that it has."""
+    """The hash of the cards that the replica has, by patient."""
 
     async def brief_always(self, connect: Callable[[], AbstractAsyncContextManager[VaultConnection]]) -> None:
-        """For as long as the vault service runs."""
+        """Update the replica periodically, until cancelled."""
         while True:
             began = trio.current_time()
             try:
@@ -54,7 +54,7 @@ class Briefer:
             await trio.sleep(min(max(_PAUSE_S_MIN, _PAUSE_PER_WORK * (trio.current_time() - began)), _PAUSE_S_MAX))
 
     async def brief(self, connection: VaultConnection) -> None:
-        """Tell it what it lacks; first what we withhold. Raises StoreError, and what the connection raises."""
+        """Send what the replica lacks, starting with the withheld records. Raises StoreError and connection errors."""
         withheld = await trio.to_thread.run_sync(self.vault.withheld)
         terms = StandInTerms(self.now_ms() + TERM_MS, tuple(sorted(self.gateways)), tuple(sorted(withheld)))
         if (await connection.ask(terms, TermsReply)).earlier_until_ms != self._until_ms:
@@ -76,7 +76,7 @@ class Briefer:
     def _keys(self, batches: Sequence[bytes]) -> tuple[tuple[bytes, bytes], ...]:
         found = []
         for batch_id in batches:
-            with suppress(Rejected, InvalidInput):  # we have dropped it, or it is no manifest
+            with suppress(Rejected, InvalidInput):  # we deleted it, or it is not a manifest
                 found.append((batch_id, self.vault.manifest_key(batch_id)))
         return tuple(found)
 

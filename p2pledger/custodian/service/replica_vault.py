@@ -1,6 +1,6 @@
-"""Another custodian's copies as a vault, as far as that custodian has handed over the keys of their manifests.
+"""Use another custodian's replica as a vault, for the batches whose manifest keys that custodian has shared.
 
-Such a key opens one manifest and no record. After an erasure the manifest is sealed anew, so the old key opens nothing.
+A manifest key decrypts one manifest and no record. An erasure re-encrypts the manifest, making the old key useless.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -18,26 +18,26 @@ from p2pledger.vault.wire import NAMES_MAX, StandInTerms
 
 _KEYS, _CHARTS, _TERMS = "manifest keys", "charts", "terms"
 _NO_READER = BoxKey(bytes(32))
-"""Nothing is sealed to it."""
+"""A dummy key. Nothing is encrypted to it."""
 _NO_TERMS = StandInTerms(0, (), ())
 
 
 class CopiedVault(Vault):
-    """The copies of one custodian. Its calls block, and raise StoreError."""
+    """One custodian's replica. All calls block, and may raise StoreError."""
 
     def __init__(self, store: ObjectStore, tables: Tables) -> None:
         super().__init__(store, _NO_READER)
         self._tables = tables
         self._unlocked: set[bytes] = set()
-        """Batches whose keys were found to fit."""
+        """The batches whose keys are known to work."""
 
     def terms(self) -> StandInTerms:
-        """The last ones; before the first, terms that have ended."""
+        """Return the custodian's latest terms, or expired ones if it has sent none."""
         data = self._tables.get(_TERMS, b"")
         return _NO_TERMS if data is None else decode(StandInTerms, data, ROW_BYTES_MAX)
 
     def renew(self, terms: StandInTerms) -> StandInTerms:
-        """Keep new terms, and return the earlier ones."""
+        """Store new terms, and return the previous ones."""
         earlier = self.terms()
         if earlier == _NO_TERMS:  # the tables are new, or were lost
             self._unlocked.clear()
@@ -45,10 +45,10 @@ class CopiedVault(Vault):
         return earlier
 
     def unlock(self, keys: Sequence[tuple[bytes, bytes]]) -> None:
-        """Keep those (batch, key) that fit; one call at a time."""
+        """Store each (batch id, key) whose key decrypts our copy of the manifest. Do not call this concurrently."""
         fitting, charts = dict[bytes, bytes](), dict[bytes, set[bytes]]()
         for batch_id, key in keys:
-            with suppress(Rejected, InvalidInput):  # our copy is of another age than the custodian's
+            with suppress(Rejected, InvalidInput):  # our copy is older or newer than the custodian's
                 pid = open_manifest_with_key(self.sealed_manifest(batch_id), batch_id, key).pid
                 charts.setdefault(pid, set()).add(batch_id)
                 fitting[batch_id] = key
@@ -57,27 +57,27 @@ class CopiedVault(Vault):
         self._tables.put(_KEYS, fitting)  # last: after a crash the keys are asked for again
 
     def locked(self, after: bytes) -> tuple[bytes, ...]:
-        """The next batches whose manifests we cannot open, ascending."""
+        """Return the next batch ids after `after` whose manifests we cannot decrypt, in ascending order."""
         unsure = (one for one in self.batches() if one > after and one not in self._unlocked)
         return tuple(islice((one for one in unsure if self._opened(one) is None), NAMES_MAX))
 
     def forget(self, batch_id: bytes) -> None:
-        """Its manifest was replaced, so its key must be tried again."""
+        """Note that a batch's manifest was replaced, so that its key is tested again."""
         self._unlocked.discard(batch_id)
 
     def manifest(self, batch_id: bytes) -> Manifest:
-        """Raises Rejected(E_UNAVAILABLE) without the copy or its key."""
+        """Decrypt a batch's manifest. Raises Rejected(E_UNAVAILABLE) if the copy or its key is missing."""
         found = self._opened(batch_id)
         if found is None:
-            raise Rejected(Code.E_UNAVAILABLE, f"the stand-in lacks batch {batch_id.hex()}, or its manifest's key")
+            raise Rejected(Code.E_UNAVAILABLE, f"the failover replica lacks batch {batch_id.hex()} or its manifest key")
         return found
 
     def chart(self, pid: bytes, known: Collection[bytes] = ()) -> Iterator[Manifest]:
-        """The batches of one patient that we can open, but the known ones."""
+        """Yield the manifests of one patient that we can decrypt, except those in `known`."""
         return filter(None, (self._opened(one) for one in self._batches_of(pid) if one not in known))
 
     def withheld(self) -> frozenset[str]:
-        """As the custodian has said last."""
+        """Return the withheld records from the custodian's latest terms."""
         return frozenset(self.terms().withheld)
 
     def _batches_of(self, pid: bytes) -> tuple[bytes, ...]:

@@ -1,4 +1,4 @@
-"""The house answers for its staff: whom its list has is entered on the chain, and whoever leaves it is suspended."""
+"""Keep the chain in step with the staff list: register people when they sign in, and suspend those who leave."""
 
 from collections.abc import Callable
 from contextlib import suppress
@@ -32,7 +32,7 @@ TABLE = "staff"
 WAITING = "staff to be entered"
 CHECK_EVERY_S = 60.0
 ENTER_S = 7.0
-"""For two blocks, once; without them the person goes on, and is entered later. Gateways wait for ten."""
+"""How long to wait for the two blocks of a first sign-in before deferring the registration. Gateways wait 10 s."""
 ENTER_AGAIN_S = 2.0
 _AGAIN_MS = 5_000
 
@@ -40,57 +40,59 @@ log = structlog.get_logger()
 
 
 class Enrolled(Record, frozen=True):
-    """Somebody whom the house has entered."""
+    """A member of staff whom the organisation has registered."""
 
     did: Bytes16
     account: AccountKey
     is_suspended: bool = False
     role: Role | None = None
     emergency: str | None = None
-    """Both as the chain has them; None: not yet."""
+    """`role` and `emergency` are as recorded on the chain, and None before a credential is issued."""
 
     def is_as(self, employee: ListedPerson) -> bool:
-        """Whether the chain says what the list says."""
+        """Return whether the role and emergency group on the chain match the staff list."""
         return (self.role, self.emergency) == (employee.role, employee.emergency)
 
     def is_settled(self, employee: ListedPerson | None, now_ms: int) -> bool:
-        """Whether nothing is to be done: it is suspended, or works as the chain says."""
+        """Return whether no update is needed: the person is suspended, or is employed and matches the list."""
         return self.is_suspended or (employee is not None and employee.works_at(now_ms) and self.is_as(employee))
 
 
 @dataclass(frozen=True, slots=True)
 class Staff:
-    """Of one house."""
+    """One organisation's staff enrolment."""
 
     ledger: Callable[[], LedgerClient]
-    """In the house's name, through its own node."""
+    """Returns a client of the organisation's own node that acts as the organisation."""
     wallet_now: Callable[[], OrganisationWallet]
-    """Its account key may be replaced at any time."""
+    """Returns the organisation's current keys. The account key may be rotated at any time."""
     tables: Tables
     path: Path
-    """Where the list lies; it is read anew each time, for others write it."""
+    """The staff list. It is read on every use, because other programs write it."""
     _locks: WeakValueDictionary[str, trio.Lock] = field(default_factory=WeakValueDictionary)
-    """One change at a time for each person."""
+    """One lock per person, so that changes to one person do not overlap."""
     _waiting: dict[str, str] = field(default_factory=dict)
-    """By subject the registrations of those whom the chain could not enter; the table has them, too."""
+    """The deferred registration drafts by subject. They are also stored in the database."""
     _reader: StaffListReader = field(default_factory=StaffListReader)
 
     @property
     def wallet(self) -> OrganisationWallet:
         return self.wallet_now()
 
-    # At the door
+    # Signing in
 
     async def enrol(self, question: Enrol) -> EnrolledReply:
-        """Enter or find the person, and see to the credential. Raises Rejected, Unavailable, InvalidInput.
+        """Register or look up a person, and issue or renew their credential.
 
-        Who signs in for the first time while the chain cannot decide is entered later.
+        Raises Rejected, Unavailable or InvalidInput.
+
+        If the chain is unavailable at somebody's first sign-in, the registration is deferred.
         """
         if question.subject not in self._waiting:
             with trio.move_on_after(ENTER_S), suppress(Unavailable):
                 return await self._enrolled(question)
         if question.draft is None:
-            raise Unavailable("the chain does not decide just now")
+            raise Unavailable("the chain is unavailable; try again later")
         operation, now_ms = _registration(Draft.load(question.draft), self.wallet), self.ledger().time.now_ms()
         employee = await self._employee(question.subject, now_ms)
         await trio.to_thread.run_sync(self.tables.put, WAITING, {question.subject.encode(): question.draft.encode()})
@@ -99,7 +101,7 @@ class Staff:
         return EnrolledReply(operation.did, employee.role, until_ms, may_break, is_waiting=True)
 
     async def enter_always(self) -> None:
-        """Enter whoever waits, soon after the chain moves."""
+        """Keep retrying the deferred registrations, until cancelled."""
         await self.remember_waiting()
         while True:
             await trio.sleep(ENTER_AGAIN_S)
@@ -109,16 +111,16 @@ class Staff:
                 log.warning("staff_waits", reason=str(error))
 
     async def remember_waiting(self) -> None:
-        """Of an earlier life. Raises StoreError."""
+        """Load the registrations that an earlier run deferred. Raises StoreError."""
         found = await trio.to_thread.run_sync(lambda: list(self.tables.all(WAITING)))
         self._waiting.update((name.decode(), draft.decode()) for name, draft in found if draft)
 
     async def enter_waiting(self) -> None:
-        """Enter those who have signed in while the chain could not decide. Raises Unavailable while it still cannot."""
+        """Submit the deferred registrations. Raises Unavailable if the chain is still unavailable."""
         for subject, draft in list(self._waiting.items()):
             try:
                 await self._enrolled(Enrol(subject, draft))
-            except (Refused, Rejected) as error:  # who has left the list, or has signed too long ago
+            except (Refused, Rejected) as error:  # no longer listed, or the draft has expired
                 log.warning("staff_not_entered", code=error.code.name)
             await trio.to_thread.run_sync(self.tables.put, WAITING, {subject.encode(): b""})
             del self._waiting[subject]
@@ -131,22 +133,25 @@ class Staff:
             if question.draft is not None:
                 known = await self._enter(question.subject, question.draft, known)
             if known is None:
-                raise Rejected(Code.E_NOT_FOUND, "this person is on the staff list, and was not entered yet")
+                raise Rejected(Code.E_NOT_FOUND, "this person is on the staff list, but is not registered yet")
             if known.is_suspended:
                 known = await self._suspend(question.subject, known, is_suspended=False)
             until_ms = await self._see_to(question.subject, known, employee, now_ms)
         return EnrolledReply(known.did, employee.role, Millis(until_ms), employee.emergency is not None)
 
     async def require_rescuer(self, subject: str, account: AccountKey | None = None) -> AccountKey:
-        """The key of somebody who may break the glass now; it must be `account`. Raises Rejected(E_ROLE)."""
+        """Return the key of a person who may break the glass now, matching `account` if given.
+
+        Raises Rejected(E_ROLE).
+        """
         employee = await self._employee(subject, self.ledger().time.now_ms())
         known = await self._known(subject)
         if known is None or known.is_suspended or employee.emergency is None or account not in (None, known.account):
-            raise Rejected(Code.E_ROLE, "the house's staff list does not let this person break the glass")
+            raise Rejected(Code.E_ROLE, "the staff list does not let this person break the glass")
         return known.account
 
     async def cosign(self, question: CosignEmergency) -> CosignedReply:
-        """Raises Rejected(E_ROLE), InvalidInput."""
+        """Cosign a break-the-glass request from authorised staff. Raises Rejected(E_ROLE) or InvalidInput."""
         employee = await self._employee(question.subject, self.ledger().time.now_ms())
         known, draft = await self._known(question.subject), Draft.load(question.draft)
         match draft.operations:
@@ -155,7 +160,7 @@ class Staff:
                     if question.slip is not None:
                         await Slips(self.tables).keep(question.slip, request)
                     return CosignedReply(draft.signed(self.wallet.account).dump())
-        raise Rejected(Code.E_ROLE, "the house signs only requests to break the glass, of staff that may break it")
+        raise Rejected(Code.E_ROLE, "the organisation only cosigns break-the-glass requests of authorised staff")
 
     async def _employee(self, subject: str, now_ms: int) -> ListedPerson:
         """Return the person's current contract. Raise Rejected(E_ROLE) if there is none, or Unavailable."""
@@ -182,7 +187,7 @@ class Staff:
         await trio.to_thread.run_sync(self.tables.put, TABLE, {subject.encode(): encode(person)})
 
     async def _enter(self, subject: str, text: str, before: Enrolled | None) -> Enrolled:
-        """Cosign the registration and send it. A person with new keys is another one, and the earlier one is over."""
+        """Cosign and submit a registration. New keys make a new identity, and the previous one is suspended."""
         draft = Draft.load(text)
         operation = _registration(draft, self.wallet)
         person = Enrolled(operation.did, operation.key)
@@ -195,18 +200,18 @@ class Staff:
         except Rejected as error:
             code = error.code
         if code != Code.OK and not await self._has_entered(person):
-            raise Rejected(Code(code), "the chain does not take this registration")
+            raise Rejected(Code(code), "the chain refused this registration")
         await self._keep(subject, person)
         log.info("staff_enrolled")
         return person
 
     async def _has_entered(self, person: Enrolled) -> bool:
-        """Whether the chain knows the person by this very key, from before: another gateway was faster."""
+        """Return whether this person is already registered with this key, for example through another gateway."""
         data = await self.ledger().current(state_keys.identity(person.did))
         return data is not None and decode(Identity, data, limits.STATE_VALUE_BYTES_MAX).key == person.account
 
     async def _see_to(self, subject: str, person: Enrolled, employee: ListedPerson, now_ms: int) -> int:
-        """Have the chain say what the list says of a person; when to look again."""
+        """Update a person's credential to match the staff list, and return when to check again."""
         credentials = StaffCredentials(self.ledger, self.wallet.custodian)
         if person.role not in (None, employee.role):
             await credentials.take_back(person.did, person.role)
@@ -215,10 +220,10 @@ class Staff:
             await self._keep(subject, replace(person, role=employee.role, emergency=employee.emergency))
         return until_ms
 
-    # Who leaves
+    # Following changes to the list
 
     async def check_always(self) -> None:
-        """Suspend whoever has left the list, soon after."""
+        """Run `check` periodically, until cancelled."""
         while True:
             await trio.sleep(CHECK_EVERY_S)
             try:
@@ -229,8 +234,8 @@ class Staff:
     async def check(self) -> int:
         """Bring the chain into line with the staff list, and return how many people were suspended.
 
-        A change that the chain refuses is tried again next time. Raise Unavailable, or InvalidInput if the list is
-        unusable; nobody is suspended then.
+        A change that the chain refuses is retried on the next run. Raises Unavailable, or InvalidInput if the list is
+        unusable, in which case nobody is suspended.
         """
         if not await trio.to_thread.run_sync(self.tables.count, TABLE):
             return 0
@@ -247,7 +252,7 @@ class Staff:
         return gone
 
     async def _settle(self, subject: str, employee: ListedPerson | None, now_ms: int) -> bool:
-        """Whether the person had to be suspended."""
+        """Update or suspend one person, and return whether they were suspended."""
         async with self._locks.setdefault(subject, trio.Lock()):
             person = await self._known(subject)  # who may have signed in with new keys since
             if person is None or person.is_settled(employee, now_ms):
@@ -272,9 +277,9 @@ class Staff:
 
 
 def _registration(draft: Draft, wallet: OrganisationWallet) -> IdentityRegister:
-    """What the house would sign, and nothing else; raises Rejected(E_ROLE)."""
+    """Return a draft's operation if it only registers our own staff member's key. Raises Rejected(E_ROLE)."""
     match draft.operations:
         case (IdentityRegister(kind="practitioner" | "service") as operation,):
             if operation.organisation == wallet.organisation and operation.key == draft.body.sender:
                 return operation
-    raise Rejected(Code.E_ROLE, "the house signs only the registration of its own staff, each by its own key")
+    raise Rejected(Code.E_ROLE, "the organisation only cosigns registrations of its own staff, by their own keys")

@@ -1,4 +1,4 @@
-"""What a house's staff may act as on the chain: what its list says, no longer than its list says so."""
+"""Issue, renew and revoke the credentials of an organisation's staff, following its staff list."""
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -19,22 +19,22 @@ from p2pledger.wallet.keyring import Custodian
 DAY_MS = 24 * 3600 * 1000
 CREDENTIAL_MS = 30 * DAY_MS
 RENEWED_MS = 5 * DAY_MS
-"""Before its end."""
+"""How long before its expiry a credential is renewed."""
 _BEFORE_MS = 60_000
-"""Clocks differ: a credential holds a minute before it was made."""
+"""Credentials are backdated by this much, to allow for clock skew."""
 _SOON_MS = 60_000
-"""The chain has a credential that our node does not show yet, or that ends this very moment."""
+"""When to check again if the chain has a credential that our node does not show yet, or that is just expiring."""
 
 
 @dataclass(frozen=True, slots=True)
 class StaffCredentials:
-    """Those that one house issues."""
+    """The issuer of one organisation's credentials."""
 
     ledger: Callable[[], LedgerClient]
     custodian: Custodian
 
     async def see_to(self, did: bytes, employee: ListedPerson, now_ms: int) -> int:
-        """Issue or renew it; when to look again. Raises what `submit` raises."""
+        """Issue or renew a person's credential if needed, and return when to check again. Raises like `submit`."""
         ends_ms = min(now_ms + CREDENTIAL_MS, employee.until_ms or 2**62)
         new = issue_credential(did, employee.role, now_ms - _BEFORE_MS, ends_ms, groups=self._groups(employee))
         held = await self._held(did, employee.role)
@@ -56,7 +56,7 @@ class StaffCredentials:
         return min(ends_ms, now_ms + DAY_MS)
 
     async def take_back(self, did: bytes, role: Role) -> None:
-        """Somebody does other work now. Raises what `submit` raises."""
+        """Revoke the credential for a role that a person no longer has. Raises like `submit`."""
         with suppress(Refused):  # it has none, or none any more
             await self.ledger().submit(CredentialRevoke(Bytes16(did), role))
 

@@ -115,7 +115,7 @@ def test_it_goes_six_years_back_unless_less_is_asked_for() -> None:
     assert [row.line.access_id for row in entry.rows] == [id16("in"), id16("new")]
     (entry,) = accounted(*rows, from_ms=made - DAY).entries
     assert [row.line.access_id for row in entry.rows] == [id16("new")]
-    with pytest.raises(InvalidInput, match="has no period"):
+    with pytest.raises(InvalidInput, match="covers no time"):
         accounted(*rows, from_ms=made)
 
 
@@ -154,11 +154,11 @@ def test_a_suspension_keeps_an_agency_s_disclosures_out_while_it_holds() -> None
 @pytest.mark.parametrize(
     ("changes", "words"),
     [
-        ({"until_ms": NOON + ORAL_MS_MAX + 1}, r"at most 30 without a writing \(164.528\(a\)\(2\)\(ii\)\)"),
-        ({"until_ms": NOON}, "names for how long"),
-        ({"document": ""}, "names the document"),
-        ({"oral": "yes"}, "says if it is oral"),
-        ({"agency": "a1"}, "an agency of 16 bytes"),
+        ({"until_ms": NOON + ORAL_MS_MAX + 1}, r"more than 30 must be in writing \(164.528\(a\)\(2\)\(ii\)\)"),
+        ({"until_ms": NOON}, "must end after it starts"),
+        ({"document": ""}, "must name the custodian's document"),
+        ({"oral": "yes"}, "boolean oral"),
+        ({"agency": "a1"}, "a 16-byte agency"),
         ({"format": "letter"}, "format 'letter'"),
     ],
 )
@@ -188,14 +188,14 @@ def test_slip_and_reason_open_the_line() -> None:
 
 def test_a_slip_that_opens_something_else_is_refused() -> None:
     other = Slip(id16("access"), hash32("other salt"), RECORDS, None)
-    with pytest.raises(InvalidInput, match="lists other records"):
+    with pytest.raises(InvalidInput, match="does not match the requested records"):
         rows_of(line(), slips=[other])
-    with pytest.raises(InvalidInput, match="another reason"):
+    with pytest.raises(InvalidInput, match="does not match the reason"):
         rows_of(with_reason(), slips=[slip(reason="because")])
-    with pytest.raises(InvalidInput, match="another reason"):
+    with pytest.raises(InvalidInput, match="does not match the reason"):
         rows_of(with_reason(), slips=[slip()])
     for text in ("", "{}", slip().dump().replace("slip/1", "slip/2"), slip().dump().replace("/4", "/four")):
-        with pytest.raises(InvalidInput, match="not an access slip"):
+        with pytest.raises(InvalidInput, match="not an access statement"):
             Slip.load(text)
 
 

@@ -73,7 +73,7 @@ def test_what_does_not_open_is_named(town, papers):
     forged = town.file("forged.slip", slip.read_text().replace("/3", "/4"))
     out = town.file("never")
     refused = run("audit", "export", out, "--format", "csv", *at, "--slip", forged, expect=2)
-    assert "lists other records" in said(refused)
+    assert "does not match the requested records" in said(refused)
     letter = town.file("letter.json", "{}")
     assert "suspension" in said(run("audit", "export", out, "--format", "pdf", *at, "--suspension", letter, expect=2))
     wrong = town.file("addresses.json", "[1]")

@@ -140,7 +140,7 @@ async def test_a_patient_hands_in_its_own_cards_and_nobody_else_does(house: Hous
     assert chain.submit(PATIENT, grant) == Code.OK
     chain.tick()
     async with house.open(PHYSICIAN.signing) as office:
-        with pytest.raises(Rejected, match="for gateways of this house"):
+        with pytest.raises(Rejected, match="only for this organisation's gateways"):
             await office.keep_card(card)
     async with house.open(PATIENT) as office:
         await office.keep_card(card)

@@ -81,7 +81,7 @@ def test_the_service_signs_with_the_key_that_the_house_has_now(roots: list[Path]
     process = process_of(home)
     put_private(home.layout.account_now, new.seed.hex().encode() + b"\n")
     process._node.follow_account()
-    assert process._office.staff.wallet.account.public == new.public
+    assert process._dispatcher.staff.wallet.account.public == new.public
 
 
 def test_replicas_are_members_by_name(roots: list[Path]) -> None:
@@ -124,7 +124,7 @@ def test_a_member_with_another_machine_keeps_copies_as_before(roots: list[Path])
     assert [holder.node for holder in holders_of(first)] == [new]
     assert [*keepers_of(first)] == [second.card.organisation]
     first = Home.load(roots[0], {"P2PLEDGER_VAULT__REPLICAS": f"{'ab' * 32}=10.0.0.2:7423"})
-    with pytest.raises(ConfigError, match="knows of no member with that one"):
+    with pytest.raises(ConfigError, match="belongs to no member that this home knows"):
         keepers_of(first)
 
 

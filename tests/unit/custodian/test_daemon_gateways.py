@@ -78,7 +78,7 @@ def test_a_key_that_is_none_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyP
     with town_in(tmp_path, monkeypatch) as town:
         home = Home.load(town.home(), {"P2PLEDGER_VAULT__GATEWAYS": "fhir=abc"})
         node = OwnNode(home, lambda: NodeAddress("127.0.0.1", 1, home.node), home.office().account)
-        with pytest.raises(ConfigError, match=r"vault.gateways.fhir = 'abc' is no account key"):
+        with pytest.raises(ConfigError, match=r"vault.gateways.fhir = 'abc' is not an account key"):
             VaultProcess(home, Vault(own_store(home), home.office().box), node)
 
 

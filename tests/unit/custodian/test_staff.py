@@ -133,7 +133,7 @@ async def test_nobody_is_entered_as_somebody_else(house: House) -> None:
         with pytest.raises(Rejected) as refused:
             await enrol(house, office, "bea", false)
         assert refused.value.code is Code.E_DUP
-        with pytest.raises(Rejected, match="was not entered yet"):
+        with pytest.raises(Rejected, match="is not registered yet"):
             await office.enrolled("bea")
 
 
