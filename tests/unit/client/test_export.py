@@ -275,7 +275,7 @@ def test_newer_lines_are_linked_to_the_proven_ones() -> None:
     assert (len(log.lines), len(log.newer)) == (1, 1)
     with pytest.raises(ProofError, match=r"^newer lines: "):
         check_log_reply(replace(proven, newer=proven.lines), chain.founding, PID)
-    with pytest.raises(ProofError, match="the answer is about .*, expected"):
+    with pytest.raises(ProofError, match=r"the answer is about .*, expected"):
         check_log_reply(proven, chain.founding, id16("somebody else"))
 
 

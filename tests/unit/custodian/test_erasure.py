@@ -340,7 +340,7 @@ _CHILD = """
 import sys
 from pathlib import Path
 from p2pledger.health.records.erasure import decode_erasure
-from tests.unit.client import test_erasure as here
+from tests.unit.custodian import test_erasure as here
 
 root, stop = Path(sys.argv[1]), int(sys.argv[2])
 asked = decode_erasure(sys.stdin.buffer.read())
