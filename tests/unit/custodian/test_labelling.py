@@ -106,6 +106,20 @@ def test_records_that_turn_out_to_be_more_sensitive_are_withheld(tmp_path: Path)
     assert Judges.of_folder(tmp_path / "labels").tables
 
 
+def test_relabelling_finds_the_records_of_a_visit_whose_diagnosis_came_later(tmp_path: Path) -> None:
+    patient, visit = {"subject": {"reference": "Patient/p"}}, {"encounter": {"reference": "Encounter/e"}}
+    code = {"coding": [{"system": "http://hl7.org/fhir/sid/icd-10", "code": "F32.1"}]}
+    kinds = ("MedicationRequest", "CarePlan", "Observation")
+    first = [{"resourceType": "Encounter", "id": "e"}, *({"resourceType": kind, **visit} for kind in kinds)]
+    vault = Vault(tmp_path / "vault", CUSTODIAN.box)
+    for records in (first, [{"resourceType": "Condition", "code": code, **visit}]):
+        entries = [{"resource": {**one, **patient}} for one in records]
+        made = prepare_bundle(json.dumps({"resourceType": "Bundle", "entry": entries}).encode(), ORIGIN, PATIENT)
+        vault.put_batch(made.operation.batch_id, made.sealed_manifest, made.objects)
+    found = {one.entry.resource_type: one.labels for one in relabelled(vault, PATIENT.pid, Judges())}
+    assert found == dict.fromkeys(("Encounter", "MedicationRequest", "CarePlan"), ("PSY", "R"))
+
+
 def test_a_chart_is_judged_anew_with_one_look_at_each_manifest(tmp_path: Path) -> None:
     """A manifest is as long as its batch: reading it for each record would take hours for a large one."""
     made = taken_in(tmp_path / "labels")

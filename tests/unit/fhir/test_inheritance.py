@@ -52,6 +52,20 @@ def test_people_pass_nothing_on_and_a_ward_only_to_what_tells_of_it() -> None:
     assert labelled(chart, "e") == {"p": set(), "e": PSY, "w": set(), "l": PSY}
 
 
+def test_a_diagnosis_labels_its_visit_and_the_prescriptions_plans_and_bills_of_that_visit() -> None:
+    """Measurements and other diagnoses of the visit stay normal, or the label would spread through the whole chart."""
+    kinds = ("MedicationRequest", "CarePlan", "Claim", "Observation", "Condition")
+    chart = [a(kind, kind, encounter=to("Encounter/e")) for kind in kinds]
+    found = labelled([*chart, a("Encounter", "e"), CONDITION | {"encounter": to("Encounter/e")}], "c")
+    assert {name for name, labels in found.items() if labels} == {"c", "e", "MedicationRequest", "CarePlan", "Claim"}
+
+
+def test_a_result_passes_on_the_labels_of_its_report() -> None:
+    report = a("DiagnosticReport", "r", result=[to("Observation/o")])
+    drug = a("MedicationRequest", "d", reasonReference=[to("Observation/o")])
+    assert labelled([drug, a("Observation", "o"), report], "r") == {"d": PSY, "o": PSY, "r": PSY}
+
+
 def test_a_scan_is_as_sensitive_as_the_document_that_presents_it() -> None:
     """And restricted where nobody knows which document that is."""
     letter = a("DocumentReference", "l", content=[{"attachment": {"url": "https://fhir.example/Binary/s"}}])

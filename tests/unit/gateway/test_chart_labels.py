@@ -1,0 +1,358 @@
+"""The gateway labels a record by following its references, and treats what it cannot resolve as sensitive."""
+
+import json
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+import httpx2
+import pytest
+import trio
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from trio.testing import MockClock
+
+from p2pledger.custodian.ingest.labelling import Judges
+from p2pledger.demo.r4_server import R4Server
+from p2pledger.fhir.inheritance import Related, identifiers_of, sources
+from p2pledger.fhir.sensitivity import restricted
+from p2pledger.fhir.spans import Extracted
+from p2pledger.gateway.access import chart_labels
+from p2pledger.gateway.access.chart_labels import EMERGENCY_S, UNRESOLVED, Labeller
+from p2pledger.gateway.upstream import Upstream
+from tests.unit.fhir.samples import PATIENTS, bundle
+from tests.unit.fhir.test_inheritance import IDENTIFIER, a, to
+from tests.unit.gateway.whole_chart_labels import whole_chart_labels
+
+BASE = "https://upstream.example/fhir"
+NORMAL, HIV, DOUBTFUL = ("N",), ("HIV", "R"), ("R", UNRESOLVED)
+_ELEMENTS = {
+    "result": "result",
+    "has-member": "hasMember",
+    "derived-from": "derivedFrom",
+    "focus": "focus",
+    "encounter": "encounter",
+    "media": "media",
+    "evidence-detail": "evidence",
+    "related": "context",
+}
+"""The element that each search parameter for references looks at."""
+
+
+def marked(label: str = "HIV") -> dict[str, Any]:
+    return {"security": [{"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": label}]}
+
+
+class ChartServer:
+    """An upstream server with one patient's chart, called without a socket."""
+
+    def __init__(self, *resources: Mapping[str, Any]) -> None:
+        self.records = defaultdict[str, dict[str, Mapping[str, Any]]](dict)
+        self.asked: list[httpx2.URL] = []
+        self.failure: Callable[[httpx2.URL], int | None] = lambda _: None
+        """Returns the status with which a request fails; 0 if it is never answered."""
+        self.bundle: dict[str, Any] = {"resourceType": "Bundle", "type": "searchset"}
+        self.outcomes: list[dict[str, Any]] = []
+        self.put(*resources)
+
+    def put(self, *resources: Mapping[str, Any]) -> None:
+        for one in resources:
+            self.records[one["resourceType"]][one["id"]] = one
+
+    async def answer(self, request: httpx2.Request) -> httpx2.Response:
+        self.asked.append(request.url)
+        status = self.failure(request.url)
+        if status == 0:
+            await trio.sleep_forever()
+        if status is not None:
+            return httpx2.Response(status)
+        kind, _, name = request.url.path.removeprefix("/fhir/").partition("/")
+        if kind == "metadata":
+            stated = [{"resource": [{"type": one} for one, records in self.records.items() if records]}]
+            return httpx2.Response(200, json={"resourceType": "CapabilityStatement", "rest": stated})
+        if name:
+            record = self.records[kind].get(name)
+            return httpx2.Response(404) if record is None else httpx2.Response(200, json=record)
+        query = dict(request.url.params)
+        start = int(query.get("start", 0))
+        end = start + int(query["_count"])
+        found = list(self.records[kind].values())
+        for parameter in query.keys() & {"_id", "identifier", *_ELEMENTS}:
+            found = [one for one in found if _matches(one, parameter, query[parameter].split(","))]
+        link = [{"relation": "next", "url": str(request.url.copy_set_param("start", end))}] if end < len(found) else []
+        entries = [{"resource": one} for one in (*found[start:end], *self.outcomes)]
+        return httpx2.Response(200, json={**self.bundle, "link": link, "entry": entries})
+
+    async def labels(
+        self, *names: str, purpose: str = "TREAT", judges: Judges | None = None
+    ) -> dict[str, tuple[str, ...]]:
+        """Return the labels of the records `Type/id`, as if one search had found them."""
+        keys = [name.split("/") for name in names]
+        items = [extracted(self.records[kind][name], self.bundle) for kind, name in keys]
+        return dict(zip((name for _, name in keys), await self.labels_of(items, purpose, judges), strict=True))
+
+    async def labels_of(
+        self, items: Sequence[Extracted], purpose: str = "TREAT", judges: Judges | None = None
+    ) -> list[tuple[str, ...]]:
+        async with httpx2.AsyncClient(transport=httpx2.MockTransport(self.answer)) as http:
+            labeller = Labeller(Upstream(http, BASE, None, 5_000), judges or Judges(), time_limit_s=100)
+            lookup = await labeller.begin("ann", items, purpose)
+            return await lookup.complete(range(len(items)))
+
+
+def _matches(record: Mapping[str, Any], parameter: str, values: Sequence[str]) -> bool:
+    if parameter == "_id":
+        return record["id"] in values
+    if parameter == "identifier":
+        return any(name in values for name in identifiers_of(record))
+    element = record.get(_ELEMENTS[parameter])
+    return element is not None and any(f'"{value}"' in json.dumps(element) for value in values)
+
+
+def extracted(resource: Mapping[str, Any], around: Mapping[str, Any] | None = None) -> Extracted:
+    return Extracted(0, json.dumps(resource).encode(), resource, around=around or {})
+
+
+def pulses(count: int) -> Iterable[dict[str, Any]]:
+    return (a("Observation", f"pulse-{number}") for number in range(count))
+
+
+def order(name: str, reason: Mapping[str, Any]) -> dict[str, Any]:
+    return a("ServiceRequest", name, reasonReference=[reason])
+
+
+async def test_a_prescription_has_the_labels_of_its_medication() -> None:
+    drugs = [a("MedicationRequest", name, medicationReference=to(f"Medication/{name}")) for name in ("m", "n")]
+    server = ChartServer(*drugs, a("Medication", "m", meta=marked()), a("Medication", "n"))
+    assert await server.labels("MedicationRequest/m", "MedicationRequest/n") == {"m": HIV, "n": NORMAL}
+    assert len(server.asked) == 1
+
+
+@pytest.mark.parametrize("others", [0, pytest.param(600, marks=pytest.mark.slow)])
+async def test_the_orders_and_bills_of_a_visit_have_the_labels_of_its_diagnosis(others: int) -> None:
+    """Only the diagnosis names the visit, so it has to be searched for."""
+    visit = to("Encounter/visit")
+    server = ChartServer(
+        *(a("Condition", f"cold-{number}") for number in range(others)),
+        a("Encounter", "visit"),
+        a("Condition", "virus", meta=marked(), encounter=visit),
+        a("CarePlan", "plan", encounter=visit),
+        a("Claim", "bill", item=[{"encounter": [visit]}]),
+        a("Observation", "weight", encounter=visit),
+    )
+    found = await server.labels("CarePlan/plan", "Claim/bill", "Observation/weight")
+    assert found == {"plan": HIV, "bill": HIV, "weight": NORMAL}
+
+
+async def test_a_record_is_hidden_as_soon_as_its_reason_becomes_sensitive() -> None:
+    server = ChartServer(order("test", to("Condition/c")), a("Condition", "c"))
+    assert await server.labels("ServiceRequest/test") == {"test": NORMAL}
+    server.put(a("Condition", "c", meta=marked()))
+    assert await server.labels("ServiceRequest/test") == {"test": HIV}
+
+
+async def test_a_record_read_by_id_has_the_labels_of_its_current_version_and_of_its_bundle() -> None:
+    server, old = ChartServer(a("Condition", "c", meta=marked())), extracted(a("Condition", "c"))
+    assert await server.labels_of([old]) == [HIV]
+    server.put(a("Condition", "c"))
+    assert await server.labels_of([old]) == [NORMAL]
+    server.bundle["meta"] = marked()
+    assert await server.labels_of([old]) == [HIV]
+
+
+@pytest.mark.parametrize(
+    "reason",
+    [
+        to("Condition/deleted"),
+        to("urn:uuid:unknown"),
+        to("Condition?code=B20"),
+        to("Condition/.."),
+        to("https://other.example/fhir/Condition/c"),
+        {"type": "Condition", "identifier": IDENTIFIER},
+        {"identifier": IDENTIFIER},
+    ],
+)
+async def test_a_reference_that_leads_nowhere_affects_only_the_records_that_depend_on_it(reason: Any) -> None:
+    bill = a("Claim", "bill", referral=to("ServiceRequest/lost"))
+    server = ChartServer(order("lost", reason), order("fine", to("Condition/c")), a("Condition", "c"), bill)
+    assert await server.labels("Claim/bill", "ServiceRequest/fine") == {"bill": DOUBTFUL, "fine": NORMAL}
+    assert {url.host for url in server.asked} == {"upstream.example"}
+
+
+async def test_what_only_resembles_a_reference_needs_no_target() -> None:
+    server = ChartServer(
+        a(
+            "Immunization",
+            "shot",
+            education=[to("https://leaflets.example/Vaccines/flu")],
+            performer=[{"actor": to("7")}],
+        ),
+        a("Claim", "bill", insurance=[{"sequence": 1, "identifier": IDENTIFIER}]),
+        a("Observation", "weight", encounter={"identifier": IDENTIFIER}),
+    )
+    assert {*(await server.labels("Immunization/shot", "Claim/bill", "Observation/weight")).values()} == {NORMAL}
+
+
+@pytest.mark.parametrize("status", [400, 403, 404, 410, 429, 500])
+async def test_a_failed_search_does_not_mean_that_there_is_nothing(status: int) -> None:
+    server = ChartServer(*pulses(1), a("DiagnosticReport", "report"), a("Procedure", "stitches"))
+    server.failure = lambda url: status if url.path.endswith("/DiagnosticReport") else None
+    assert await server.labels("Observation/pulse-0", "Procedure/stitches") == {"pulse-0": DOUBTFUL, "stitches": NORMAL}
+
+
+async def test_a_type_that_the_server_does_not_have_holds_no_records() -> None:
+    server = ChartServer(*pulses(1))
+    server.failure = lambda url: 404 if url.path.endswith("/DiagnosticReport") else None
+    assert await server.labels("Observation/pulse-0") == {"pulse-0": NORMAL}
+
+
+async def test_a_search_that_the_server_calls_incomplete_has_failed() -> None:
+    server = ChartServer(*pulses(1))
+    server.outcomes = [{"resourceType": "OperationOutcome", "issue": [{"severity": "warning", "code": "incomplete"}]}]
+    assert await server.labels("Observation/pulse-0") == {"pulse-0": DOUBTFUL}
+
+
+async def test_one_unreadable_record_does_not_cost_the_others() -> None:
+    names = ("broken", "cold")
+    server = ChartServer(*(order(name, to(f"Condition/{name}")) for name in names), a("Condition", "cold"))
+    server.failure = lambda url: 500 if "broken" in str(url) else None
+    assert await server.labels("ServiceRequest/broken", "ServiceRequest/cold") == {"broken": DOUBTFUL, "cold": NORMAL}
+
+
+async def test_a_server_that_insists_on_a_category_is_given_one() -> None:
+    server = ChartServer(*pulses(2), a("Observation", "panel", meta=marked(), hasMember=[to("Observation/pulse-0")]))
+    server.failure = lambda url: 400 if url.path.endswith("/Observation") and "category" not in url.params else None
+    assert await server.labels("Observation/pulse-0", "Observation/pulse-1") == {"pulse-0": HIV, "pulse-1": NORMAL}
+
+
+async def test_a_silent_server_delays_an_emergency_only_briefly(autojump_clock: MockClock) -> None:
+    server = ChartServer(order("test", to("Condition/c")))
+    server.failure = lambda _: 0
+    assert await server.labels("ServiceRequest/test", purpose="BTG") == {"test": DOUBTFUL}
+    assert autojump_clock.current_time() == EMERGENCY_S
+
+
+async def test_the_labelling_program_is_asked_about_referenced_records_and_may_fail(tmp_path: Path) -> None:
+    server, program = ChartServer(order("test", to("Condition/c")), a("Condition", "c", note="rash")), tmp_path / "ask"
+    for script, labels in (("sed -e 's/.*rash.*/HIV/;t' -e 's/.*//'", HIV), ("exit 1", DOUBTFUL)):
+        program.write_text(f"#!/bin/sh\n{script}\n")
+        program.chmod(0o700)
+        assert await server.labels("ServiceRequest/test", judges=Judges(program=program)) == {"test": labels}
+
+
+@pytest.mark.slow
+async def test_the_requests_for_a_result_do_not_grow_with_the_chart() -> None:
+    report = a("DiagnosticReport", "report", meta=marked(), result=[to("Observation/pulse-7")])
+    costs = []
+    for count in (1_000, 100_000):
+        server = ChartServer(*pulses(count), report)
+        assert await server.labels("Observation/pulse-7", "Observation/pulse-8") == {"pulse-7": HIV, "pulse-8": NORMAL}
+        costs.append(len(server.asked))
+    assert costs == [5, 5]
+
+
+@pytest.mark.slow
+async def test_a_server_that_cannot_search_for_references_is_asked_for_the_full_list() -> None:
+    server = ChartServer(*pulses(600), a("Observation", "panel", meta=marked(), hasMember=[to("Observation/pulse-0")]))
+    server.failure = lambda url: 400 if "has-member" in url.params else None
+    assert await server.labels("Observation/pulse-0", "Observation/pulse-1") == {"pulse-0": HIV, "pulse-1": NORMAL}
+
+
+async def check_chart(resources: Sequence[Mapping[str, Any]], answers: Iterable[Sequence[Mapping[str, Any]]]) -> int:
+    """Check the labels in each answer against ingest and against release 0.2.0. Return how many were sensitive."""
+    server, items = ChartServer(*resources), [extracted(one) for one in resources]
+    keys = [(one["resourceType"], one["id"]) for one in resources]
+    ingested, before = dict(zip(keys, Judges().label(items).labels, strict=True)), whole_chart_labels(items)
+    names = {name for item in items for name in Related.of(item).names}
+    sensitive, has_gaps = 0, any(name not in names for item in items for _, name in sources(item))
+    for answer in answers:
+        found = await server.labels_of([extracted(one, server.bundle) for one in answer])
+        for one, labels in zip(answer, found, strict=True):
+            key = one["resourceType"], one["id"]
+            assert labels == ingested[key] or (UNRESOLVED in labels and has_gaps), key
+            assert {*restricted(before.get(key, ())), *ingested[key]} - {"N"} <= set(labels), key
+            sensitive += labels != NORMAL
+    return sensitive
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("name", "sensitive"), [*zip(PATIENTS, (19, 0, 0, 0, 6, 23), strict=True)])
+async def test_the_sample_charts_are_labelled_as_by_ingest_and_no_less_than_before(name: str, sensitive: int) -> None:
+    resources = [item.resource for item in R4Server([bundle(name)]).records.values()]
+    kinds = {one["resourceType"] for one in resources}
+    by_type = [[one for one in resources if one["resourceType"] == kind] for kind in kinds]
+    assert await check_chart(resources, by_type) == sensitive
+
+
+_REFERRING = {
+    "Observation": {"hasMember": "Observation", "derivedFrom": "Observation Media", "basedOn": "ServiceRequest"},
+    "DiagnosticReport": {"result": "Observation", "encounter": "Encounter", "media": "Media"},
+    "Condition": {"encounter": "Encounter", "evidence": "Observation DiagnosticReport"},
+    "Encounter": {"diagnosis": "Condition", "partOf": "Encounter", "episodeOfCare": "EpisodeOfCare"},
+    "EpisodeOfCare": {"diagnosis": "Condition"},
+    "ServiceRequest": {"reasonReference": "Condition Observation", "encounter": "Encounter"},
+    "MedicationRequest": {
+        "medicationReference": "Medication",
+        "reasonReference": "Condition",
+        "encounter": "Encounter",
+    },
+    "Claim": {"prescription": "MedicationRequest", "encounter": "Encounter"},
+    "DocumentReference": {"context": "Encounter Observation", "content": "Binary"},
+    "Provenance": {"target": "Encounter Observation Claim"},
+    "Media": {},
+    "Medication": {},
+    "Binary": {},
+}
+"""The types that some elements of each type can refer to."""
+_SPELLINGS: Sequence[Callable[[str, str], dict[str, Any]]] = (
+    lambda kind, name: to(f"{kind}/{name}"),
+    lambda kind, name: to(f"{BASE}/{kind}/{name}/_history/1"),
+    lambda kind, name: to(f"{kind}?identifier=urn:ids|{kind}{name}"),
+    lambda kind, name: {"type": kind, "identifier": {"system": "urn:ids", "value": kind + name}},
+    lambda kind, name: {"identifier": {"system": "urn:ids", "value": kind + name}} | _type_if_needed(kind),
+)
+
+
+def _type_if_needed(kind: str) -> dict[str, str]:
+    """An identifier without a type is not looked up among these types, so its record would be unresolved."""
+    return {"type": kind} if kind in ("Media", "Medication", "Binary", "EpisodeOfCare") else {}
+
+
+@st.composite
+def charts(draw: st.DrawFn, spellings: Sequence[Callable[[str, str], dict[str, Any]]]) -> list[dict[str, Any]]:
+    """Draw records that refer to each other in any pattern, cycles included, and sometimes to a missing record."""
+    kinds = draw(st.lists(st.sampled_from([*_REFERRING, "Observation", "Encounter"]), min_size=6, max_size=14))
+    chart = []
+    for number, kind in enumerate(kinds):
+        record = a(kind, str(number), identifier=[{"system": "urn:ids", "value": f"{kind}{number}"}])
+        if label := draw(st.sampled_from(["", "", "", "HIV", "PSY"])):
+            record["meta"] = marked(label)
+        for element, allowed in _REFERRING[kind].items():
+            targets = [(one, str(place)) for place, one in enumerate(kinds) if one in allowed.split()]
+            chosen = draw(st.lists(st.sampled_from(targets), max_size=2)) if targets else []
+            record[element] = [draw(st.sampled_from(spellings))(*target) for target in chosen]
+        chart.append(record)
+    return chart[: len(chart) - draw(st.integers(0, 1))]
+
+
+def _one_by_one(chart: Sequence[dict[str, Any]]) -> list[list[dict[str, Any]]]:
+    """Medications belong to no chart, and a Binary is shown only with the document that refers to it."""
+    return [[one] for one in chart if one["resourceType"] not in ("Medication", "Binary")]
+
+
+@pytest.mark.slow
+@settings(max_examples=40, deadline=None)
+@given(charts(_SPELLINGS))
+def test_any_short_chart_is_labelled_as_by_ingest_and_no_less_than_before(chart: list[dict[str, Any]]) -> None:
+    trio.run(check_chart, chart, _one_by_one(chart))
+
+
+@pytest.mark.slow
+@settings(max_examples=40, deadline=None)
+@given(charts(_SPELLINGS[:1]))
+def test_searching_for_references_finds_as_much_as_listing(chart: list[dict[str, Any]]) -> None:
+    """With no room for a list, the gateway searches as it does in a long chart."""
+    with patch.object(chart_labels, "_SHORT_LIST", 0):
+        trio.run(check_chart, chart, _one_by_one(chart))
