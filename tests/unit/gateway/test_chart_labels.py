@@ -97,7 +97,7 @@ class ChartServer:
         self, items: Sequence[Extracted], purpose: str = "TREAT", judges: Judges | None = None
     ) -> list[tuple[str, ...]]:
         async with httpx2.AsyncClient(transport=httpx2.MockTransport(self.answer)) as http:
-            labeller = Labeller(Upstream(http, BASE, None, 5_000), judges or Judges(), time_limit_s=100)
+            labeller = Labeller(Upstream(http, BASE, 5_000), judges or Judges(), time_limit_s=100)
             lookup = await labeller.begin("ann", items, purpose)
             return await lookup.complete(range(len(items)))
 
