@@ -23,7 +23,7 @@ import trio
 
 from p2pledger.chain.batch import batch_id, parse_batch, seal
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charters, first_charter
+from p2pledger.chain.epoch_config import EpochConfigs, first_epoch_config
 from p2pledger.chain.transaction import Transaction, parse
 from p2pledger.consensus.certificates import build_certificate
 from p2pledger.consensus.journal import CommittedRecord
@@ -32,7 +32,7 @@ from p2pledger.engine.events import Archive, Now, Write
 from p2pledger.engine.executor import Executor, genesis_flush
 from p2pledger.engine.ports import AppendBlock, LedgerWrite, PutBody
 from p2pledger.engine.proposals import Selection, build
-from p2pledger.engine.retention import LOOK_MS, LettingGo, Retention
+from p2pledger.engine.retention import LOOK_MS, Retention, RetentionEnforcer
 from p2pledger.engine.timers import Timers
 from p2pledger.gossip import PooledBatch
 from p2pledger.node.home.home import Home
@@ -74,7 +74,7 @@ class History:
         self._sequence = 0
         self.written = 0
         """The number of transactions on the chain."""
-        self._letting_go: LettingGo | None = None
+        self._letting_go: RetentionEnforcer | None = None
         self._timers = Timers(Now(0, 0))
         """A fake clock, advanced at each flush so that the retention check is due."""
 
@@ -93,7 +93,7 @@ class History:
             self._state = LmdbStateStore(first.state, founding.chain, first.config.node.map_gib << 30)
             stack.callback(self._state.close)
             self._state.flush(genesis_flush(KNOWN, founding))
-            self._executor = Executor(Charters(founding), KNOWN, self._ledgers[0], self._state)
+            self._executor = Executor(EpochConfigs(founding), KNOWN, self._ledgers[0], self._state)
             stack.callback(self._executor.close)
             self._stack = stack.pop_all()
         return self
@@ -112,7 +112,7 @@ class History:
         """Archive old blocks from now on, as a node with this retention policy would. The archives go to the first
         home.
         """
-        self._letting_go = LettingGo(self._executor, self._ledgers[0], self._timers, lambda: None)
+        self._letting_go = RetentionEnforcer(self._executor, self._ledgers[0], self._timers, lambda: None)
         self._letting_go.retention = retention
 
     def extend(self, transactions: Iterable[bytes]) -> Iterator[int]:
@@ -134,7 +134,7 @@ class History:
         size = limits.BATCH_SEAL_TRANSACTIONS
         chosen = Selection([self._batch(transactions[at : at + size]) for at in range(0, len(transactions), size)])
         executor = self._executor
-        header = build(executor.last, chosen, executor, first_charter(self._founding), time.time_ns() // 1_000_000)
+        header = build(executor.last, chosen, executor, first_epoch_config(self._founding), time.time_ns() // 1_000_000)
         record = CommittedRecord(header, self._certificate(header))
         self._writes += [PutBody(pooled.id, pooled.data) for pooled in chosen.batches]
         self._writes.append(AppendBlock(record))

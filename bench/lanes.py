@@ -18,8 +18,8 @@ import trio
 
 from bench.book import NEVER, TARGET_CODE, LanePlan, TimingLog
 from bench.town import KINDS
-from p2pledger.chain.epoch_config import Charters
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.epoch_config import EpochConfigs
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.consensus.anchor import Anchor, check_receipt
 from p2pledger.network.api import AwaitReceipt, Challenge, Failure, ReceiptReply, Reply, SubmitMany, Welcome
 from p2pledger.network.authentication import make_hello
@@ -55,7 +55,7 @@ class LedgerLane:
     def __init__(
         self,
         plan: LanePlan,
-        founding: Founding,
+        founding: VerifiedGenesis,
         book: TimingLog,
         clock: Callable[[], float],
         on_done: Callable[[], None],
@@ -278,7 +278,7 @@ class LedgerLane:
             raise ProofError(f"the receipt for nonce {self._book.items[place].nonce} came without a proof")
         anchor = reply.evidence.anchor
         known = anchor in self._anchors
-        check_receipt(reply.evidence, Charters(self._founding), known)
+        check_receipt(reply.evidence, EpochConfigs(self._founding), known)
         if not known:
             self._anchors.append(anchor)
         self._book.proven[place] = self._clock()

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import trio
 
-from p2pledger.client import Founding, Node, Wallet, open_ledger, parse_genesis
+from p2pledger.client import Node, VerifiedGenesis, Wallet, open_ledger, parse_genesis
 from p2pledger.wallet.consents import Scope, grant_consent
 
 DAY_MS = 24 * 60 * 60 * 1000
@@ -17,7 +17,7 @@ DAY_MS = 24 * 60 * 60 * 1000
 
 async def main() -> None:
     genesis, wallet, host, port, practitioner = sys.argv[1:]
-    founding = Founding(parse_genesis(Path(genesis).read_bytes()))
+    founding = VerifiedGenesis(parse_genesis(Path(genesis).read_bytes()))
     hospital = next(card for card in founding.genesis.cards if card.name == "City Hospital")
     patient = Wallet.load(Path(wallet)).at(hospital.organisation)
     now_ms = int(time.time() * 1000)

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import trio
 
-from p2pledger.client import Founding, Node, Wallet, open_ledger, parse_genesis
+from p2pledger.client import Node, VerifiedGenesis, Wallet, open_ledger, parse_genesis
 
 
 async def main() -> None:
     genesis, wallet, host, port = sys.argv[1:]
     # The genesis is all that the client trusts: it has the validators' keys, and the key of each member's node.
-    founding = Founding(parse_genesis(Path(genesis).read_bytes()))
+    founding = VerifiedGenesis(parse_genesis(Path(genesis).read_bytes()))
     hospital = next(card for card in founding.genesis.cards if card.name == "City Hospital")
     # A wallet has a different id and different keys at each organisation.
     patient = Wallet.load(Path(wallet)).at(hospital.organisation)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import trio
 
-from p2pledger.client import Founding, Node, Wallet, open_ledger, parse_genesis
+from p2pledger.client import Node, VerifiedGenesis, Wallet, open_ledger, parse_genesis
 from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.primitives.errors import Refused
 from p2pledger.wallet.consents import ConsentCard
@@ -16,7 +16,7 @@ from p2pledger.wallet.consents import ConsentCard
 
 async def main() -> int:
     genesis, wallet, host, port, card_file = sys.argv[1:]
-    founding = Founding(parse_genesis(Path(genesis).read_bytes()))
+    founding = VerifiedGenesis(parse_genesis(Path(genesis).read_bytes()))
     hospital = next(card for card in founding.genesis.cards if card.name == "City Hospital")
     patient = Wallet.load(Path(wallet)).at(hospital.organisation)
     consent_id = ConsentCard.load(Path(card_file).read_text()).consent_id

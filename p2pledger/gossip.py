@@ -13,7 +13,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 from p2pledger.chain.batch import Batch
-from p2pledger.chain.epoch_config import Charter
+from p2pledger.chain.epoch_config import EpochConfig
 from p2pledger.chain.transaction import Transaction
 from p2pledger.messages import LiveLinks, PeerMessage, Relay
 from p2pledger.primitives import limits
@@ -67,7 +67,7 @@ class Router:
         """The run of serials for which each origin was last told that it is reusing them."""
         self.remembered_max = SEEN_PER_ORIGIN
 
-    def follow(self, charter: Charter) -> None:
+    def follow(self, charter: EpochConfig) -> None:
         """Switch to a new epoch's members."""
         nodes = frozenset(member.node for member in charter.validators.members)
         self.members, self._is_carried = nodes - {self.me}, self.me in nodes

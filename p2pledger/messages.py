@@ -10,7 +10,7 @@ from msgspec import Meta
 from p2pledger.chain.block import Header
 from p2pledger.chain.pruned import PrunedBatch
 from p2pledger.chain.receipt import Executed
-from p2pledger.consensus.epoch_change import Passage
+from p2pledger.consensus.epoch_change import EpochChangeProof
 from p2pledger.consensus.messages import Certificate, Signed
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape, decode
@@ -206,7 +206,7 @@ class PastReply(Record, frozen=True, tag=3):
     """The blocks. Either all of them have their results, or none does."""
     tail: Annotated[tuple[Header, ...], Meta(max_length=2 * limits.SYNC_RANGE_BLOCKS_MAX)]
     certificate: Certificate
-    passages: Annotated[tuple[Passage, ...], Meta(max_length=2 * limits.PAST_BLOCKS_MAX)]
+    passages: Annotated[tuple[EpochChangeProof, ...], Meta(max_length=2 * limits.PAST_BLOCKS_MAX)]
     """The epoch change proofs of the epochs that end within this reply."""
 
 

@@ -16,7 +16,7 @@ _ROOT = "p2pledger."
 _MISSING = object()
 
 
-def names_of(module: str) -> Callable[[str], object]:
+def names_of(module: str, stacklevel: int = 2) -> Callable[[str], object]:
     """Return a module-level `__getattr__` that forwards the names that have moved out of `module`."""
 
     def find(name: str) -> object:
@@ -26,7 +26,7 @@ def names_of(module: str) -> Callable[[str], object]:
             for path in _candidates(module.removeprefix(_ROOT), name):
                 value = _look_up(path)
                 if value is not _MISSING:
-                    warnings.warn(f"{module}.{name} is now {_ROOT}{path}", DeprecationWarning, stacklevel=2)
+                    warnings.warn(f"{module}.{name} is now {_ROOT}{path}", DeprecationWarning, stacklevel=stacklevel)
                     return value
         raise AttributeError(f"module {module!r} has no attribute {name!r}", name=name, obj=sys.modules.get(module))
 

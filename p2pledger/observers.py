@@ -16,6 +16,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
+from p2pledger.moved import names_of
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import Domain, SigningKey, signed_bytes, verify
 from p2pledger.primitives.ids import ChainId, Height, Millis, NodeId, Signature
@@ -108,7 +109,7 @@ class _Guest:
     """When its pass expires."""
 
 
-class Guests:
+class ServedObservers:
     """The observers that one node serves."""
 
     def __init__(self, chain: ChainId, key: SigningKey) -> None:
@@ -198,7 +199,7 @@ class _Followed:
 
 
 @dataclass
-class Sources:
+class ObserverSources:
     """The nodes that one observer follows. Times are monotonic, except that passes expire by the wall clock."""
 
     me: NodeId
@@ -333,3 +334,6 @@ class Sources:
         patience_ms = STALE_PATIENCE_MS if is_stale else CHANGE_MS
         is_over = now_ms - self._followed[oldest].since_ms >= patience_ms
         return [oldest] if is_over or other == renewer else []
+
+
+__getattr__ = names_of(__name__)

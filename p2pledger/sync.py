@@ -11,11 +11,12 @@ from dataclasses import dataclass, field
 
 from p2pledger.chain.batch import batch_id
 from p2pledger.chain.block import Block, Header
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.pruned import decode_pruned
 from p2pledger.consensus.certificates import check_certificate
 from p2pledger.consensus.messages import Certificate
 from p2pledger.messages import RangeReply, SyncBlock
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import BlockHash, Height, NodeId
 
@@ -42,13 +43,13 @@ class Unproven(Exception):
 def check_range(
     reply: RangeReply,
     tip: Header,
-    charters: Charters,
+    charters: EpochConfigs,
     proven: Mapping[Height, BlockHash] | None = None,
 ) -> list[Block]:
     """Verify a range that continues from `tip`, and return its blocks. Raise InvalidInput if it is invalid.
 
     If the range's certificate is far away, the blocks are checked against `proven`, the hashes of committed blocks that
-    a `Descent` has found. Raise Unproven if those do not reach the range.
+    a `HeaderBackfill` has found. Raise Unproven if those do not reach the range.
     """
     parent = tip
     blocks = []
@@ -103,7 +104,7 @@ def _why_not(block: SyncBlock) -> InvalidInput:
 
 
 @dataclass(slots=True)
-class Descent:
+class HeaderBackfill:
     """A walk back from a distant certificate along parent hashes, used when no peer has a nearer certificate."""
 
     hashes: dict[Height, BlockHash] = field(default_factory=dict)
@@ -228,3 +229,6 @@ class Syncer:
         """Count an invalid or missing reply against a peer, so that others are asked first."""
         self.faults[node] = self.faults.get(node, 0) + 1
         self.asked = None
+
+
+__getattr__ = names_of(__name__)

@@ -16,9 +16,9 @@ import trio
 
 from bench.gateway.programs import Program
 from p2pledger.chain.transaction import sign
-from p2pledger.client.bulk import Told
+from p2pledger.client.bulk import UnprovenResult
 from p2pledger.client.ledger import LedgerClient, Receipt
-from p2pledger.custodian.client import HouseOffice
+from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service.consent_cards import TABLE as CARDS
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
@@ -36,7 +36,7 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16, Nonce
 from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.links import VaultLinks
+from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.wallet.consents import ConsentCard
 from p2pledger.wallet.keyring import Persona, Wallet
 
@@ -114,7 +114,9 @@ class Hospital:
         own = StaffKeys.load(self.folder / "gateway-1" / STAFF, organisation).persona("", GATEWAY)
         where = VaultAddress(self.member, "127.0.0.1", self.vault.port, cluster.address(self.member).key)
         async with trio.open_nursery() as nursery:
-            office = HouseOffice(VaultLinks(nursery, cluster.founding.chain, own.signing), where, organisation)
+            office = CustodianClient(
+                VaultConnectionPool(nursery, cluster.founding.chain, own.signing), where, organisation
+            )
             with trio.fail_after(PATIENCE_S * len(charts)):
                 for name, bundle in charts.items():
                     while not await _is_taken(office, bundle, name, self.people[name].did):
@@ -130,7 +132,7 @@ class Hospital:
             chain = self.cluster.founding.chain
             signed.append(sign(chain, who.signing, Nonce(nonce), ledger.expiry(), [operation], cosigners))
         for outcome in await ledger.send_all(signed):
-            if not isinstance(outcome, Told | Receipt) or outcome.code:
+            if not isinstance(outcome, UnprovenResult | Receipt) or outcome.code:
                 raise Unavailable(f"a patient's transaction failed: {outcome}")
 
     # Addresses and paths
@@ -158,7 +160,7 @@ def standing(hospital: Hospital) -> Iterator[Hospital]:
         hospital.kill()
 
 
-async def _is_taken(office: HouseOffice, bundle: bytes, patient: str, pid: bytes) -> bool:
+async def _is_taken(office: CustodianClient, bundle: bytes, patient: str, pid: bytes) -> bool:
     try:
         await office.take_in(bundle, [(patient, pid)])
         return True

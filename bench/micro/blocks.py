@@ -19,15 +19,15 @@ from bench.scenario import Workload
 from bench.town import Planned, Population
 from p2pledger.chain.batch import batch_id, seal
 from p2pledger.chain.block import PROTOCOL_VERSION, Header, transaction_root, unsettled_after
-from p2pledger.chain.epoch_config import Charters
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.epoch_config import EpochConfigs
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.receipt import ChainReceipt
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.demo.cluster import Cluster
 from p2pledger.engine.events import BatchVerified, VerifyBatch
 from p2pledger.engine.executor import Executor, genesis_flush
 from p2pledger.engine.ports import AppendBlock, LedgerWrite, PutBody
-from p2pledger.engine.signature_checks import Checker
+from p2pledger.engine.signature_checks import SignatureChecker
 from p2pledger.node.home.home import Layout, load_node_keys
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import Height, Millis, NodeId
@@ -60,7 +60,7 @@ class PhaseTimer:
 class Bench:
     """One validator's stores and executor, fed with blocks directly."""
 
-    def __init__(self, folder: Path, founding: Founding, origin: SigningKey) -> None:
+    def __init__(self, folder: Path, founding: VerifiedGenesis, origin: SigningKey) -> None:
         self.founding = founding
         self.spent = PhaseTimer()
         self._origin = origin
@@ -70,8 +70,8 @@ class Bench:
         node = founding.genesis.cards[0].node
         self.ledger = LmdbLedgerStore(folder / "ledger", founding.chain, node, founding.header.hash, 8 << 30)
         self.state = self.new_state("state")
-        self.executor = Executor(Charters(founding), KNOWN, self.ledger, self.state)
-        self._checker = Checker(Charters(founding), KNOWN)
+        self.executor = Executor(EpochConfigs(founding), KNOWN, self.ledger, self.state)
+        self._checker = SignatureChecker(EpochConfigs(founding), KNOWN)
 
     def new_state(self, name: str) -> LmdbStateStore:
         """Create a state store at height 0."""
@@ -125,7 +125,7 @@ class Bench:
 
     def replay(self) -> float:
         """Execute the stored ledger again from the genesis, and return the CPU seconds used."""
-        executor = Executor(Charters(self.founding), KNOWN, self.ledger, self.new_state("again"))
+        executor = Executor(EpochConfigs(self.founding), KNOWN, self.ledger, self.new_state("again"))
         began_s = time.thread_time()
         executor.recover(self.ledger.tip())
         spent_s = time.thread_time() - began_s

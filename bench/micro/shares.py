@@ -15,7 +15,7 @@ from statistics import median
 
 from p2pledger.chain.validators import faults
 from p2pledger.client.encryption import Algorithm
-from p2pledger.custodian.ingest.seal import Capsules, Origin, prepare_bundle
+from p2pledger.custodian.ingest.seal import Capsules, IngestContext, prepare_bundle
 from p2pledger.health.key_release.policy import label_of
 from p2pledger.health.records.commitments import RecordRef, check_commitment
 from p2pledger.primitives.codec import encode
@@ -148,7 +148,7 @@ def sealing_rate() -> float:
 def chart_row(release: LongTerm, holders: list[ShareHolder]) -> Row:
     """Measure the single-threaded CPU time that a chart of 182 records costs its custodian and its reader."""
     custodian, patient = Custodian.of_box_seed(b"C" * 16, sha256(b"box")), Patient(b"P" * 16, READER.public)
-    origin = Origin(custodian, capsules=Capsules.to_key(release.key, CHAIN))
+    origin = IngestContext(custodian, capsules=Capsules.to_key(release.key, CHAIN))
     name = next(path for path in (files("p2pledger") / "samples" / "bundles").iterdir() if "Fidel_Bins" in path.name)
     bundle = name.read_bytes()
     began_ns = time.thread_time_ns()

@@ -20,7 +20,7 @@ from bench.arithmetic import median
 from bench.procfs import usage
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.custodian.ingest.commit import capsules_of, keep_and_commit
-from p2pledger.custodian.ingest.seal import Origin, prepare_bundle
+from p2pledger.custodian.ingest.seal import IngestContext, prepare_bundle
 from p2pledger.demo.cluster import Cluster
 from p2pledger.health.key_release.policy import RecordOpening, ReleaseRequest
 from p2pledger.records.chart_index import ChartIndex
@@ -186,7 +186,7 @@ async def _sealed(
 
     await _until(all_hold, "every validator's key share")
     name = next(path for path in (files("p2pledger") / "samples" / "bundles").iterdir() if "Fidel_Bins" in path.name)
-    prepared = prepare_bundle(name.read_bytes(), Origin(hospital.custodian, capsules=capsules), patient.patient)
+    prepared = prepare_bundle(name.read_bytes(), IngestContext(hospital.custodian, capsules=capsules), patient.patient)
     vault = Vault(folder, hospital.custodian.box)
     await keep_and_commit(custodian, vault, prepared)
     return vault, ChartIndex.of([prepared.manifest])

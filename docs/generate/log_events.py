@@ -49,7 +49,7 @@ def _events(call: ast.Call) -> Iterator[tuple[str, str, list[str]]]:
             yield name, function, keys
         elif name == "trouble_seen":  # Its level depends on the problem, so the method is held in a variable.
             yield name, "warning or error", keys
-        elif function in ("Note", "Tell"):
+        elif function in ("Note", "LogKeeperEvent"):
             level = logging.getLevelName(LEVELS.get(name, logging.INFO)).lower()
             yield name, level, [key for values in call.args[1:] for key in _keys(values)]
 

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from p2pledger.audit.disclosures import Exemption, Named
+from p2pledger.audit.disclosures import DescribedLine, Exemption
 from p2pledger.client.time_display import moment
 from p2pledger.client.times import day, years_before
 from p2pledger.primitives.errors import InvalidInput
@@ -59,7 +59,7 @@ class Suspension:
             )
         return Suspension(agency, stated, until, is_oral, document)
 
-    def holds(self, row: Named, now_ms: int) -> bool:
+    def holds(self, row: DescribedLine, now_ms: int) -> bool:
         """Return whether this suspension currently excludes the line from the accounting."""
         return row.line.organisation == self.agency and self.stated_ms <= now_ms < self.until_ms
 
@@ -68,13 +68,13 @@ class Suspension:
 class Entry:
     """Disclosures to one recipient for one purpose: one, or the summary of several, 164.528(b)(2) and (3)."""
 
-    rows: tuple[Named, ...]
+    rows: tuple[DescribedLine, ...]
     """Oldest first."""
     address: str | None
     exemption: Exemption | None
 
     @property
-    def first(self) -> Named:
+    def first(self) -> DescribedLine:
         return self.rows[0]
 
     @property
@@ -141,7 +141,7 @@ class Accounting:
 
 
 @dataclass(frozen=True, slots=True)
-class Proven:
+class ProvenLog:
     """The log that an accounting is made from."""
 
     pid: bytes
@@ -149,11 +149,11 @@ class Proven:
     chain: bytes
     height: int
     proven_ms: int
-    rows: Sequence[Named] = field(repr=False)
+    rows: Sequence[DescribedLine] = field(repr=False)
 
 
 def account(
-    proven: Proven,
+    proven: ProvenLog,
     made_ms: int,
     *,
     from_ms: int | None = None,
@@ -188,9 +188,9 @@ def account(
     )
 
 
-def _summed(rows: Sequence[Named], addresses: Mapping[str, str]) -> list[Entry]:
+def _summed(rows: Sequence[DescribedLine], addresses: Mapping[str, str]) -> list[Entry]:
     """Merge repeated disclosures with the same recipient, purpose and exemption, in order of first occurrence."""
-    groups: dict[tuple[Any, ...], list[Named]] = {}
+    groups: dict[tuple[Any, ...], list[DescribedLine]] = {}
     for row in rows:
         groups.setdefault((row.recipient, row.line.purpose, row.exemption, row.is_part2), []).append(row)
     return [Entry(tuple(group), addresses.get(group[0].recipient), group[0].exemption) for group in groups.values()]

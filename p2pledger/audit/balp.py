@@ -9,7 +9,7 @@ import json
 from collections.abc import Sequence
 from typing import Any
 
-from p2pledger.audit.disclosures import PART2_NOTICE, PART2_NOTICE_REFERENCE, Named
+from p2pledger.audit.disclosures import PART2_NOTICE, PART2_NOTICE_REFERENCE, DescribedLine
 from p2pledger.audit.words import DENIALS, PURPOSES
 from p2pledger.client.times import instant
 from p2pledger.primitives.errors import Code
@@ -32,7 +32,7 @@ _NETWORK_URI = "5"
 _OK, _DENIED = "0", "8"
 
 
-def audit_bundle(rows: Sequence[Named], chain: ChainId) -> bytes:
+def audit_bundle(rows: Sequence[DescribedLine], chain: ChainId) -> bytes:
     """Return all events of a log, oldest first, as a JSON collection Bundle."""
     entries = [
         {"fullUrl": f"{_URN}audit-event:{event['id']}", "resource": event}
@@ -45,7 +45,7 @@ def audit_bundle(rows: Sequence[Named], chain: ChainId) -> bytes:
     return json.dumps(bundle, indent=1, ensure_ascii=False).encode() + b"\n"
 
 
-def audit_events(row: Named, chain: ChainId) -> list[Resource]:
+def audit_events(row: DescribedLine, chain: ChainId) -> list[Resource]:
     """Return the AuditEvents for one line of the log."""
     events = [_decision(row, chain)]
     if row.is_open:
@@ -55,7 +55,7 @@ def audit_events(row: Named, chain: ChainId) -> list[Resource]:
     return events
 
 
-def _decision(row: Named, chain: ChainId) -> Resource:
+def _decision(row: DescribedLine, chain: ChainId) -> Resource:
     """AuthZconsent: the consent decision, permit or deny."""
     event = _event(row, chain, "AuthZconsent", "authz", _coding(_DCM, "110113", "Security Alert"), "E")
     event["subtype"] = [_coding("https://profiles.ihe.net/ITI/BALP/CodeSystem/AuthZsubType", "AuthZ-Consent")]
@@ -72,7 +72,7 @@ def _decision(row: Named, chain: ChainId) -> Resource:
     return event
 
 
-def _read(row: Named, chain: ChainId) -> Resource:
+def _read(row: DescribedLine, chain: ChainId) -> Resource:
     """PatientRead: the reader was able to decrypt the custodian's records."""
     rest = _coding("http://terminology.hl7.org/CodeSystem/audit-event-type", "rest", "RESTful Operation")
     event = _by_custodian(_event(row, chain, "PatientRead", "read", rest, "R"), row)
@@ -86,7 +86,7 @@ def _read(row: Named, chain: ChainId) -> Resource:
     return event
 
 
-def _disclosure(row: Named, chain: ChainId) -> Resource:
+def _disclosure(row: DescribedLine, chain: ChainId) -> Resource:
     """PrivacyDisclosure.Source: the records went to another organisation."""
     export = _coding(_DCM, "110106", "Export")
     event = _by_custodian(_event(row, chain, "PrivacyDisclosure.Source", "disclosure", export, "R"), row)
@@ -108,7 +108,7 @@ def _disclosure(row: Named, chain: ChainId) -> Resource:
 # Parts
 
 
-def _event(row: Named, chain: ChainId, profile: str, kind: str, code: Resource, action: str) -> Resource:
+def _event(row: DescribedLine, chain: ChainId, profile: str, kind: str, code: Resource, action: str) -> Resource:
     """Build the fields that all three event types share. The caller adds `agent` and `entity`."""
     line = row.line
     return {
@@ -139,7 +139,7 @@ def _event(row: Named, chain: ChainId, profile: str, kind: str, code: Resource, 
     }
 
 
-def _by_custodian(event: Resource, row: Named) -> Resource:
+def _by_custodian(event: Resource, row: DescribedLine) -> Resource:
     """Set the custodian as the event's observer, as BALP requires when records leave it."""
     kind = _coding("http://terminology.hl7.org/CodeSystem/security-source-type", "4", "Application Server")
     event["source"] = {"observer": _custodian(row), "type": [kind]}
@@ -160,21 +160,21 @@ def _who(kind: str, identifier: bytes, display: str | None = None) -> Resource:
     return found if display is None else {**found, "display": display}
 
 
-def _reader(row: Named) -> Resource:
+def _reader(row: DescribedLine) -> Resource:
     return _who("key", row.line.reader)
 
 
-def _person(row: Named) -> Resource:
+def _person(row: DescribedLine) -> Resource:
     if row.line.actor is None:
         return _who("key", row.line.reader, "a key that nobody has registered")
     return _who("did", row.line.actor, row.reader)
 
 
-def _organisation(row: Named) -> Resource:
+def _organisation(row: DescribedLine) -> Resource:
     return _who("organisation", row.line.organisation, row.recipient)
 
 
-def _custodian(row: Named) -> Resource:
+def _custodian(row: DescribedLine) -> Resource:
     return _who("organisation", row.custodian_id, row.custodian)
 
 
@@ -187,12 +187,12 @@ def _network(who: Resource) -> Resource:
     return {"address": f"{identifier['system']}:{identifier['value']}", "type": _NETWORK_URI}
 
 
-def _purpose(row: Named) -> Resource:
+def _purpose(row: DescribedLine) -> Resource:
     code, written = row.line.purpose, {} if row.reason is None else {"text": row.reason}
     return {"coding": [_coding(_ACT_REASON, code, PURPOSES.get(code))], **written}
 
 
-def _patient(row: Named) -> Resource:
+def _patient(row: DescribedLine) -> Resource:
     return {
         "type": _coding(_ENTITY_TYPE, "1", "Person"),
         "role": _coding(_OBJECT_ROLE, "1", "Patient"),
@@ -200,7 +200,7 @@ def _patient(row: Named) -> Resource:
     }
 
 
-def _data(row: Named) -> Resource:
+def _data(row: DescribedLine) -> Resource:
     entity: Resource = {
         "type": _coding(_ENTITY_TYPE, "2", "System Object"),
         "role": _coding(_OBJECT_ROLE, "4", "Domain Resource"),
@@ -213,7 +213,7 @@ def _data(row: Named) -> Resource:
     return entity
 
 
-def _consent(row: Named) -> Resource:
+def _consent(row: DescribedLine) -> Resource:
     """Build the consent entity. The profile requires one for every decision, so without a consent it says why."""
     line = row.line
     what = (

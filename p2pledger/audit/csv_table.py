@@ -5,7 +5,7 @@ import io
 from collections.abc import Iterable, Sequence
 
 from p2pledger.audit import words
-from p2pledger.audit.disclosures import PART2_NOTICE, PART2_NOTICE_REFERENCE, Named
+from p2pledger.audit.disclosures import PART2_NOTICE, PART2_NOTICE_REFERENCE, DescribedLine
 from p2pledger.client.times import instant
 
 COLUMNS = (
@@ -17,7 +17,7 @@ COLUMNS = (
 _FORMULA = ("=", "+", "-", "@", "\t", "\r")
 
 
-def to_csv(rows: Sequence[Named]) -> bytes:
+def to_csv(rows: Sequence[DescribedLine]) -> bytes:
     """Return the access log as CSV."""
     return table(COLUMNS, map(_values, rows))
 
@@ -31,7 +31,7 @@ def table(columns: Sequence[str], rows: Iterable[Iterable[object]]) -> bytes:
     return text.getvalue().encode()
 
 
-def _values(row: Named) -> list[object]:
+def _values(row: DescribedLine) -> list[object]:
     line = row.line
     is_part2 = row.is_part2 and row.is_allowed
     return [
@@ -59,7 +59,7 @@ def _values(row: Named) -> list[object]:
     ]
 
 
-def _released(row: Named) -> list[object]:
+def _released(row: DescribedLine) -> list[object]:
     """Return the release columns: verdict, number of records, number of validators and time of the first report."""
     found = row.release
     if found is None:

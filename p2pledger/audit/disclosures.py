@@ -46,7 +46,7 @@ _INDIVIDUAL: frozenset[str] = frozenset({"PATRQT", "FAMRQT", "PWATRNY"})
 
 
 @dataclass(frozen=True, slots=True)
-class Slip:
+class AccessStatement:
     """An access statement: the record list and reason of one access. The reader hands it over on request."""
 
     access_id: bytes
@@ -67,7 +67,7 @@ class Slip:
         return json.dumps(document, indent=1, ensure_ascii=False) + "\n"
 
     @staticmethod
-    def load(text: str) -> "Slip":
+    def load(text: str) -> "AccessStatement":
         """Parse an access statement. Raises InvalidInput."""
         if len(text) > SLIP_CHARACTERS_MAX:
             raise InvalidInput(f"access statement of {len(text)} characters, the limit is {SLIP_CHARACTERS_MAX}")
@@ -82,7 +82,7 @@ class Slip:
             raise InvalidInput(f"not an access statement: {error}") from error
         if (len(access_id), len(salt)) != (16, SALT_BYTES) or not isinstance(reason, str | None):
             raise InvalidInput(f"not an access statement: access {access_id.hex()!r} with a salt of {len(salt)} bytes")
-        return Slip(access_id, salt, records, reason)
+        return AccessStatement(access_id, salt, records, reason)
 
     def check(self, line: LogLine | AccessRequest) -> None:
         """Raise InvalidInput unless this statement matches the commitments in a log line or an access request."""
@@ -104,14 +104,14 @@ def _ref(text: str) -> RecordRef:
 
 
 @dataclass(frozen=True, slots=True)
-class Openings:
+class LogContext:
     """The off-chain information that is available for explaining a log."""
 
     names: Mapping[bytes, str] = field(default_factory=dict)
     """The names of compartments and labels, by handle."""
     records: Mapping[tuple[bytes, int], str] = field(default_factory=dict)
     """Descriptions of records, by (batch id, index)."""
-    slips: Mapping[bytes, Slip] = field(default_factory=dict)
+    slips: Mapping[bytes, AccessStatement] = field(default_factory=dict)
     """Access statements, by access id."""
     cards: Mapping[bytes, ConsentCard] = field(default_factory=dict)
     """Consent cards, by consent id."""
@@ -120,8 +120,8 @@ class Openings:
 
     @staticmethod
     def of(
-        cards: Iterable[ConsentCard] = (), manifests: Iterable[Manifest] = (), slips: Iterable[Slip] = ()
-    ) -> "Openings":
+        cards: Iterable[ConsentCard] = (), manifests: Iterable[Manifest] = (), slips: Iterable[AccessStatement] = ()
+    ) -> "LogContext":
         """Collect the information in these consent cards, manifests and access statements."""
         names, records, by_consent = dict[bytes, str](), dict[tuple[bytes, int], str](), dict[bytes, ConsentCard]()
         for card in cards:
@@ -134,11 +134,11 @@ class Openings:
                 when = f" of {entry.clinical_date}" if entry.clinical_date else ""
                 records[manifest.batch_id, entry.index] = f"{entry.resource_type}{when}"
         slip_of = {slip.access_id: slip for slip in slips}
-        return Openings(names, records, slip_of, by_consent, readers_in(by_consent.values()))
+        return LogContext(names, records, slip_of, by_consent, readers_in(by_consent.values()))
 
 
 @dataclass(frozen=True, slots=True)
-class Named:
+class DescribedLine:
     """A line of the access log with all readable details that are known about it."""
 
     line: LogLine
@@ -169,7 +169,7 @@ class Named:
     language: Language = field(default=ENGLISH, kw_only=True)
     """The language of the text fields."""
 
-    def translated(self, language: Language) -> "Named":
+    def translated(self, language: Language) -> "DescribedLine":
         """Return a copy in another language. Names and user-written text are not translated."""
         if language == self.language:
             return self
@@ -226,10 +226,10 @@ def named(
     lines: Sequence[LogLine],
     organisations: Mapping[bytes, str],
     custodian: bytes,
-    openings: Openings,
+    openings: LogContext,
     consents: Sequence[Consent] = (),
     releases: Releases = NOTHING_RELEASED,
-) -> list[Named]:
+) -> list[DescribedLine]:
     """Add names and key release reports to the lines of an access log.
 
     Raises InvalidInput if an access statement or a consent card does not match the chain.
@@ -248,10 +248,10 @@ def _named(
     line: LogLine,
     organisations: Mapping[bytes, str],
     custodian: tuple[bytes, str],
-    openings: Openings,
+    openings: LogContext,
     terms: Mapping[bytes, Any],
     releases: Releases,
-) -> Named:
+) -> DescribedLine:
     slip = openings.slips.get(line.access_id)
     if slip is not None:
         slip.check(line)
@@ -261,7 +261,7 @@ def _named(
     is_owner = line.basis == "owner"
     house = organisations.get(line.organisation, line.organisation.hex())
     parts = tuple(openings.names[handle] for handle in line.compartments if handle in openings.names)
-    return Named(
+    return DescribedLine(
         line=line,
         recipient=ENGLISH.say("accounting.patient") if is_owner else house,
         reader=None if line.actor is None else openings.people.get(line.actor),
@@ -280,12 +280,12 @@ def _named(
     )
 
 
-def _record(ref: RecordRef, openings: Openings) -> str:
+def _record(ref: RecordRef, openings: LogContext) -> str:
     known = openings.records.get((ref.batch_id, ref.index))
     return f"{known} ({ref})" if known else str(ref)
 
 
-def _labels(line: LogLine, openings: Openings) -> tuple[str, ...]:
+def _labels(line: LogLine, openings: LogContext) -> tuple[str, ...]:
     found = {openings.names[handle] for handle in line.labels if handle in openings.names}
     for handle in line.compartments:
         _, _, labels = openings.names.get(handle, "").partition("/")

@@ -8,13 +8,13 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Literal, TypeAlias
 
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.plurals import counted
 from p2pledger.client.times import instant
-from p2pledger.client.verify import check_final, check_founding, check_history, check_value, state_root_at
+from p2pledger.client.verify import check_final, check_history, check_value, state_root_at, verify_genesis_for_chain
 from p2pledger.consensus.anchor import ReceiptEvidence, check_receipt
-from p2pledger.consensus.epoch_change import Passage
+from p2pledger.consensus.epoch_change import EpochChangeProof
 from p2pledger.health import state_keys
 from p2pledger.health.medicines.stock import LEVELS_MAX, Fate, decode_lot, decode_pack, decode_unit
 from p2pledger.health.registry import decode_event
@@ -24,7 +24,7 @@ from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import InvalidInput, ProofError, Unavailable
 from p2pledger.primitives.ids import Bytes16, ChainId
 from p2pledger.primitives.json_text import read_json
-from p2pledger.trials.history import StudyEvidence, ask_history, check_study
+from p2pledger.trials.history import StudyEvidence, check_study, fetch_study_history
 from p2pledger.vitals.samples import TIME_MS_MAX
 
 FORMAT = "p2pledger/extract/1"
@@ -42,7 +42,7 @@ class ExtractProofs(Record, frozen=True):
     subject: Subject
     identifier: Bytes16
     genesis: bytes
-    passages: tuple[Passage, ...]
+    passages: tuple[EpochChangeProof, ...]
     values: tuple[StateReply, ...]
     receipts: tuple[ReceiptEvidence, ...]
 
@@ -64,7 +64,7 @@ async def ask_extract(
     For a vitals collector, pass the `receipts` of its anchors.
     """
     if subject == "study":
-        values = (await ask_history(ledger, identifier)).values
+        values = (await fetch_study_history(ledger, identifier)).values
     elif subject == "package":
         values = await _ask_package(ledger, identifier)
     else:
@@ -94,7 +94,7 @@ def extract_of(proofs: ExtractProofs, chain: ChainId) -> ChainExtract:
     """Verify the proofs and build the extract. Raises ProofError, or InvalidInput if it is too large."""
     if len(data := encode(proofs)) > PROOFS_BYTES_MAX:
         raise InvalidInput(f"the proofs have {len(data)} bytes, the limit is {PROOFS_BYTES_MAX}: use --since")
-    charters = Charters(check_founding(proofs.genesis, chain))
+    charters = EpochConfigs(verify_genesis_for_chain(proofs.genesis, chain))
     check_history(proofs.passages, charters)
     read = {"study": _study, "package": _package, "vitals": _vitals}[proofs.subject]
     lines = [
@@ -111,7 +111,7 @@ def is_extract(data: bytes) -> bool:
     return f'"{FORMAT}"'.encode() in data[:100]
 
 
-def verify_extract(data: bytes, chain: ChainId, known: Charters | None = None) -> ChainExtract:
+def verify_extract(data: bytes, chain: ChainId, known: EpochConfigs | None = None) -> ChainExtract:
     """Verify an extract file. `known` has the epochs that you already trust. Raises ProofError, naming the step."""
     try:
         written = bytes.fromhex(read_json(data.decode(), "an extract")["proofs"])
@@ -129,7 +129,7 @@ def verify_extract(data: bytes, chain: ChainId, known: Charters | None = None) -
 class _Checkpoint:
     """Verifies an extract's state values one by one against the same checkpoint."""
 
-    def __init__(self, values: Sequence[StateReply], charters: Charters) -> None:
+    def __init__(self, values: Sequence[StateReply], charters: EpochConfigs) -> None:
         if not values:
             raise ProofError("state proof: there is none")
         header = check_final(values[0].anchor, charters)
@@ -145,7 +145,7 @@ class _Checkpoint:
         return reply.value or b""
 
 
-def _study(proofs: ExtractProofs, charters: Charters) -> Iterator[_Line]:
+def _study(proofs: ExtractProofs, charters: EpochConfigs) -> Iterator[_Line]:
     history = check_study(StudyEvidence(proofs.genesis, proofs.identifier, proofs.passages, proofs.values), charters)
     for number, version in enumerate(history.versions, start=1):
         detail = f"{version.phase}; {counted(len(version.design.endpoints), 'outcome')}"
@@ -167,7 +167,7 @@ def _study(proofs: ExtractProofs, charters: Charters) -> Iterator[_Line]:
     )
 
 
-def _package(proofs: ExtractProofs, charters: Charters) -> Iterator[_Line]:
+def _package(proofs: ExtractProofs, charters: EpochConfigs) -> Iterator[_Line]:
     state = _Checkpoint(proofs.values, charters)
     data = state.next(state_keys.unit(proofs.identifier))
     if not data:
@@ -187,7 +187,7 @@ def _package(proofs: ExtractProofs, charters: Charters) -> Iterator[_Line]:
     yield *state.at, "holder", pack.owner.hex() + ("" if pack.to is None else f", on its way to {pack.to.hex()}")
 
 
-def _vitals(proofs: ExtractProofs, charters: Charters) -> Iterator[_Line]:
+def _vitals(proofs: ExtractProofs, charters: EpochConfigs) -> Iterator[_Line]:
     """Yield a collector's anchors, checking for gaps, and then a line with the number of anchors on the chain."""
     state, last = _Checkpoint(proofs.values, charters), None
     for evidence in proofs.receipts:

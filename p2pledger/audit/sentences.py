@@ -12,7 +12,7 @@ from p2pledger.audit.readers import readers_in
 from p2pledger.audit.words import organisation
 from p2pledger.chain.member_names import NamedMember
 from p2pledger.client.export import code_name
-from p2pledger.client.guardian_status import Guarding
+from p2pledger.client.guardian_status import GuardianStatus
 from p2pledger.client.releases import Release
 from p2pledger.client.time_display import moment
 from p2pledger.fhir.compartments import ResourceClass
@@ -197,7 +197,7 @@ class Explainer:
 
     # Warnings
 
-    def warnings(self, found: Guarding) -> Iterator[str]:
+    def warnings(self, found: GuardianStatus) -> Iterator[str]:
         """Yield urgent warnings about a recovery, a guardian change or a freeze, any of which could be an attack."""
         say, held, recovery = self.language.say, found.guardianship, found.recovery
         if recovery is not None and recovery.progress == "pending":

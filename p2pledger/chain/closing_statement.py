@@ -12,7 +12,7 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import ChainId, Epoch, Signature, ValidatorId
 
 
-class Closing(Record, frozen=True):
+class ClosingStatement(Record, frozen=True):
     """A closing statement. It is journalled first, and then signed with the consensus key."""
 
     validator: ValidatorId
@@ -31,13 +31,13 @@ def _signing_bytes(chain: ChainId, validator: ValidatorId, epoch: Epoch, claim: 
     return signed_bytes(Domain.CLOSING, chain, encode((validator, epoch, claim)))
 
 
-def sign_closing(chain: ChainId, epoch: Epoch, claim: Claim, key: Ed25519Signer) -> Closing:
+def sign_closing(chain: ChainId, epoch: Epoch, claim: Claim, key: Ed25519Signer) -> ClosingStatement:
     """Sign a closing statement. The caller must have journalled it first."""
     validator = ValidatorId(key.public)
-    return Closing(validator, epoch, claim, key.sign(_signing_bytes(chain, validator, epoch, claim)))
+    return ClosingStatement(validator, epoch, claim, key.sign(_signing_bytes(chain, validator, epoch, claim)))
 
 
-def check_closing(closing: Closing, chain: ChainId) -> None:
+def check_closing(closing: ClosingStatement, chain: ChainId) -> None:
     """Raise InvalidInput unless the statement's validator signed it for this chain."""
     said = _signing_bytes(chain, closing.validator, closing.epoch, closing.claim)
     if not verify(closing.validator, said, closing.signature):

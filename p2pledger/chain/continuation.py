@@ -11,8 +11,8 @@ from typing import Annotated, Literal
 from msgspec import Meta
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.closing_statement import Closing, check_closing
-from p2pledger.chain.epoch_config import NextCharter
+from p2pledger.chain.closing_statement import ClosingStatement, check_closing
+from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.chain.genesis import Genesis, PublicName, SignedGenesis
 from p2pledger.chain.statement import BlockStatement, signing_bytes
 from p2pledger.chain.validators import Validator, ValidatorSet
@@ -54,13 +54,13 @@ class Continuation(Record, frozen=True):
     """The validators of the last block's epoch."""
     history: bytes
     """The epoch change proofs that lead from the old genesis to that epoch (`consensus/chain_recovery.py`)."""
-    following: NextCharter | None
+    following: NextEpochConfig | None
     """The next epoch's configuration, if the last block ends its epoch."""
     members: Annotated[tuple[FormerMember, ...], Meta(max_length=limits.VALIDATORS_MAX)]
     """The members of the last epoch, sorted by organisation."""
     state_root: Bytes32
     """The root of the whole state after the last block."""
-    closings: Annotated[tuple[Closing, ...], Meta(max_length=2 * limits.VALIDATORS_MAX)]
+    closings: Annotated[tuple[ClosingStatement, ...], Meta(max_length=2 * limits.VALIDATORS_MAX)]
     """The closing statements, sorted by validator."""
 
     @property
@@ -157,7 +157,7 @@ def _check_closings(continued: Continuation, voters: ValidatorSet) -> None:
         check_enough(needed, closings)
 
 
-def check_enough(validators: ValidatorSet, closings: Sequence[Closing]) -> None:
+def check_enough(validators: ValidatorSet, closings: Sequence[ClosingStatement]) -> None:
     """Raise InvalidInput if the validators that have not closed could still form a quorum."""
     closed = sum(closing.validator in validators for closing in closings)
     if closed < closings_needed(validators):

@@ -7,7 +7,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.genesis import Founding, Parameters
+from p2pledger.chain.genesis import Parameters, VerifiedGenesis
 from p2pledger.chain.validators import Validator, ValidatorSet
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, encode
@@ -17,7 +17,7 @@ from p2pledger.primitives.ids import BlockHash, Epoch, Height, NodeId, Validator
 
 
 @dataclass(frozen=True, slots=True)
-class Charter:
+class EpochConfig:
     """One epoch's configuration. The epoch's headers carry its protocol version and hashes of the rest."""
 
     epoch: Epoch
@@ -33,7 +33,7 @@ class Charter:
         return (self.boundary.height, self.boundary.hash)
 
 
-class NextCharter(Record, frozen=True):
+class NextEpochConfig(Record, frozen=True):
     """The next epoch's configuration, which the members adopt in advance. An epoch's last block contains its hash."""
 
     rules: int
@@ -48,26 +48,26 @@ class NextCharter(Record, frozen=True):
         """The value of `next_validators_hash` in the previous epoch's last block."""
         return tagged_hash(Domain.CHARTER, encode(self))
 
-    def after(self, last: Header) -> Charter:
+    def after(self, last: Header) -> EpochConfig:
         """Complete the configuration with the previous epoch's last block. Raise InvalidInput if they do not match."""
         if last.next_validators_hash != self.hash:
             raise InvalidInput(f"block {last.height} does not name this epoch configuration")
         if (self.epoch, self.first) != (last.epoch + 1, last.height + 1):
             raise InvalidInput(f"epoch {self.epoch} from height {self.first} does not follow block {last.height}")
-        return Charter(self.epoch, last, self.rules, ValidatorSet.of(self.validators), self.parameters)
+        return EpochConfig(self.epoch, last, self.rules, ValidatorSet.of(self.validators), self.parameters)
 
 
 @dataclass(frozen=True, slots=True)
-class Opening:
+class EpochStart:
     """The start of an epoch. Its first block writes the new configuration to the state before running transactions."""
 
-    charter: Charter
+    charter: EpochConfig
     has_new_rules: bool
 
 
-def first_charter(founding: Founding) -> Charter:
+def first_epoch_config(founding: VerifiedGenesis) -> EpochConfig:
     """Return the configuration of epoch 0, which follows from the genesis."""
-    return Charter(Epoch(0), founding.header, founding.genesis.version, founding.validators, founding.parameters)
+    return EpochConfig(Epoch(0), founding.header, founding.genesis.version, founding.validators, founding.parameters)
 
 
 def adopted(told: Mapping[NodeId, int], validators: ValidatorSet) -> int | None:
@@ -79,15 +79,15 @@ def adopted(told: Mapping[NodeId, int], validators: ValidatorSet) -> int | None:
     return numbers[validators.f] if len(numbers) > validators.f else None
 
 
-class Charters:
+class EpochConfigs:
     """The known epoch configurations of one chain."""
 
-    def __init__(self, founding: Founding, later: Sequence[Charter] = ()) -> None:
+    def __init__(self, founding: VerifiedGenesis, later: Sequence[EpochConfig] = ()) -> None:
         self.founding = founding
         self.chain = founding.chain
         self.names: dict[NodeId, str] = dict(founding.names)
         """The member name for each node, both of the founders and of those admitted later."""
-        self._known = (first_charter(founding), *later)
+        self._known = (first_epoch_config(founding), *later)
         assert [charter.epoch for charter in self._known] == list(range(len(self._known)))
 
     def name(self, node: NodeId) -> str:
@@ -106,12 +106,12 @@ class Charters:
         """The validators of all known epochs. A former validator keeps its key shares until they are reshared."""
         return tuple(dict.fromkeys(seat for charter in self._known for seat in charter.validators.members))
 
-    def add(self, charter: Charter) -> None:
+    def add(self, charter: EpochConfig) -> None:
         """Add the configuration of the epoch after the newest known one."""
         assert charter.epoch == len(self._known), f"epoch {charter.epoch} after {len(self._known) - 1}"
         self._known = (*self._known, charter)  # Replace it atomically, because other threads read it.
 
-    def of(self, epoch: Epoch) -> Charter:
+    def of(self, epoch: Epoch) -> EpochConfig:
         """Return an epoch's configuration. Raise InvalidInput if it is not known."""
         charter = self.upto(epoch)
         if charter.epoch != epoch:
@@ -119,7 +119,7 @@ class Charters:
         return charter
 
     @property
-    def newest(self) -> Charter:
+    def newest(self) -> EpochConfig:
         """The newest known configuration."""
         return self._known[-1]
 
@@ -127,20 +127,20 @@ class Charters:
         """Return the last block of an epoch, or None if the next epoch is not known."""
         return self._known[epoch + 1].boundary if epoch + 1 < len(self._known) else None
 
-    def at(self, height: Height) -> Charter:
+    def at(self, height: Height) -> EpochConfig:
         """Return the configuration of the known epoch that contains a height."""
         for charter in reversed(self._known):  # Newest first: admission asks for every transaction.
             if charter.boundary.height < height:
                 return charter
         raise AssertionError(f"height {height} is in no epoch")
 
-    def opening(self, height: Height) -> "Opening | None":
+    def opening(self, height: Height) -> "EpochStart | None":
         """Return the start of the epoch whose first block has this height. Return None for other blocks and epoch 0."""
         charter = self.at(height)
         if charter.epoch == 0 or charter.boundary.height + 1 != height:
             return None
-        return Opening(charter, charter.rules != self.of(Epoch(charter.epoch - 1)).rules)
+        return EpochStart(charter, charter.rules != self.of(Epoch(charter.epoch - 1)).rules)
 
-    def upto(self, epoch: Epoch) -> Charter:
+    def upto(self, epoch: Epoch) -> EpochConfig:
         """Return an epoch's configuration, or the newest known one if that epoch is not known yet."""
         return self._known[min(epoch, len(self._known) - 1)]

@@ -14,6 +14,7 @@ from msgspec import Meta
 
 from p2pledger.chain.block import PROTOCOL_VERSION, Header
 from p2pledger.chain.validators import Validator, ValidatorSet
+from p2pledger.moved import names_of
 from p2pledger.primitives import limits, merkle
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import Domain, SigningKey, is_public_key, sha256, tagged_hash, verify
@@ -257,7 +258,7 @@ def _shape(data: bytes) -> type[SignedGenesis]:
 
 
 @dataclass(frozen=True)
-class Founding:
+class VerifiedGenesis:
     """A verified genesis, with the values that every node derives from it."""
 
     signed: SignedGenesis
@@ -309,3 +310,6 @@ class Founding:
     def tolerated_faults(self) -> int:
         """The number of Byzantine validators that the chain tolerates. It is 0 with fewer than four validators."""
         return self.validators.tolerated_faults
+
+
+__getattr__ = names_of(__name__)

@@ -18,7 +18,7 @@ _FROM_2020_TO_2120 = bytes.fromhex("3020") + b"\x17\x0d200101000000Z" + b"\x18\x
 _NO_CA = bytes.fromhex("a310300e300c0603551d130101ff04023000")
 
 
-class Pass(Record, frozen=True, tag=1):
+class NodeCredentials(Record, frozen=True, tag=1):
     """What is stored about a node admitted after the genesis: its owner, and the signature in its certificate."""
 
     organisation: Bytes16
@@ -26,7 +26,7 @@ class Pass(Record, frozen=True, tag=1):
     certified: Signature
 
 
-class Newcomer(Record, frozen=True):
+class CandidateValidator(Record, frozen=True):
     """A candidate validator: its signed member card, with the certificate reduced to a signature."""
 
     organisation: Bytes16
@@ -42,10 +42,10 @@ class Newcomer(Record, frozen=True):
     """The account key's signature of the member card."""
 
     @staticmethod
-    def of(signed: SignedCard) -> "Newcomer":
+    def of(signed: SignedCard) -> "CandidateValidator":
         """Convert a signed member card to its on-chain form. Raise InvalidInput if the card is invalid."""
         card = signed.card
-        newcomer = Newcomer(
+        newcomer = CandidateValidator(
             card.organisation,
             card.name,
             card.kind,
@@ -70,9 +70,9 @@ class Newcomer(Record, frozen=True):
         )
 
     @property
-    def pass_(self) -> Pass:
+    def pass_(self) -> NodeCredentials:
         """The record that the state keeps about the candidate's node."""
-        return Pass(self.organisation, self.name, self.certified)
+        return NodeCredentials(self.organisation, self.name, self.certified)
 
     @property
     def seat(self) -> Validator:
@@ -85,7 +85,7 @@ class Newcomer(Record, frozen=True):
             raise InvalidInput(f"certificate of node {self.node.hex()} is not signed by its own key")
 
 
-def certificate_of(node: NodeId, known: Pass) -> bytes:
+def certificate_of(node: NodeId, known: NodeCredentials) -> bytes:
     """Rebuild a node's transport certificate, in DER."""
     return _certificate(node, known.certified)
 

@@ -17,7 +17,7 @@ from p2pledger.primitives.codec import Record, decode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import U64, Bytes32, ChainId, NodeId, Signature, TransactionId
-from p2pledger.primitives.signatures import Judge, judge_of
+from p2pledger.primitives.signatures import SignatureRule, signature_rule_of
 
 
 class PrunedTransaction(Record, frozen=True):
@@ -89,7 +89,7 @@ def check_batches(chain: ChainId, header: Header, batches: Sequence[AnyBatch]) -
         if not is_by_origin(chain, left.origin, left.sequence, left.transactions_hash, left.signature):
             raise InvalidInput(f"batch {left.sequence} is not signed by its origin {left.origin.hex()}")
         for transaction in left.transactions:
-            _check(transaction, judge_of(header.version))
+            _check(transaction, signature_rule_of(header.version))
         found += left.transactions
     root = transaction_root([transaction.id for transaction in found])
     if root != header.transaction_root:
@@ -99,7 +99,7 @@ def check_batches(chain: ChainId, header: Header, batches: Sequence[AnyBatch]) -
     return found
 
 
-def _check(transaction: PrunedTransaction, judge: Judge) -> None:
+def _check(transaction: PrunedTransaction, judge: SignatureRule) -> None:
     body = decode(Body, transaction.body, limits.TRANSACTION_BYTES_MAX)
     if transaction.operations is not None and sha256(transaction.operations) != body.operations_hash:
         raise Rejected(

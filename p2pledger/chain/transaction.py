@@ -17,7 +17,7 @@ from p2pledger.primitives.codec import Record, Value, decode, encode
 from p2pledger.primitives.crypto import Ed25519Signer, SigningKey, sha256, verify
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes32, ChainId, Millis, Nonce, Signature, TransactionId
-from p2pledger.primitives.signatures import Check, Judge, exact
+from p2pledger.primitives.signatures import Check, SignatureRule, exact
 
 _TAG: Literal["p2pl/tx/1"] = "p2pl/tx/1"
 
@@ -58,7 +58,7 @@ class Transaction(Value, frozen=True, eq=False):
     read_by: Callable[[bytes], Sequence[Record]] | None = None
     proofs: AbstractSet[Check] = frozenset()
     """The signatures inside the operations that `refusals` has already verified."""
-    judged_by: Judge | None = None
+    judged_by: SignatureRule | None = None
 
     def operations_by(self, read: Callable[[bytes], Sequence[Record]]) -> Sequence[Record]:
         """Decode the operations with `read` and cache the result. Errors from `read` propagate.
@@ -73,7 +73,7 @@ class Transaction(Value, frozen=True, eq=False):
             force_setattr(self, "read_by", read)
         return known
 
-    def proofs_by(self, judge: Judge) -> AbstractSet[Check]:
+    def proofs_by(self, judge: SignatureRule) -> AbstractSet[Check]:
         """Return the inner signatures known to be valid under a rule. A signature valid under `exact` is
         always valid.
         """
@@ -144,7 +144,7 @@ def no_proofs(transaction: Transaction) -> Sequence[Check]:
 
 
 def refusals(
-    transactions: Sequence[Transaction], judge: Judge = exact, proofs_in: ProofsIn = no_proofs
+    transactions: Sequence[Transaction], judge: SignatureRule = exact, proofs_in: ProofsIn = no_proofs
 ) -> Iterator[Rejected | None]:
     """Verify the signatures of many transactions together, and yield None or a Rejected(E_SIG) for each.
 

@@ -5,10 +5,10 @@ This example prints every request that was ever made for a patient's records:
     import sys
     from pathlib import Path
     import trio
-    from p2pledger.client import Founding, Node, Wallet, open_ledger, parse_genesis
+    from p2pledger.client import VerifiedGenesis, Node, Wallet, open_ledger, parse_genesis
 
     async def main(genesis, wallet, member, host, port):
-        founding = Founding(parse_genesis(Path(genesis).read_bytes()))
+        founding = VerifiedGenesis(parse_genesis(Path(genesis).read_bytes()))
         hospital = next(card for card in founding.genesis.cards if card.name == member)
         patient = Wallet.load(Path(wallet)).at(hospital.organisation)
         async with open_ledger(founding, [Node(host, int(port), hospital.node)], patient.signing) as ledger:
@@ -24,7 +24,7 @@ Pass `epochs=Epochs(founding, file)` to `open_ledger` to cache the chain's valid
 
 TYPE_CHECKING = False  # importing `typing` for this would take as long as starting Python
 if TYPE_CHECKING:
-    from p2pledger.chain.genesis import Founding, parse_genesis
+    from p2pledger.chain.genesis import VerifiedGenesis, parse_genesis
     from p2pledger.client.epochs import Epochs
     from p2pledger.client.ledger import LedgerClient, open_ledger
     from p2pledger.client.links import Node
@@ -33,12 +33,12 @@ if TYPE_CHECKING:
 
 _MODULES = {
     "Epochs": "client.epochs",
-    "Founding": "chain.genesis",
     "LedgerClient": "client.ledger",
     "Node": "client.links",
     "OrganisationWallet": "wallet.keyring",
     "Rejected": "primitives.errors",
     "Unavailable": "primitives.errors",
+    "VerifiedGenesis": "chain.genesis",
     "Wallet": "wallet.keyring",
     "open_ledger": "client.ledger",
     "parse_genesis": "chain.genesis",
@@ -47,12 +47,13 @@ _MODULES = {
 
 __all__ = [
     "Epochs",
-    "Founding",
+    "Founding",  # The released name of VerifiedGenesis.
     "LedgerClient",
     "Node",
     "OrganisationWallet",
     "Rejected",
     "Unavailable",
+    "VerifiedGenesis",
     "Wallet",
     "open_ledger",
     "parse_genesis",
@@ -61,7 +62,9 @@ __all__ = [
 
 def __getattr__(name: str) -> object:
     if name not in _MODULES:
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        from p2pledger.moved import names_of
+
+        return names_of(__name__, stacklevel=3)(name)
     import importlib
 
     return getattr(importlib.import_module(f"p2pledger.{_MODULES[name]}"), name)

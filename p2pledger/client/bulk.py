@@ -3,7 +3,7 @@
 The results are durable on that node but come without proofs, so a faulty node could report anything until a proof is
 requested. If the node is busy, the remaining transactions are sent again after a delay. If it disconnects, times out or
 sends an invalid reply, the same bytes go to the next node. Rejected transactions also go to the next node, until enough
-nodes have rejected them (see `Objections`). The nonce ensures that each executes at most once.
+nodes have rejected them (see `NodeErrors`). The nonce ensures that each executes at most once.
 """
 
 from collections import defaultdict
@@ -17,8 +17,9 @@ import trio
 from p2pledger.chain.receipt import Executed
 from p2pledger.chain.transaction import Transaction
 from p2pledger.client.links import Links, Node
-from p2pledger.client.requests import FAULTS, Objections, reason
-from p2pledger.client.timeouts import Patience
+from p2pledger.client.requests import FAULTS, NodeErrors, reason
+from p2pledger.client.timeouts import ClientTimeouts
+from p2pledger.moved import names_of
 from p2pledger.network.api import Failure, Outcomes, Reply, SubmitMany
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, PeerFault, ProofError, Rejected, Unavailable
@@ -29,7 +30,7 @@ _HEAD_BYTES = 5
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class UnprovenResult:
     """A transaction's result as reported by one node. It is durable on that node, but not proven."""
 
     executed: Executed
@@ -40,11 +41,11 @@ class Told:
         return self.executed.receipt.code
 
 
-Word: TypeAlias = Told | Rejected | Unavailable
+UnprovenOutcome: TypeAlias = UnprovenResult | Rejected | Unavailable
 """A transaction's unproven outcome: executed (with any code), rejected, or timed out. After a timeout it may still
 execute until it expires.
 """
-Settle = Callable[[int, Word], None]
+Settle = Callable[[int, UnprovenOutcome], None]
 
 
 def requests(transactions: Sequence[Transaction]) -> Iterator[dict[int, Transaction]]:
@@ -61,13 +62,13 @@ def requests(transactions: Sequence[Transaction]) -> Iterator[dict[int, Transact
         yield group
 
 
-class Sending:
+class BulkSubmission:
     """The submission of one group of transactions. `settle` is called exactly once for each index."""
 
     def __init__(
         self,
         links: Links,
-        patience: Patience,
+        patience: ClientTimeouts,
         open_places: dict[int, Transaction],
         settle: Settle,
         faulty_max: int = 0,
@@ -78,7 +79,7 @@ class Sending:
         self._open = open_places
         self._settle = settle
         nodes = list(links.in_order())
-        self._objections = defaultdict[int, Objections](lambda: Objections(nodes, faulty_max))
+        self._objections = defaultdict[int, NodeErrors](lambda: NodeErrors(nodes, faulty_max))
         """The errors so far, for each transaction that some node has rejected."""
 
     async def run(self) -> None:
@@ -159,7 +160,7 @@ class Sending:
                     f"{node} answered transaction {self._open[place].id.hex()} with the receipt of "
                     f"{executed.receipt.transaction.hex()}"
                 )
-            self._finish(place, Told(executed, node))
+            self._finish(place, UnprovenResult(executed, node))
         for refusal in outcomes.refusals:
             place = _place(node, refusal.place, places, unanswered)
             if refusal.code != Code.E_BUSY:
@@ -171,10 +172,14 @@ class Sending:
         if objections.refusal is not None:
             self._finish(place, objections.refusal)
 
-    def _finish(self, place: int, word: Word) -> None:
+    def _finish(self, place: int, word: UnprovenOutcome) -> None:
         del self._open[place]
         objections = self._objections.pop(place, None)
-        if objections is not None and isinstance(word, Told) and objections.is_refused_by(self._links.preferred):
+        if (
+            objections is not None
+            and isinstance(word, UnprovenResult)
+            and objections.is_refused_by(self._links.preferred)
+        ):
             self._links.pass_over(self._links.preferred)
         self._settle(place, word)
 
@@ -201,3 +206,6 @@ def _place(node: Node, number: int, places: list[int], unanswered: set[int]) -> 
 
 def _code(number: int) -> Code:
     return Code(number) if number in Code.__members__.values() else Code.E_INTERNAL
+
+
+__getattr__ = names_of(__name__)

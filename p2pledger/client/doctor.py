@@ -11,8 +11,9 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from p2pledger.client.links import Node
-from p2pledger.client.node_survey import Visit
-from p2pledger.engine.diagnosis import AWAY, MISSING, Check, Problem, ProblemKind, Seen
+from p2pledger.client.node_survey import NodeSurvey
+from p2pledger.engine.diagnosis import AWAY, MISSING, Check, Problem, ProblemKind, ValidatorHealth
+from p2pledger.moved import names_of
 from p2pledger.network.status_api import ConditionReply, MachineFacts, StatusReply
 from p2pledger.primitives.ids import NodeId
 
@@ -38,7 +39,7 @@ _ABOUT: Mapping[str, str] = {
 
 
 @dataclass(frozen=True, slots=True)
-class Ailment:
+class DoctorFinding:
     """One finding of `doctor`: a problem, and what to do about it."""
 
     member: str | None
@@ -73,10 +74,10 @@ class _Report:
 _NOBODY: Mapping[NodeId, str] = {}
 
 
-class Diagnosis:
+class ConsortiumDiagnosis:
     """The combined diagnosis of all surveyed nodes."""
 
-    def __init__(self, visits: Sequence[Visit], founders: Mapping[NodeId, str] = _NOBODY) -> None:
+    def __init__(self, visits: Sequence[NodeSurvey], founders: Mapping[NodeId, str] = _NOBODY) -> None:
         self.visits = visits
         self._founders = founders
 
@@ -100,7 +101,7 @@ class Diagnosis:
         """Return the name of the node's member, or its address if the name is unknown."""
         return self.names.get(node.key) or node.name or str(node)
 
-    def seen(self, name: str) -> Seen | None:
+    def seen(self, name: str) -> ValidatorHealth | None:
         """Return the first report about a member's validator, or None if no node reports on it."""
         told = [one for _, _, condition in self.answers if condition is not None for one in condition.validators]
         return next((one for one in told if one.organisation == name), None)
@@ -147,7 +148,7 @@ class Diagnosis:
         return frozenset(self.name(one.node) for one in self.visits if one.is_still)
 
     @cached_property
-    def findings(self) -> list[Ailment]:
+    def findings(self) -> list[DoctorFinding]:
         """All problems, starting with those that affect the whole consortium."""
         found = [*self._reported(), *self._silent(), *self._versions(), *self._equivocations()]
         if self.sees_members and not self.moves and all(one.member is not None for one in found):
@@ -164,12 +165,12 @@ class Diagnosis:
             if status.node != node.key
         )
 
-    def _too_few(self) -> Ailment:
+    def _too_few(self) -> DoctorFinding:
         """Report a missing quorum that no node has noticed yet."""
         _, status, condition = max(self.answers, key=lambda one: len(self._taking_part(*one[1:])))
         there = self._taking_part(status, condition)
         missing = ", ".join(sorted(set(self.names.values()) - there))
-        return Ailment(
+        return DoctorFinding(
             None,
             f"only {len(there)} of {status.n} validators are voting and the quorum is {status.q}; missing: {missing}",
             MISSING,
@@ -177,7 +178,7 @@ class Diagnosis:
 
     # Problems that nodes report
 
-    def _reported(self) -> Iterator[Ailment]:
+    def _reported(self) -> Iterator[DoctorFinding]:
         """Yield each reported problem once, preferring the affected node's own description."""
         words: dict[tuple[str | None, str], list[_Report]] = {}
         for word in self._reports():
@@ -190,14 +191,14 @@ class Diagnosis:
             best = next((word for word in said if word.is_own), said[0])
             reporters = tuple(dict.fromkeys(word.reporter for word in said))
             if member in answering and best.problem.kind == ProblemKind.MEMBER_AWAY:
-                yield Ailment(
+                yield DoctorFinding(
                     member,
                     f"its node answers this client, but {', '.join(reporters)} cannot reach it",
                     "open its peer-to-peer port, and check its address in the other nodes' 'p2p.peers' setting",
                     reporters,
                 )
             else:
-                yield Ailment(member, best.reason, best.problem.remedy, reporters)
+                yield DoctorFinding(member, best.reason, best.problem.remedy, reporters)
 
     def _reports(self) -> Iterator[_Report]:
         for reporter, status, condition in self.answers:
@@ -232,47 +233,47 @@ class Diagnosis:
 
     # Problems that the client observes
 
-    def _silent(self) -> Iterator[Ailment]:
+    def _silent(self) -> Iterator[DoctorFinding]:
         for one in self.visits:
             name = self.name(one.node)
             if not one.failure:
                 continue
             if one.remedy and one.status is None:
-                yield Ailment(name, one.failure, one.remedy)
+                yield DoctorFinding(name, one.failure, one.remedy)
             elif not one.is_named:
                 remedy = "check its process and its machine, and restart the node if it hangs"
-                yield Ailment(name, f"its node does not report its status: {one.failure}", remedy)
+                yield DoctorFinding(name, f"its node does not report its status: {one.failure}", remedy)
             elif one.status is not None or self.is_heard(one.node):
                 remedy = "check the address given with --node, open its client port, or restart the node if it hangs"
-                yield Ailment(
+                yield DoctorFinding(
                     name, f"its node reaches its peers, but does not answer this client: {one.failure}", remedy
                 )
             else:
                 remedy = "run 'p2pledger start' on its machine; if that fails, 'p2pledger doctor' there shows why"
-                yield Ailment(name, f"its node does not answer: {one.failure}", remedy)
+                yield DoctorFinding(name, f"its node does not answer: {one.failure}", remedy)
 
-    def _versions(self) -> Iterator[Ailment]:
+    def _versions(self) -> Iterator[DoctorFinding]:
         """Report the nodes that would stop if the chain adopted a protocol version that only newer nodes support."""
         of = {name: (_numbers(status.version), condition is not None) for name, status, condition in self.answers}
         newest = max(of.values(), default=None)
         rules = {name: machine.rules for name, machine in self._machines.items()}
         for name, status, _ in self.answers:
             if of[name] == newest and rules.get(name, 0) < max(rules.values(), default=0):
-                yield Ailment(
+                yield DoctorFinding(
                     name,
                     f"its node supports protocol versions up to {rules.get(name)}, but others support "
                     f"{max(rules.values())}; it will stop if the members adopt a newer version",
                     "install the release that the other members run, and restart the node",
                 )
             elif of[name] != newest:
-                yield Ailment(
+                yield DoctorFinding(
                     name,
                     f"its node runs an older release ({status.version}) than others; it will stop if the members "
                     "adopt a protocol version that it does not support",
                     "install the release that the other members run, and restart the node",
                 )
 
-    def _equivocations(self) -> Iterator[Ailment]:
+    def _equivocations(self) -> Iterator[DoctorFinding]:
         """Report equivocation that is recent or not yet recorded on the chain. `audit validators` lists all of it."""
         newest = max((status.height for _, status, _ in self.answers), default=0)
         reporters: dict[str, list[str]] = {}
@@ -283,7 +284,7 @@ class Diagnosis:
         for member, said in reporters.items():
             reason = "its consensus key has signed conflicting messages: two nodes use the key, or it was stolen"
             remedy = "contact its operator: stop the second node, or replace the keys with 'p2pledger member replace'"
-            yield Ailment(member, reason, remedy, tuple(dict.fromkeys(said)))
+            yield DoctorFinding(member, reason, remedy, tuple(dict.fromkeys(said)))
 
     # Notes that are not failures
 
@@ -293,11 +294,11 @@ class Diagnosis:
         return {name: condition.machine for name, condition in told if condition.machine is not None}
 
     @cached_property
-    def remarks(self) -> list[Ailment]:
+    def remarks(self) -> list[DoctorFinding]:
         """Notes about things that members may want to change, although they cause no failure."""
         return [*self._missing_links(), *self._differing_settings()]
 
-    def _missing_links(self) -> Iterator[Ailment]:
+    def _missing_links(self) -> Iterator[DoctorFinding]:
         """Report the pairs of nodes whose messages only reach each other through other nodes."""
         told: dict[frozenset[str], tuple[str, str, str]] = {}
         for reporter, _, condition in self.answers:
@@ -308,9 +309,9 @@ class Diagnosis:
         for member, reporter, failure in told.values():
             words = f"its node has no direct connection to {reporter}'s, so other nodes relay their messages"
             remedy = "open the peer-to-peer ports between the two, and check their addresses in 'p2p.peers'"
-            yield Ailment(member, f"{words}: {failure}" if failure else words, remedy)
+            yield DoctorFinding(member, f"{words}: {failure}" if failure else words, remedy)
 
-    def _differing_settings(self) -> list[Ailment]:
+    def _differing_settings(self) -> list[DoctorFinding]:
         """Report the settings in which a member differs from the majority."""
         settings = {name: dict(machine.settings) for name, machine in self._machines.items()}
         usual = {
@@ -318,7 +319,7 @@ class Diagnosis:
             for key in {key for own in settings.values() for key in own}
         }
         return [
-            Ailment(
+            DoctorFinding(
                 name, f"its settings differ from the majority's (in brackets): {', '.join(unlike)}", _SETTINGS_REMEDY
             )
             for name, own in settings.items()
@@ -328,3 +329,6 @@ class Diagnosis:
 
 def _numbers(version: str) -> tuple[int, ...]:
     return tuple(int(part) for part in version.split(".") if part.isdecimal())
+
+
+__getattr__ = names_of(__name__)

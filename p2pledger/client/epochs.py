@@ -12,10 +12,11 @@ from typing import TypeVar
 import trio
 
 from p2pledger import rules
-from p2pledger.chain.epoch_config import Charter, Charters
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.epoch_config import EpochConfig, EpochConfigs
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.consensus.anchor import Anchor, UnknownValidators
-from p2pledger.consensus.epoch_change import Passage, RivalPassage, follow
+from p2pledger.consensus.epoch_change import EpochChangeProof, RivalPassage, follow
+from p2pledger.moved import names_of
 from p2pledger.network.connection import ClientConnection
 from p2pledger.network.epoch_api import GetPassages, PassagesReply
 from p2pledger.primitives.codec import Record, decode, encode
@@ -48,13 +49,13 @@ class Forked(P2PLedgerError):
 class Epochs:
     """The known epoch configurations of one chain, with their proofs. Several clients can share one instance."""
 
-    def __init__(self, founding: Founding, file: Path | None = None) -> None:
+    def __init__(self, founding: VerifiedGenesis, file: Path | None = None) -> None:
         """`file` is an optional cache. If it is missing or damaged, the proofs are fetched again."""
-        self.charters = Charters(founding)
+        self.charters = EpochConfigs(founding)
         """The verified epoch configurations. New ones are added in place."""
         self.later_names: dict[bytes, str] = {}
         """The names of organisations that joined after the genesis (see `LedgerClient.load_member_names`)."""
-        self._passages: list[Passage] = []
+        self._passages: list[EpochChangeProof] = []
         self._file = file
         self._learning = trio.Lock()
         if file is not None:
@@ -77,7 +78,7 @@ class Epochs:
         """Return whether the newest known protocol version supports this operation."""
         return rules.have(self.charters.newest.rules, operation)
 
-    def passages_to(self, anchor: Anchor) -> tuple[Passage, ...]:
+    def passages_to(self, anchor: Anchor) -> tuple[EpochChangeProof, ...]:
         """Return the epoch change proofs needed to verify `anchor` from the genesis alone."""
         last = anchor.headers[-1]
         if last.validators_hash == self.charters.founding.validators.hash:
@@ -104,7 +105,7 @@ class Epochs:
         """
         await self._has_learnt(self.charters.newest, ask)
 
-    async def _has_learnt(self, known: Charter, ask: Ask) -> bool:
+    async def _has_learnt(self, known: EpochConfig, ask: Ask) -> bool:
         """Fetch newer epochs unless a concurrent call already has, and return whether one after `known` is
         now known.
         """
@@ -131,7 +132,7 @@ class Epochs:
             with suppress(StoreError):  # without the cache, the proofs are fetched again next time
                 await trio.to_thread.run_sync(put_private, self._file, _MARK + encode(tuple(self._passages)))
 
-    def learn(self, passages: Sequence[Passage]) -> None:
+    def learn(self, passages: Sequence[EpochChangeProof]) -> None:
         """Verify and add epoch change proofs, which may start at any known epoch. Raises ProofError or Forked."""
         for passage in passages:
             try:
@@ -144,7 +145,7 @@ class Epochs:
                 self._passages.append(passage)
 
 
-def asked_over(connection: ClientConnection) -> Ask:
+def epoch_fetcher_for(connection: ClientConnection) -> Ask:
     """Return a function that requests epoch change proofs over one connection, for callers without an `Asker`."""
 
     async def ask(question: GetPassages) -> PassagesReply:
@@ -156,9 +157,12 @@ def asked_over(connection: ClientConnection) -> Ask:
     return ask
 
 
-def _read(file: Path) -> tuple[Passage, ...]:
+def _read(file: Path) -> tuple[EpochChangeProof, ...]:
     """Read the cache file. Raises FileNotFoundError, ConfigError or InvalidInput."""
     data = read_private(file, _FILE_BYTES_MAX)
     if not data.startswith(_MARK):
         raise InvalidInput(f"{file} is not an epoch cache in a format that this version reads")
-    return decode(tuple[Passage, ...], data.removeprefix(_MARK), _FILE_BYTES_MAX)
+    return decode(tuple[EpochChangeProof, ...], data.removeprefix(_MARK), _FILE_BYTES_MAX)
+
+
+__getattr__ = names_of(__name__)

@@ -9,8 +9,9 @@ from urllib.parse import urlsplit
 
 from cryptography import x509
 
-from p2pledger.client.doctor import Ailment
+from p2pledger.client.doctor import DoctorFinding
 from p2pledger.client.times import day
+from p2pledger.moved import names_of
 
 WRONG_DAYS, NOTE_DAYS = 7, 21
 """Expiry within these many days is a fault or a note. Automatic renewal normally happens 30 days before."""
@@ -47,15 +48,15 @@ def expiry_of(place: str) -> Expiry:
     return Expiry(place, int(min(one.not_valid_after_utc for one in chain).timestamp()) * 1000)
 
 
-def troubles_of(found: Sequence[Expiry], member: str | None, now_ms: int) -> Iterator[tuple[bool, Ailment]]:
+def expiry_findings(found: Sequence[Expiry], member: str | None, now_ms: int) -> Iterator[tuple[bool, DoctorFinding]]:
     """Yield a finding for each certificate that needs attention, with True for a fault or False for a note."""
     for one in found:
         days, about = one.days_left(now_ms), f"the certificate of {one.place}"
         if one.until_ms is None or days is None:
-            yield True, Ailment(member, f"{about} {one.failure}", f"correct --certificate, or {_RENEW}")
+            yield True, DoctorFinding(member, f"{about} {one.failure}", f"correct --certificate, or {_RENEW}")
         elif days < NOTE_DAYS:
             reason = f"{about} {'expired' if days < 0 else 'expires'} on {day(one.until_ms)}"
-            yield days < WRONG_DAYS, Ailment(member, reason, _RENEW)
+            yield days < WRONG_DAYS, DoctorFinding(member, reason, _RENEW)
 
 
 def _in_file(path: Path) -> list[x509.Certificate]:
@@ -72,3 +73,6 @@ def _served(url: str) -> x509.Certificate:
         ssl.create_default_context().wrap_socket(plain, server_hostname=parts.hostname) as secured,
     ):
         return x509.load_der_x509_certificate(secured.getpeercert(binary_form=True) or b"")
+
+
+__getattr__ = names_of(__name__)

@@ -9,15 +9,23 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any
 
-from p2pledger.chain.epoch_config import Charters
-from p2pledger.chain.genesis import GENESIS_BYTES_MAX, Founding, parse_genesis
+from p2pledger.chain.epoch_config import EpochConfigs
+from p2pledger.chain.genesis import GENESIS_BYTES_MAX, VerifiedGenesis, parse_genesis
 from p2pledger.chain.validators import ValidatorSet
-from p2pledger.client.verify import VerifiedLog, check_founding, check_history, check_line, check_log, check_passages
+from p2pledger.client.verify import (
+    VerifiedLog,
+    check_epoch_proofs,
+    check_history,
+    check_line,
+    check_log,
+    verify_genesis_for_chain,
+)
 from p2pledger.consensus.anchor import Anchor, ReceiptEvidence
-from p2pledger.consensus.epoch_change import Passage
+from p2pledger.consensus.epoch_change import EpochChangeProof
 from p2pledger.consensus.messages import Certificate
 from p2pledger.health.access.log import LogLine
 from p2pledger.health.key_release import release_log
+from p2pledger.moved import names_of
 from p2pledger.network.api import LogReply
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import Code, InvalidInput, ProofError
@@ -48,11 +56,13 @@ class Export(Record, frozen=True):
     proof: StateProof
     anchor: Anchor
     releases: tuple[bytes, ...] = ()
-    passages: tuple[Passage, ...] = ()
+    passages: tuple[EpochChangeProof, ...] = ()
     """The epoch change proofs from the genesis to the anchor's epoch, if the validators have changed."""
 
 
-def of_reply(reply: LogReply, founding: Founding, passages: tuple[Passage, ...] = ()) -> Export:
+def export_from_reply(
+    reply: LogReply, founding: VerifiedGenesis, passages: tuple[EpochChangeProof, ...] = ()
+) -> Export:
     """Build an export from a node's reply. Lines after the checkpoint are not proven and are left out."""
     genesis, log = encode(founding.signed), (reply.pid, reply.height, reply.lines, reply.head)
     return Export(genesis, *log, reply.proof, reply.anchor, reply.releases, passages)
@@ -64,7 +74,7 @@ def write_export(export: Export, chain: ChainId) -> bytes:
     return _dump(export, founding, log)
 
 
-def verify_export(data: bytes, chain: ChainId, known: Charters | None = None) -> VerifiedLog:
+def verify_export(data: bytes, chain: ChainId, known: EpochConfigs | None = None) -> VerifiedLog:
     """Verify an exported access log offline against a chain id, and return the log.
 
     Pass the epochs that you already trust as `known`. This is the only way to detect a history that was forged with the
@@ -116,13 +126,13 @@ def _check_format(parts: Mapping[str, Any], *known: str) -> None:
         raise ProofError(f"text: format {parts['format']!r}, this version verifies {' and '.join(map(repr, known))}")
 
 
-def _read_passages(parts: Mapping[str, Any]) -> tuple[Passage, ...]:
+def _read_passages(parts: Mapping[str, Any]) -> tuple[EpochChangeProof, ...]:
     """Raises InvalidInput, ValueError."""
     data = bytes.fromhex(parts.get("passages", encode(()).hex()))
-    return decode(tuple[Passage, ...], data, _FILE_BYTES_MAX)
+    return decode(tuple[EpochChangeProof, ...], data, _FILE_BYTES_MAX)
 
 
-def _dump_passages(passages: tuple[Passage, ...]) -> dict[str, str]:
+def _dump_passages(passages: tuple[EpochChangeProof, ...]) -> dict[str, str]:
     """Return the `passages` field, or no field if there are none, so that release 0.1.0 can read the file."""
     return {"passages": encode(passages).hex()} if passages else {}
 
@@ -138,18 +148,18 @@ class _Line(Record, frozen=True):
 
 
 def write_line(
-    founding: Founding,
+    founding: VerifiedGenesis,
     pid: bytes,
     sequence: int,
     line: bytes,
     evidence: ReceiptEvidence,
-    passages: tuple[Passage, ...] = (),
+    passages: tuple[EpochChangeProof, ...] = (),
 ) -> bytes:
     """Verify one log line and return it as a file that can be verified on its own. Raises ProofError."""
     return _dump_line(_Line(encode(founding.signed), pid, sequence, line, evidence), founding, passages)[0]
 
 
-def verify_line(data: bytes, chain: ChainId, known: Charters | None = None) -> LogLine:
+def verify_line(data: bytes, chain: ChainId, known: EpochConfigs | None = None) -> LogLine:
     """Verify a single-line export and return the line. The arguments and errors are those of `verify_export`."""
     if len(data) > 2 * _PART_BYTES_MAX:
         raise ProofError(f"text: file of {len(data)} bytes, the limit is {2 * _PART_BYTES_MAX}")
@@ -160,7 +170,7 @@ def verify_line(data: bytes, chain: ChainId, known: Charters | None = None) -> L
         passages = _read_passages(parts)
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError, InvalidInput) as error:
         raise ProofError(f"text: not an export of a line: {error}") from error
-    founding = check_founding(found.genesis, chain)
+    founding = verify_genesis_for_chain(found.genesis, chain)
     written, line = _dump_line(found, founding, passages)
     if written != data:
         raise ProofError("text: the readable part of the file does not match the proven data")
@@ -192,7 +202,7 @@ def commit_in(data: bytes, chain: ChainId) -> tuple[Certificate, ValidatorSet]:
         verify_export(data, chain)
         export = read_export(data)
         genesis, anchor, passages = export.genesis, export.anchor, export.passages
-    charters = check_passages(passages, anchor, check_founding(genesis, chain))
+    charters = check_epoch_proofs(passages, anchor, verify_genesis_for_chain(genesis, chain))
     return anchor.certificate, charters.upto(anchor.certificate.epoch).validators
 
 
@@ -205,8 +215,10 @@ def is_line(data: bytes) -> bool:
     return isinstance(parts, dict) and parts.get("format") in (LINE_FORMAT, LATER_LINE_FORMAT)
 
 
-def _dump_line(found: _Line, founding: Founding, passages: tuple[Passage, ...]) -> tuple[bytes, LogLine]:
-    charters = check_passages(passages, found.evidence.anchor, founding)
+def _dump_line(
+    found: _Line, founding: VerifiedGenesis, passages: tuple[EpochChangeProof, ...]
+) -> tuple[bytes, LogLine]:
+    charters = check_epoch_proofs(passages, found.evidence.anchor, founding)
     line = check_line(charters, found.pid, found.sequence, found.line, found.evidence)
     names = {card.organisation: card.name for card in founding.genesis.cards}
     document = {
@@ -221,16 +233,16 @@ def _dump_line(found: _Line, founding: Founding, passages: tuple[Passage, ...]) 
     return json.dumps(document, indent=1, ensure_ascii=False).encode() + b"\n", line
 
 
-def _check(export: Export, chain: ChainId) -> tuple[Founding, VerifiedLog]:
+def _check(export: Export, chain: ChainId) -> tuple[VerifiedGenesis, VerifiedLog]:
     if len(export.genesis) > GENESIS_BYTES_MAX:
         raise ProofError(f"genesis: {len(export.genesis)} bytes, the limit is {GENESIS_BYTES_MAX}")
-    founding = check_founding(export.genesis, chain)
-    charters = check_passages(export.passages, export.anchor, founding)
+    founding = verify_genesis_for_chain(export.genesis, chain)
+    charters = check_epoch_proofs(export.passages, export.anchor, founding)
     proven = (export.head, export.proof, export.anchor)
     return founding, check_log(charters, export.pid, export.height, export.lines, *proven, export.releases)
 
 
-def _dump(export: Export, founding: Founding, log: VerifiedLog) -> bytes:
+def _dump(export: Export, founding: VerifiedGenesis, log: VerifiedLog) -> bytes:
     names = {card.organisation: card.name for card in founding.genesis.cards}
     document = {
         "format": LATER_FORMAT if export.passages else FORMAT,
@@ -301,3 +313,6 @@ def _time(milliseconds: int) -> str:
         return datetime.fromtimestamp(milliseconds // 1000, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     except (ValueError, OverflowError, OSError):
         return f"{milliseconds} ms"
+
+
+__getattr__ = names_of(__name__)

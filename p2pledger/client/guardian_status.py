@@ -9,7 +9,7 @@ from p2pledger.primitives.codec import decode
 
 
 @dataclass(frozen=True, slots=True)
-class Guarding:
+class GuardianStatus:
     """A patient's guardianship and recovery as last stored. `Guardianship.at` applies changes that are due since."""
 
     guardianship: Guardianship
@@ -17,7 +17,7 @@ class Guarding:
     """The recovery that the request asked about, if any."""
 
 
-def read_guarding(reply: GuardiansReply) -> Guarding:
+def decode_guardian_status(reply: GuardiansReply) -> GuardianStatus:
     """Decode a node's reply. Raises InvalidInput."""
     recovery = None if reply.recovery is None else decode_recovery(reply.recovery)
-    return Guarding(decode(Guardianship, reply.guardianship, limits.STATE_VALUE_BYTES_MAX), recovery)
+    return GuardianStatus(decode(Guardianship, reply.guardianship, limits.STATE_VALUE_BYTES_MAX), recovery)

@@ -15,27 +15,28 @@ import trio
 from msgspec.structs import replace
 
 from p2pledger import rules
-from p2pledger.chain.genesis import Founding
-from p2pledger.client.bulk import Told
+from p2pledger.chain.genesis import VerifiedGenesis
+from p2pledger.client.bulk import UnprovenResult
 from p2pledger.client.epochs import Epochs
-from p2pledger.client.export import of_reply, write_export
-from p2pledger.client.guardian_status import Guarding, read_guarding
+from p2pledger.client.export import export_from_reply, write_export
+from p2pledger.client.guardian_status import GuardianStatus, decode_guardian_status
 from p2pledger.client.links import Links, Node, named
 from p2pledger.client.nonces import Lane
 from p2pledger.client.requests import FAULTS
-from p2pledger.client.shares import Heard, ask_all
+from p2pledger.client.shares import ShareReplies, ask_all
 from p2pledger.client.submission import Outcome, Receipt, Submitter
-from p2pledger.client.timeouts import Patience
+from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.client.verify import VerifiedLog, check_log_reply, checked_state, proven_line, proven_page, proven_state
-from p2pledger.execution.evidence import Caught, decode_caught
+from p2pledger.execution.evidence import RecordedEvidence, decode_caught
 from p2pledger.execution.keys import caught
-from p2pledger.health.access.break_glass import BrokenGlass, decode_broken_glass
+from p2pledger.health.access.break_glass import EmergencyAccess, decode_emergency_access
 from p2pledger.health.access.log import EMPTY
 from p2pledger.health.consent.contracts import Consent, decode_consent
 from p2pledger.health.key_release.policy import ReleaseRequest
 from p2pledger.health.key_release.recovery_release import ShareRequest
 from p2pledger.health.records.erasure import Erasure, decode_erasure
 from p2pledger.health.state_keys import NEWEST_KEY
+from p2pledger.moved import names_of
 from p2pledger.network.api import (
     AccountReply,
     BlockReply,
@@ -72,14 +73,14 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import Bytes16, Height, ValidatorId
 
-__all__ = ["LedgerClient", "Outcome", "Receipt", "Standing", "Told", "open_ledger"]
+__all__ = ["AccountRole", "LedgerClient", "Outcome", "Receipt", "UnprovenResult", "open_ledger"]
 
 _ID = 0
 """A placeholder request id. The connection assigns the real one."""
 
 
 @dataclass(frozen=True, slots=True)
-class Standing:
+class AccountRole:
     """The role and identity that a key currently has on the chain."""
 
     role: str
@@ -90,10 +91,10 @@ class Standing:
 
 @asynccontextmanager
 async def open_ledger(
-    founding: Founding,
+    founding: VerifiedGenesis,
     nodes: Sequence[Node],
     account: SigningKey,
-    patience: Patience | None = None,
+    patience: ClientTimeouts | None = None,
     now_s: Callable[[], float] = time,
     transport: Transport = TLS_OVER_TCP,
     epochs: Epochs | None = None,
@@ -107,7 +108,7 @@ async def open_ledger(
     async with trio.open_nursery() as nursery:
         links = Links(nursery, founding.chain, named(nodes, founding), account, transport)
         try:
-            yield LedgerClient(founding, links, account, patience or Patience(), now_s, epochs)
+            yield LedgerClient(founding, links, account, patience or ClientTimeouts(), now_s, epochs)
         except Exception as error:  # a nursery would wrap it into a group
             failure = error
         nursery.cancel_scope.cancel()
@@ -123,10 +124,10 @@ class LedgerClient(Submitter):
 
     def __init__(
         self,
-        founding: Founding,
+        founding: VerifiedGenesis,
         links: Links,
         account: SigningKey,
-        patience: Patience,
+        patience: ClientTimeouts,
         now_s: Callable[[], float],
         epochs: Epochs | None = None,
         lane: Lane | None = None,
@@ -156,20 +157,24 @@ class LedgerClient(Submitter):
 
     # Queries
 
-    async def whoami(self) -> Standing:
+    async def whoami(self) -> AccountRole:
         """Return this account's current role and identity, as agreed by f + 1 nodes (or all, if there are fewer).
 
         Unlike a proof, which is as old as the last checkpoint, the answer is up to date. Raises Unavailable if too few
         nodes agree.
         """
-        return await self.ask_agreed(GetAccount(_ID), AccountReply, lambda reply: Standing(reply.role, reply.identity))
+        return await self.ask_agreed(
+            GetAccount(_ID), AccountReply, lambda reply: AccountRole(reply.role, reply.identity)
+        )
 
-    async def guardian_status(self, pid: bytes, salt: bytes | None = None, recovery: bytes | None = None) -> Guarding:
+    async def guardian_status(
+        self, pid: bytes, salt: bytes | None = None, recovery: bytes | None = None
+    ) -> GuardianStatus:
         """Return a patient's guardian status, as agreed by f + 1 nodes.
 
         A guardian passes the `salt` from their guardian card. Raises Rejected or Unavailable.
         """
-        return await self.ask_agreed(GetGuardians(_ID, pid, salt, recovery), GuardiansReply, read_guarding)
+        return await self.ask_agreed(GetGuardians(_ID, pid, salt, recovery), GuardiansReply, decode_guardian_status)
 
     async def status(self, node: Node | None = None) -> StatusReply:
         """Return the status of `node`, or of the first node that replies. The reply is not verified."""
@@ -222,15 +227,15 @@ class LedgerClient(Submitter):
             with suppress(*FAULTS):
                 await self.organisations()
 
-    async def reviews(self) -> list[BrokenGlass]:
+    async def reviews(self) -> list[EmergencyAccess]:
         """Return the unreviewed emergency accesses, earliest deadline first.
 
         Members only; the reply is not verified.
         """
         reply = await self.ask_unverified(GetReviews(_ID), ReviewsReply)
-        return [decode_broken_glass(data) for data in reply.uses]
+        return [decode_emergency_access(data) for data in reply.uses]
 
-    async def shares(self, request: ShareRequest, enough: int | None = None) -> Heard:
+    async def shares(self, request: ShareRequest, enough: int | None = None) -> ShareReplies:
         """Ask all nodes for their key shares for an allowed access, stopping early once `enough` have sent them."""
         question = GetShares(_ID, request)
         return await ask_all(
@@ -273,7 +278,9 @@ class LedgerClient(Submitter):
     async def export_log(self, pid: bytes) -> bytes:
         """Return a patient's access log as a file that can be verified offline with `verify_export`."""
         reply = await self._whole_log(pid)
-        return write_export(of_reply(reply, self.founding, self.epochs.passages_to(reply.anchor)), self.founding.chain)
+        return write_export(
+            export_from_reply(reply, self.founding, self.epochs.passages_to(reply.anchor)), self.founding.chain
+        )
 
     async def line(self, pid: bytes, sequence: int) -> LineReply:
         """Return one verified line of an access log, with its proof. Raises Rejected(E_NOT_FOUND) or Unavailable."""
@@ -329,18 +336,18 @@ class LedgerClient(Submitter):
         """Return the verified reply for a state key including its proof, for callers that pass the proof on."""
         return await self.ask(GetState(_ID, key), StateReply, partial(checked_state, self.epochs.charters, key))
 
-    async def evidence(self, validator: ValidatorId) -> tuple[Height, Caught | None]:
+    async def evidence(self, validator: ValidatorId) -> tuple[Height, RecordedEvidence | None]:
         """Return (checkpoint height, equivocation evidence against a validator or None), verified. Members only."""
         height, value = await self.state(caught(validator))
         return height, None if value is None else decode_caught(value)
 
     # Released names, kept for existing programs
 
-    async def standing(self) -> Standing:
+    async def standing(self) -> AccountRole:
         """Call `whoami`. This is its former name."""
         return await self.whoami()
 
-    async def guarding(self, pid: bytes, salt: bytes | None = None, recovery: bytes | None = None) -> Guarding:
+    async def guarding(self, pid: bytes, salt: bytes | None = None, recovery: bytes | None = None) -> GuardianStatus:
         """Call `guardian_status`. This is its former name."""
         return await self.guardian_status(pid, salt, recovery)
 
@@ -359,3 +366,6 @@ class LedgerClient(Submitter):
     async def once_proven(self, key: bytes) -> tuple[Height, bytes | None]:
         """Call `cached_state`. This is its former name."""
         return await self.cached_state(key)
+
+
+__getattr__ = names_of(__name__)

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 
 import trio
 
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.sessions import Sessions
 from p2pledger.network.api import Question, Reply, SubmitMany
 from p2pledger.network.transport import TLS_OVER_TCP, Transport
@@ -30,7 +30,7 @@ class Node:
         return f"{self.name or f'node {self.key[:4].hex()}'} at {self.host}:{self.port}"
 
 
-def named(nodes: Sequence[Node], founding: Founding) -> list[Node]:
+def named(nodes: Sequence[Node], founding: VerifiedGenesis) -> list[Node]:
     """Return the nodes with their members' names filled in, for use in messages."""
     return [replace(node, name=founding.names.get(node.key, node.name)) for node in nodes]
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
-from p2pledger.chain.epoch_config import NextCharter
+from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.chain.validators import Validator, quorum
 from p2pledger.client import threshold_keys
 from p2pledger.client.ledger import LedgerClient
@@ -14,6 +14,7 @@ from p2pledger.execution.proposals import Change, Proposal, SeatsChange, followi
 from p2pledger.health import state_keys as health_keys
 from p2pledger.health.key_release import deposit_usage, lost_shares
 from p2pledger.health.key_release.lost_shares import LostShares
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.primitives.ids import Bytes16, Height, Millis
 
@@ -24,8 +25,8 @@ class Membership:
 
     height: Height
     """The height of the checkpoint."""
-    present: NextCharter
-    following: NextCharter | None
+    present: NextEpochConfig
+    following: NextEpochConfig | None
     """The epoch configuration that has been adopted but has not started yet, if any."""
     open: tuple[Proposal, ...]
     names: Mapping[bytes, str]
@@ -43,7 +44,7 @@ class Membership:
 
 
 @dataclass(frozen=True, slots=True)
-class StillMissing:
+class ProposalProgress:
     """The conditions that an open proposal has yet to meet."""
 
     votes: int
@@ -121,7 +122,7 @@ async def lost_by(ledger: LedgerClient, found: Membership, change: Change) -> Lo
     )
 
 
-def waiting(proposal: Proposal, present: NextCharter, periods: Periods) -> StillMissing:
+def waiting(proposal: Proposal, present: NextEpochConfig, periods: Periods) -> ProposalProgress:
     """Return what a proposal is still waiting for, given the current validator set."""
     subjects = proposals.subjects(proposal.change, present)
     voters = {seat.organisation for seat in present.validators} - subjects
@@ -131,7 +132,7 @@ def waiting(proposal: Proposal, present: NextCharter, periods: Periods) -> Still
     ready = proposal.ready if proposal.epoch == present.epoch else ()  # readiness is reset in each epoch
     not_ready = tuple(seat for seat in seats if seat.id not in ready)
     newcomers = tuple(seat for seat in not_ready if seat not in present.validators)
-    return StillMissing(
+    return ProposalProgress(
         votes=0 if due_ms is not None else max(1, quorum(len(present.validators)) - agreeing),
         undecided=tuple(sorted(voters.difference(proposal.agree, proposal.against))),
         due_ms=due_ms,
@@ -142,8 +143,11 @@ def waiting(proposal: Proposal, present: NextCharter, periods: Periods) -> Still
     )
 
 
-def _next_set(proposal: Proposal, present: NextCharter) -> tuple[Validator, ...]:
+def _next_set(proposal: Proposal, present: NextEpochConfig) -> tuple[Validator, ...]:
     try:
         return following(proposal.change, present, present.first).validators
     except InvalidInput:  # another change has made it impossible
         return ()
+
+
+__getattr__ = names_of(__name__)

@@ -21,7 +21,7 @@ VISIT_S_MAX = 3.0
 
 
 @dataclass(frozen=True, slots=True)
-class Visit:
+class NodeSurvey:
     """The result of querying one node."""
 
     node: Node
@@ -43,9 +43,9 @@ class Visit:
         return self.node.port != 0
 
 
-async def visit_all(ledger: LedgerClient) -> list[Visit]:
+async def survey_nodes(ledger: LedgerClient) -> list[NodeSurvey]:
     """Query all of the client's nodes, and return their results in order, followed by those of the other members."""
-    found: dict[NodeId, Visit] = {}
+    found: dict[NodeId, NodeSurvey] = {}
 
     async def visit(node: Node) -> None:
         found[node.key] = await _visit(ledger, node)
@@ -58,19 +58,19 @@ async def visit_all(ledger: LedgerClient) -> list[Visit]:
     return await _with_others(ledger, named)
 
 
-async def _visit(ledger: LedgerClient, node: Node) -> Visit:
+async def _visit(ledger: LedgerClient, node: Node) -> NodeSurvey:
     status: StatusReply | None = None
     try:
         with trio.fail_after(VISIT_S_MAX):
             status = await ledger.status(node)
-            return Visit(node, status, await ledger.condition(node))
+            return NodeSurvey(node, status, await ledger.condition(node))
     except FAULTS as error:
         if status is not None:
-            return Visit(node, status)
-        return Visit(node, failure=reason(node, error).removeprefix(f"{node}: "))
+            return NodeSurvey(node, status)
+        return NodeSurvey(node, failure=reason(node, error).removeprefix(f"{node}: "))
 
 
-async def _with_others(ledger: LedgerClient, visits: Sequence[Visit]) -> list[Visit]:
+async def _with_others(ledger: LedgerClient, visits: Sequence[NodeSurvey]) -> list[NodeSurvey]:
     """Add the nodes that did not reply directly, by asking through a node that is connected to them."""
     asked = next((one for one in visits if one.condition is not None), None)
     if asked is None or asked.condition is None:
@@ -78,12 +78,12 @@ async def _with_others(ledger: LedgerClient, visits: Sequence[Visit]) -> list[Vi
     silent = {one.node.key: one for one in visits if one.status is None}
     known = {one.node.key for one in visits} - silent.keys()
     others = {
-        seen.node: silent.get(seen.node, Visit(Node("", 0, seen.node, seen.organisation)))
+        seen.node: silent.get(seen.node, NodeSurvey(Node("", 0, seen.node, seen.organisation)))
         for seen in asked.condition.validators
         if seen.node not in known and seen.is_linked and seen.promised is not None
     }
 
-    async def ask(visit: Visit) -> None:
+    async def ask(visit: NodeSurvey) -> None:
         others[visit.node.key] = await _ask_about(ledger, asked.node, visit)
 
     async with trio.open_nursery() as nursery:
@@ -92,7 +92,7 @@ async def _with_others(ledger: LedgerClient, visits: Sequence[Visit]) -> list[Vi
     return [*(others.pop(one.node.key, one) for one in visits), *others.values()]
 
 
-async def _ask_about(ledger: LedgerClient, asked: Node, visit: Visit) -> Visit:
+async def _ask_about(ledger: LedgerClient, asked: Node, visit: NodeSurvey) -> NodeSurvey:
     """Query one node through the node `asked`."""
     try:
         with trio.fail_after(VISIT_S_MAX):

@@ -41,7 +41,7 @@ class Lane:
         self._place = (self._place + 1 + secrets.randbelow(LANES - 1)) % LANES
 
 
-class AllNumbers:
+class AllNonces:
     """The lane of all nonces, for an account that other processes rarely or never use."""
 
     width = limits.NONCE_WINDOW - 1
@@ -53,7 +53,7 @@ class AllNumbers:
         """Do nothing, because there is no other lane."""
 
 
-class Numbers:
+class NonceAllocator:
     """The nonce allocator of one account."""
 
     def __init__(
@@ -61,7 +61,7 @@ class Numbers:
         asker: Asker,
         heard_from: Callable[[Node], Awaitable[None]],
         timeout_s: float,
-        lane: Lane | AllNumbers,
+        lane: Lane | AllNonces,
     ) -> None:
         """`heard_from` is called for each node that replies, and may send it further requests."""
         self._asker = asker

@@ -9,6 +9,7 @@ from p2pledger.chain.member_names import NamedMember
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.health import state_keys
 from p2pledger.health.identity.directory import Organisation
+from p2pledger.moved import names_of
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.ids import AccountKey, Bytes16, Bytes32
 from p2pledger.primitives.limits import STATE_VALUE_BYTES_MAX
@@ -49,7 +50,7 @@ async def later_members(ledger: LedgerClient) -> list[LaterMember]:
     return found
 
 
-class Everybody(Sequence[NamedMember]):
+class AllMembers(Sequence[NamedMember]):
     """All members, founders first. Later members are fetched only if an iteration gets that far."""
 
     def __init__(self, founders: Sequence[NamedMember], ask: Callable[[], Sequence[LaterMember]]) -> None:
@@ -74,3 +75,6 @@ class Everybody(Sequence[NamedMember]):
     def __getitem__(self, place: slice) -> Sequence[NamedMember]: ...
     def __getitem__(self, place: int | slice) -> NamedMember | Sequence[NamedMember]:
         return tuple(self)[place]
+
+
+__getattr__ = names_of(__name__)

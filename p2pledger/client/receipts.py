@@ -5,8 +5,8 @@ from functools import partial
 
 import trio
 
-from p2pledger.chain.genesis import Founding
-from p2pledger.client.epochs import Epochs, asked_over
+from p2pledger.chain.genesis import VerifiedGenesis
+from p2pledger.client.epochs import Epochs, epoch_fetcher_for
 from p2pledger.client.ledger import Receipt
 from p2pledger.client.links import Node
 from p2pledger.consensus.anchor import check_receipt
@@ -21,7 +21,7 @@ _ANSWER_S_MAX = 10.0
 
 
 async def proven_receipt(
-    founding: Founding,
+    founding: VerifiedGenesis,
     nodes: Sequence[Node],
     asking: SigningKey,
     account: AccountKey,
@@ -44,7 +44,7 @@ async def proven_receipt(
                     reply = await connection.call(AwaitReceipt(0, account, nonce, True, timeout_ms))
                     if isinstance(reply, ReceiptReply) and reply.evidence is not None:
                         check = partial(check_receipt, reply.evidence, epochs.charters)
-                        return Receipt(await epochs.believed(check, asked_over(connection)), reply.evidence)
+                        return Receipt(await epochs.believed(check, epoch_fetcher_for(connection)), reply.evidence)
             match reply:
                 case Failure(code=Code.E_BUSY):
                     failure = Unavailable(reply.detail)

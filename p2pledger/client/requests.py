@@ -11,10 +11,10 @@ from typing import TypeVar
 
 import trio
 
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.links import Links, Node
-from p2pledger.client.timeouts import Patience
+from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.network.api import Failure, Question, Reply
 from p2pledger.network.epoch_api import GetPassages, PassagesReply
 from p2pledger.primitives.crypto import SigningKey
@@ -32,7 +32,7 @@ class Busy(Unavailable):
     """A node is overloaded or still catching up. The same request can be retried."""
 
 
-class Objections:
+class NodeErrors:
     """The latest error from each node for one request.
 
     One node's rejection is not final, because its clock may be wrong, or it may be lagging or Byzantine. A rejection is
@@ -91,7 +91,12 @@ class Asker:
     """The request logic of `LedgerClient`, for one account. Calls may run concurrently."""
 
     def __init__(
-        self, founding: Founding, links: Links, account: SigningKey, patience: Patience, epochs: Epochs | None = None
+        self,
+        founding: VerifiedGenesis,
+        links: Links,
+        account: SigningKey,
+        patience: ClientTimeouts,
+        epochs: Epochs | None = None,
     ) -> None:
         self.founding = founding
         self.epochs = epochs or Epochs(founding)
@@ -134,9 +139,9 @@ class Asker:
         """Send a request and return the first reply, without verifying it."""
         return await self.ask(request, kind, _as_it_is)
 
-    def objections(self) -> Objections:
-        """Return an empty `Objections`, to collect the nodes' errors for a new request."""
-        return Objections(self.nodes, self.epochs.faulty_max)
+    def objections(self) -> NodeErrors:
+        """Return an empty `NodeErrors`, to collect the nodes' errors for a new request."""
+        return NodeErrors(self.nodes, self.epochs.faulty_max)
 
     async def ask(self, request: Question, kind: type[R], check: Callable[[R], A]) -> A:
         """Try the nodes in turn, and return the result of `check` for the first reply that passes it.

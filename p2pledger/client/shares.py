@@ -12,6 +12,7 @@ from p2pledger.client.links import Node
 from p2pledger.client.plurals import counted
 from p2pledger.client.verify import Trusted, charters_of
 from p2pledger.health.key_release.recovery_release import ShareRequest
+from p2pledger.moved import names_of
 from p2pledger.network.api import SharesReply
 from p2pledger.primitives.errors import InvalidInput, PeerFault, ProofError, Unavailable
 
@@ -19,7 +20,7 @@ Ask = Callable[[Node], Coroutine[Any, Any, SharesReply]]
 
 
 @dataclass(frozen=True, slots=True)
-class Heard:
+class ShareReplies:
     """The validators' replies to a request for key shares."""
 
     replies: tuple[SharesReply, ...]
@@ -30,7 +31,7 @@ class Heard:
 
 async def ask_all(
     nodes: list[Node], ask: Ask, founding: Trusted, request: ShareRequest, enough: int | None = None
-) -> Heard:
+) -> ShareReplies:
     """Ask all nodes concurrently, and stop waiting once `enough` have replied."""
     seats = charters_of(founding).seats
     replies: list[SharesReply] = []
@@ -50,7 +51,7 @@ async def ask_all(
     async with trio.open_nursery() as nursery:
         for node in nodes:
             nursery.start_soon(partial(one, node))
-    return Heard(tuple(replies), tuple(failures))
+    return ShareReplies(tuple(replies), tuple(failures))
 
 
 def _check(node: Node, reply: SharesReply, seats: Collection[Validator], request: ShareRequest) -> None:
@@ -62,3 +63,6 @@ def _check(node: Node, reply: SharesReply, seats: Collection[Validator], request
             node.key,
             f"answers with {counted(len(reply.shares), 'share')} for {counted(len(request.openings), 'record')}",
         )
+
+
+__getattr__ = names_of(__name__)

@@ -3,7 +3,7 @@
 `submit` accepts only proven receipts. If a node times out, disconnects or sends an invalid proof, the same bytes are
 sent through f + 1 other nodes, at least one of which is honest. The nonce ensures that they execute at most once.
 `submit_all` sends hundreds of transactions per request, and trusts the node's results unless proofs are requested. In
-both cases, one node's rejection is checked with other nodes (see `Objections`).
+both cases, one node's rejection is checked with other nodes (see `NodeErrors`).
 """
 
 from collections import deque
@@ -14,15 +14,15 @@ from typing import TypeAlias
 
 import trio
 
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.receipt import Executed
 from p2pledger.chain.transaction import Transaction, parse, sign
-from p2pledger.client.bulk import Sending, Told, Word, requests
+from p2pledger.client.bulk import BulkSubmission, UnprovenOutcome, UnprovenResult, requests
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.links import Links, Node
-from p2pledger.client.nonces import AllNumbers, Lane, Numbers
-from p2pledger.client.requests import FAULTS, Asker, Objections
-from p2pledger.client.timeouts import Patience
+from p2pledger.client.nonces import AllNonces, Lane, NonceAllocator
+from p2pledger.client.requests import FAULTS, Asker, NodeErrors
+from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.client.transaction_time import ChainTime
 from p2pledger.consensus.anchor import Anchor, ReceiptEvidence, check_receipt
 from p2pledger.network.api import Accepted, AwaitReceipt, ReceiptReply, Submit
@@ -52,7 +52,7 @@ class Receipt:
         return self.executed.receipt.code
 
 
-Outcome: TypeAlias = Receipt | Word
+Outcome: TypeAlias = Receipt | UnprovenOutcome
 """The outcome of one transaction in a bulk submission: a proven receipt, an unproven result, or an error."""
 Settled = Callable[[int, Outcome], None]
 
@@ -62,10 +62,10 @@ class Submitter(Asker):
 
     def __init__(
         self,
-        founding: Founding,
+        founding: VerifiedGenesis,
         links: Links,
         account: SigningKey,
-        patience: Patience,
+        patience: ClientTimeouts,
         now_s: Callable[[], float],
         epochs: Epochs | None = None,
         lane: Lane | None = None,
@@ -73,8 +73,8 @@ class Submitter(Asker):
         """Pass `lane` if other processes use the same account."""
         super().__init__(founding, links, account, patience, epochs)
         self.time = ChainTime(self, now_s)
-        numbers = lane or AllNumbers()
-        self._numbers = Numbers(self, self.time.ask, patience.silence_s, numbers)
+        numbers = lane or AllNonces()
+        self._numbers = NonceAllocator(self, self.time.ask, patience.silence_s, numbers)
         self._anchors: deque[Anchor] = deque(maxlen=_ANCHORS_MAX)
         """Recently verified anchors. A block's receipts share one anchor, and checking its signatures is slow."""
         self._in_flight = trio.Semaphore(numbers.width)
@@ -158,7 +158,7 @@ class Submitter(Asker):
             return receipt
         raise self._unproven(transaction, objections)
 
-    def _unproven(self, transaction: Transaction, objections: Objections) -> Unavailable:
+    def _unproven(self, transaction: Transaction, objections: NodeErrors) -> Unavailable:
         return Unavailable(
             f"no node proved a receipt of transaction {transaction.id.hex()} within {self._patience.total_s:g} s; "
             f"it may still execute until it expires; {objections}"
@@ -169,8 +169,8 @@ class Submitter(Asker):
     ) -> "list[Outcome]":
         """Sign and submit one transaction for each list of operations, and return their outcomes in order.
 
-        By default, an executed transaction gives a `Told`: one node's result, durable there but **not proven**. With
-        `prove`, it gives a proven `Receipt`, as from `submit`.
+        By default, an executed transaction gives a `UnprovenResult`: one node's result, durable there but **not
+        proven**. With `prove`, it gives a proven `Receipt`, as from `submit`.
 
         Failures are returned, not raised. A transaction that executed and failed has its error code, one that was not
         accepted gives a Rejected, and one that timed out gives an Unavailable. `told` is called with the index and the
@@ -285,10 +285,10 @@ class Submitter(Asker):
 
     async def _decide(self, transactions: Sequence[Transaction], prove: bool, settle: Settled) -> None:
         """Submit the transactions, fetch proofs if requested, and call `settle` once for each index."""
-        unproven: list[tuple[int, Told]] = []
+        unproven: list[tuple[int, UnprovenResult]] = []
 
-        def note(place: int, word: Word) -> None:
-            if prove and isinstance(word, Told):
+        def note(place: int, word: UnprovenOutcome) -> None:
+            if prove and isinstance(word, UnprovenResult):
                 unproven.append((place, word))
             else:
                 settle(place, word)
@@ -300,7 +300,7 @@ class Submitter(Asker):
 
         async with trio.open_nursery() as nursery:
             for places in requests(transactions):
-                sending = Sending(self._links, self._patience, places, note, self.epochs.faulty_max)
+                sending = BulkSubmission(self._links, self._patience, places, note, self.epochs.faulty_max)
                 nursery.start_soon(sending.run)
         async with trio.open_nursery() as nursery:
             for _ in range(min(_PROOFS_AT_ONCE, len(unproven))):
@@ -323,7 +323,7 @@ class Submitter(Asker):
                 return rejected
         return self._unproven(transaction, objections)
 
-    async def _decided_somewhere(self, transaction: Transaction, objections: Objections) -> Receipt:
+    async def _decided_somewhere(self, transaction: Transaction, objections: NodeErrors) -> Receipt:
         """Submit through f + 1 nodes at a time until one proves a receipt.
 
         Raises Rejected once a rejection is final.
@@ -341,7 +341,7 @@ class Submitter(Asker):
         raise objections.refusal
 
     async def _first_decided(
-        self, nodes: Sequence[Node], transaction: Transaction, objections: Objections
+        self, nodes: Sequence[Node], transaction: Transaction, objections: NodeErrors
     ) -> Receipt | None:
         """Submit through several nodes concurrently, and return the first proven receipt, or None if all fail."""
         receipts: list[Receipt] = []

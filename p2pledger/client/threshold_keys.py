@@ -17,7 +17,7 @@ from p2pledger.threshold.dkg import Ceremony, CeremonyId, Phase
 
 
 @dataclass(frozen=True, slots=True)
-class KeysStanding:
+class ThresholdKeyStatus:
     """The state of the consortium's threshold keys."""
 
     height: int
@@ -46,7 +46,7 @@ async def of_epoch(ledger: LedgerClient, key_epoch: int) -> ActiveKey | None:
     return None if data is None else decode_active_key(data)
 
 
-async def standing(ledger: LedgerClient) -> KeysStanding:
+async def standing(ledger: LedgerClient) -> ThresholdKeyStatus:
     """Fetch the state of the threshold keys. Members only. Raises the errors of `LedgerClient.state`."""
     height, epoch, active = await newest(ledger)
     table = await newest_table(ledger)
@@ -56,12 +56,12 @@ async def standing(ledger: LedgerClient) -> KeysStanding:
     for identifier in candidates:
         _, data = await ledger.state(state_keys.ceremony(identifier))
         if data is not None and (found := decode_ceremony(data)).phase != Phase.ACTIVE:
-            return KeysStanding(height, active, found, table)
-    return KeysStanding(height, active, None, table)
+            return ThresholdKeyStatus(height, active, found, table)
+    return ThresholdKeyStatus(height, active, None, table)
 
 
 @dataclass(frozen=True, slots=True)
-class Audited:
+class AuditedRelease:
     """One access in a validator's local release log, compared with the chain."""
 
     access_id: bytes
@@ -80,7 +80,7 @@ class Audited:
         return "reported" if self.reported == self.entries else "reported, entries lost"
 
 
-async def audit_releases(ledger: LedgerClient, entries: Mapping[bytes, int], validator: bytes) -> list[Audited]:
+async def audit_releases(ledger: LedgerClient, entries: Mapping[bytes, int], validator: bytes) -> list[AuditedRelease]:
     """Compare a validator's local release counts with the chain's decisions and reports (records.md, I-1 and I-9).
 
     Raises the errors of `LedgerClient.state`.
@@ -94,7 +94,7 @@ async def audit_releases(ledger: LedgerClient, entries: Mapping[bytes, int], val
             _, recovered = await ledger.state(state_keys.recovery(access_id))
             is_allowed = recovered is not None and decode_recovery(recovered).progress == "final"
         reported = 0 if said is None else decode_reported(said).records
-        audited.append(Audited(access_id, count, reported, is_allowed))
+        audited.append(AuditedRelease(access_id, count, reported, is_allowed))
     return audited
 
 

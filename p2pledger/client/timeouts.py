@@ -4,7 +4,7 @@ from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
-class Patience:
+class ClientTimeouts:
     """A client's timeouts and retry delays, in seconds."""
 
     silence_s: float = 10.0

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from p2pledger.chain.genesis import Card
-from p2pledger.engine.diagnosis import Seen
+from p2pledger.engine.diagnosis import ValidatorHealth
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 from p2pledger.primitives.ids import NodeId
@@ -22,12 +22,12 @@ class Readiness:
     """What that member still has to do. Empty if it is ready."""
 
 
-def readiness(seen: Seen, rules: int, has_begun: bool) -> Readiness:
+def readiness(seen: ValidatorHealth, rules: int, has_begun: bool) -> Readiness:
     """Return a member's readiness for protocol version `rules`. `has_begun` says whether it is already in force."""
     return Readiness(seen.organisation, *_state(seen, rules, has_begun))
 
 
-def _state(seen: Seen, rules: int, has_begun: bool) -> tuple[bool, str]:
+def _state(seen: ValidatorHealth, rules: int, has_begun: bool) -> tuple[bool, str]:
     if not seen.is_linked:
         stays = f"; release 0.1.0 cannot follow protocol version {rules}" if has_begun else ""
         return False, f"its node is not connected{stays}: start it with this release"

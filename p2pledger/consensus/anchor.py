@@ -10,7 +10,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.receipt import Executed, ReceiptProof, effects_root_of
 from p2pledger.consensus.certificates import check_certificate
 from p2pledger.consensus.messages import Certificate
@@ -43,7 +43,7 @@ class UnknownValidators(ProofError):
         self.epoch = epoch
 
 
-def check_anchor(anchor: Anchor, charters: Charters) -> Header:
+def check_anchor(anchor: Anchor, charters: EpochConfigs) -> Header:
     """Verify an anchor and return its first header, which is then known to be final. Raise ProofError otherwise.
 
     Headers of a later epoch are accepted too, if its validators are those of the newest known epoch. The validators of
@@ -57,7 +57,7 @@ def check_anchor(anchor: Anchor, charters: Charters) -> Header:
     return first
 
 
-def check_signed(anchor: Anchor, charters: Charters) -> Header:
+def check_signed(anchor: Anchor, charters: EpochConfigs) -> Header:
     """Verify an anchor like `check_anchor`, but without checking where its epoch ended."""
     headers, chain = anchor.headers, charters.chain
     for parent, child in pairwise(headers):
@@ -100,7 +100,7 @@ class ReceiptEvidence(Record, frozen=True):
     """The anchor whose first header lists the effects root of the receipt's height."""
 
 
-def check_receipt(evidence: ReceiptEvidence, charters: Charters, is_anchored: bool = False) -> Executed:
+def check_receipt(evidence: ReceiptEvidence, charters: EpochConfigs, is_anchored: bool = False) -> Executed:
     """Verify that a receipt is final and return it with its events. Raise ProofError otherwise.
 
     Pass `is_anchored` to skip verifying an anchor that the caller has already verified.

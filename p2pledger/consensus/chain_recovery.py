@@ -7,11 +7,11 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from p2pledger.chain.continuation import Continuation
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.genesis import GENESIS_BYTES_MAX
 from p2pledger.chain.validators import ValidatorSet
 from p2pledger.consensus.certificates import check_certificate
-from p2pledger.consensus.epoch_change import Passage, follow
+from p2pledger.consensus.epoch_change import EpochChangeProof, follow
 from p2pledger.consensus.messages import Certificate
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import InvalidInput, ProofError
@@ -27,7 +27,7 @@ class RivalTip:
     """The validators that voted for this block but signed a closing statement that does not admit it."""
 
 
-def check_history(continued: Continuation, old: Charters) -> None:
+def check_history(continued: Continuation, old: EpochConfigs) -> None:
     """Raise ProofError unless the old chain's epoch change proofs lead to the validators that the new genesis names.
 
     `old` holds the known epochs of the old chain, at least its genesis. The epochs proven here are added to it.
@@ -38,7 +38,7 @@ def check_history(continued: Continuation, old: Charters) -> None:
             f"the old chain has reached epoch {old.newest.epoch}, but the new genesis continues from epoch {tip.epoch}"
         )
     try:
-        history = decode(tuple[Passage, ...], continued.history, GENESIS_BYTES_MAX)
+        history = decode(tuple[EpochChangeProof, ...], continued.history, GENESIS_BYTES_MAX)
         follow(history, old)
         voters = old.of(tip.epoch).validators.members
     except InvalidInput as error:
@@ -47,7 +47,7 @@ def check_history(continued: Continuation, old: Charters) -> None:
         raise ProofError(f"the validators of epoch {tip.epoch} were not those that the new genesis names")
 
 
-def history_of(passages: Iterable[Passage]) -> bytes:
+def history_of(passages: Iterable[EpochChangeProof]) -> bytes:
     """Encode epoch change proofs for `check_history`.
 
     If they would not fit in a genesis, encode none. Anybody who kept the old chain does not need them.

@@ -3,14 +3,14 @@
 from collections.abc import Iterable
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charter, Charters, NextCharter
+from p2pledger.chain.epoch_config import EpochConfig, EpochConfigs, NextEpochConfig
 from p2pledger.consensus.anchor import Anchor, check_signed
 from p2pledger.consensus.messages import Certificate
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import InvalidInput, ProofError
 
 
-class Passage(Record, frozen=True):
+class EpochChangeProof(Record, frozen=True):
     """An epoch change proof: the epoch's last header, its commit certificate and the next configuration.
 
     Every node that committed the last block has one, and can give it to peers that are still in that epoch.
@@ -19,14 +19,14 @@ class Passage(Record, frozen=True):
     last: Header
     certificate: Certificate
     """The certificate of the last block itself. No later block is ever certified in its epoch."""
-    charter: NextCharter
+    charter: NextEpochConfig
 
 
 class RivalPassage(ProofError):
     """One epoch has two proven ends. More than f of its validators were Byzantine, or their old keys were stolen."""
 
 
-def check_passage(passage: Passage, charters: Charters) -> Charter:
+def check_epoch_change(passage: EpochChangeProof, charters: EpochConfigs) -> EpochConfig:
     """Verify an epoch change proof and return the next epoch's configuration. Raise ProofError if it is invalid."""
     try:
         charters.of(passage.last.epoch)
@@ -36,14 +36,14 @@ def check_passage(passage: Passage, charters: Charters) -> Charter:
         raise ProofError(f"invalid epoch change proof: {error}") from error
 
 
-def follow(passages: Iterable[Passage], charters: Charters) -> None:
+def follow(passages: Iterable[EpochChangeProof], charters: EpochConfigs) -> None:
     """Verify epoch change proofs in order, and add the configurations that they prove to `charters`.
 
     Raise ProofError at the first invalid proof; the configurations before it are kept. A known configuration is never
     replaced, because the validators of earlier epochs may have left and lost control of their keys.
     """
     for passage in passages:
-        charter = check_passage(passage, charters)
+        charter = check_epoch_change(passage, charters)
         known = charters.upto(charter.epoch)
         if known.epoch < charter.epoch:
             charters.add(charter)

@@ -3,6 +3,7 @@
 from p2pledger.consensus.journal import ForkRecord
 from p2pledger.consensus.messages import Certificate, NewView
 from p2pledger.consensus.window import Conflict
+from p2pledger.moved import names_of
 
 
 class ForkError(Exception):
@@ -21,7 +22,7 @@ class RivalClaims(ForkError):
         super().__init__(reason, ForkRecord(first, second, (), None))
 
 
-def judge_conflict(
+def check_for_fork(
     conflict: Conflict,
     committed: Certificate | None,
     other: Certificate | None,
@@ -39,3 +40,6 @@ def judge_conflict(
         return
     if committed is None or other.kind == "commit" or committed.view <= since:
         raise ForkError(str(conflict), ForkRecord(committed, other, conflict.chain, new_view))
+
+
+__getattr__ = names_of(__name__)

@@ -8,7 +8,7 @@ from p2pledger.consensus.messages import Signed, slot
 from p2pledger.primitives.ids import ValidatorId
 
 
-class LastWords:
+class LatestMessages:
     """The newest message of each kind from each validator. There are five kinds, so memory is bounded."""
 
     def __init__(self) -> None:

@@ -8,7 +8,7 @@ passed that height and view.
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
-from p2pledger.chain.epoch_config import Charter
+from p2pledger.chain.epoch_config import EpochConfig
 from p2pledger.consensus import effects as do
 from p2pledger.consensus.effects import Effect
 from p2pledger.consensus.messages import (
@@ -27,17 +27,17 @@ FLOOR_LAG_HEIGHTS = 64
 """The sign floor is raised only once in this many heights, so our votes may be this far above it."""
 
 
-class Mark(Record, frozen=True):
+class HighWaterMark(Record, frozen=True):
     """A high-water mark: the highest committed height, and the highest (epoch, view)."""
 
     height: Height
     epoch: Epoch
     view: View
 
-    def raised(self, other: "Mark") -> "Mark":
+    def raised(self, other: "HighWaterMark") -> "HighWaterMark":
         """Return the mark with the higher height and the higher (epoch, view) of the two."""
         epoch, view = max((self.epoch, self.view), (other.epoch, other.view))
-        return Mark(max(self.height, other.height), epoch, view)
+        return HighWaterMark(max(self.height, other.height), epoch, view)
 
 
 class FirstStart(Record, frozen=True):
@@ -68,7 +68,7 @@ class Recovery:
     """The journal's height, view and messages at the first start. None stands for a message since pruned."""
     _resumed_at: tuple[Height, View] = Height(0), View(0)
     """Our height and view when the wait ended. Anything below was signed before the restart."""
-    _lost: Mark | None = None
+    _lost: HighWaterMark | None = None
     found: tuple[Height, View] | None = None
     """The highest height and view of the forgotten messages, for as long as they keep us silent."""
     silent_height: int = 0
@@ -89,7 +89,7 @@ class Recovery:
         """Tell whether we may sign in a view: not while waiting or silent, and never in a silenced view (P20)."""
         return view > self.left_view and not self.is_waiting and not self.is_silent
 
-    def recall(self, charter: Charter, lost: Mark | None, first_start: FirstStart | None) -> None:
+    def recall(self, charter: EpochConfig, lost: HighWaterMark | None, first_start: FirstStart | None) -> None:
         """Load the records that are stored beside the consensus key.
 
         `lost` is the sign floor of a journal that has been lost, and `first_start` is an earlier start whose inquiry
@@ -111,7 +111,7 @@ class Recovery:
         """Return the view that the lost journal had reached in an epoch. Views restart at 0 in each epoch."""
         return self._lost.view if self._lost is not None and self._lost.epoch == epoch else View(0)
 
-    def begin(self, charter: Charter, committed: Height, view: View, cast: Mapping[Slot, Message]) -> None:
+    def begin(self, charter: EpochConfig, committed: Height, view: View, cast: Mapping[Slot, Message]) -> None:
         """Start waiting for answers, and note what the journal holds so that they can be compared with it.
 
         If an earlier start was never answered, its record is kept, because it is closer to what we last signed.

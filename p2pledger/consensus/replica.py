@@ -17,14 +17,14 @@ from typing import assert_never
 from msgspec.structs import replace
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charter
+from p2pledger.chain.epoch_config import EpochConfig
 from p2pledger.chain.statement import Claim
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
 from p2pledger.consensus.accepted import AcceptedBlocks, Place
 from p2pledger.consensus.ballots import Ballots
 from p2pledger.consensus.effects import Effect
-from p2pledger.consensus.forks import ForkError, judge_conflict
+from p2pledger.consensus.forks import ForkError, check_for_fork
 from p2pledger.consensus.journal import (
     BlockRecord,
     ClosedRecord,
@@ -37,7 +37,7 @@ from p2pledger.consensus.journal import (
     ViewRecord,
     VoteRecord,
 )
-from p2pledger.consensus.latest_votes import LastWords
+from p2pledger.consensus.latest_votes import LatestMessages
 from p2pledger.consensus.messages import (
     Ballot,
     Certificate,
@@ -51,7 +51,7 @@ from p2pledger.consensus.messages import (
     contradicts,
     slot,
 )
-from p2pledger.consensus.recovery import FirstStart, Mark, Recovery
+from p2pledger.consensus.recovery import FirstStart, HighWaterMark, Recovery
 from p2pledger.consensus.statements import NEW_VIEW, PRE_PREPARE, OwnStatements
 from p2pledger.consensus.timeouts import ViewTimers
 from p2pledger.consensus.view_change import ViewChanges, entered_by, quoted, select_tip
@@ -62,7 +62,7 @@ from p2pledger.primitives.ids import BlockHash, Epoch, Height, ValidatorId, View
 class Replica:
     """The state machine of one validator in one epoch. An observer runs it with `me=None` and signs nothing."""
 
-    def __init__(self, charter: Charter, me: ValidatorId | None) -> None:
+    def __init__(self, charter: EpochConfig, me: ValidatorId | None) -> None:
         self.me = me
         self.charter = charter
         self.validators = charter.validators
@@ -80,7 +80,7 @@ class Replica:
         self.ballots = Ballots(self.epoch, self.validators, self.parameters.window, self.committed)
         self.view_changes = ViewChanges(self.validators)
         self.own = OwnStatements()
-        self._latest_messages = LastWords()
+        self._latest_messages = LatestMessages()
         self.recovery = Recovery(answers_needed=self.validators.q - 1, is_waiting=False)
         self.has_work = self.is_halted = False
         self._building: tuple[View, Height] | None = None
@@ -245,7 +245,7 @@ class Replica:
                     self.accepted.blocks[header.height] = header
                     header = self.window.headers.get(header.parent)
 
-    def recall(self, lost: Mark | None, first_start: FirstStart | None) -> None:
+    def recall(self, lost: HighWaterMark | None, first_start: FirstStart | None) -> None:
         """Load what is stored beside the consensus key into the recovery state. See `Recovery.recall`."""
         self.recovery.recall(self.charter, lost, first_start)
 
@@ -480,7 +480,7 @@ class Replica:
         """Return the uncommitted headers up to a certified block, if we hold all of those blocks.
 
         Return None if something is missing, which is then requested, or if the block conflicts with the committed
-        chain. Raise ForkError if that conflict proves a fork; see `judge_conflict` for `since`.
+        chain. Raise ForkError if that conflict proves a fork; see `check_for_fork` for `since`.
         """
         chain = self.window.chain_to(place[1], place[0])
         if isinstance(chain, Missing):
@@ -488,7 +488,7 @@ class Replica:
             return None
         if isinstance(chain, Conflict):
             if self.proven == self.committed:  # Otherwise we lack the certificate of our own block.
-                judge_conflict(chain, self.committed_certificate, certificate, since, new_view)
+                check_for_fork(chain, self.committed_certificate, certificate, since, new_view)
             return None
         return chain
 

@@ -4,7 +4,7 @@ Each message is verified on its own content alone, regardless of which other mes
 """
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.statement import Claim
 from p2pledger.chain.validators import ValidatorSet
 from p2pledger.consensus.certificates import check_certificate
@@ -26,7 +26,7 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import ChainId, Epoch
 
 
-def verify_message(signed: Signed, charters: Charters, is_signed: Verifier = verify) -> Verified:
+def verify_message(signed: Signed, charters: EpochConfigs, is_signed: Verifier = verify) -> Verified:
     """Verify a message so that the replica will accept it. Raise InvalidInput, naming the rule that it breaks."""
     message, chain = signed.message, charters.chain
     validators = charters.of(message.epoch).validators

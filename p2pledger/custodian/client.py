@@ -68,7 +68,7 @@ from p2pledger.vault.custodian_wire import (
     TakenReply,
     VersionsReply,
 )
-from p2pledger.vault.links import VaultLinks
+from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.vault.wire import Done
 from p2pledger.wallet.consents import ConsentCard
 from p2pledger.wallet.keyring import Persona
@@ -80,7 +80,7 @@ StaffKind = Literal["practitioner", "service"]
 
 
 @dataclass(frozen=True, slots=True)
-class Askable:
+class RequestableRecords:
     """Records that a reader can request together, with the arguments that `records.reader.ask_for` needs."""
 
     index: ChartIndex
@@ -91,13 +91,13 @@ class Askable:
     """The records' FHIR descriptions, in the order of the index."""
 
     @staticmethod
-    def of(pid: bytes, custodian: bytes, part: AllowedPart) -> "Askable":
+    def of(pid: bytes, custodian: bytes, part: AllowedPart) -> "RequestableRecords":
         """Convert one part of the custodian service's reply."""
         index = ChartIndex(pid, custodian, tuple(map(_entry, part.records)))
         card = None if part.card is None else ConsentCard.load(part.card)
-        return Askable(index, card, part.declared, part.by_name, part.records)
+        return RequestableRecords(index, card, part.declared, part.by_name, part.records)
 
-    def only(self, is_wanted: Callable[[str, int], bool]) -> "Askable | None":
+    def only(self, is_wanted: Callable[[str, int], bool]) -> "RequestableRecords | None":
         """Return only the records for which `is_wanted(resource_type, month)` is true, or None if there are none."""
         kept = [place for place, one in enumerate(self.records) if is_wanted(one.resource_type, one.month)]
         index = replace(self.index, entries=tuple(self.index.entries[place] for place in kept))
@@ -121,28 +121,28 @@ class DescribedChart:
 
 
 @dataclass(frozen=True, slots=True)
-class HouseOffice:
+class CustodianClient:
     """A client of one organisation's custodian service. Every call may raise Rejected, Unavailable or PeerFault."""
 
-    links: VaultLinks
+    links: VaultConnectionPool
     """Connections that use a key listed in `vault.gateways`."""
     address: VaultAddress
     organisation: bytes
     """The organisation that runs the service."""
 
-    async def allowed(self, reader: Persona, pid: bytes, purpose: Purpose) -> list[Askable]:
+    async def allowed(self, reader: Persona, pid: bytes, purpose: Purpose) -> list[RequestableRecords]:
         """Return the parts of a chart that the reader would be allowed now. This is a preview, and grants nothing."""
         question = ListAllowed(Bytes16(reader.organisation), Bytes16(pid), purpose)
         reply = await self.links.ask(self.address, question, AllowedReply, reader.signing)
-        return [Askable.of(pid, self.organisation, part) for part in reply.parts]
+        return [RequestableRecords.of(pid, self.organisation, part) for part in reply.parts]
 
     async def versions(
         self, reader: Persona, pid: bytes, purpose: Purpose, record: RecordRef
-    ) -> tuple[list[Askable], tuple[RecordRef, ...]]:
+    ) -> tuple[list[RequestableRecords], tuple[RecordRef, ...]]:
         """Return the same as `allowed` for all versions of one record, and those versions, newest first."""
         question = ListVersions(Bytes16(reader.organisation), Bytes16(pid), purpose, record)
         reply = await self.links.ask(self.address, question, VersionsReply, reader.signing)
-        return [Askable.of(pid, self.organisation, part) for part in reply.parts], reply.newest_first
+        return [RequestableRecords.of(pid, self.organisation, part) for part in reply.parts], reply.newest_first
 
     async def keep_card(self, card: ConsentCard) -> None:
         """Store a consent card that a patient has handed over."""

@@ -24,9 +24,9 @@ from p2pledger import __version__
 from p2pledger.client.epochs import Epochs
 from p2pledger.custodian.node_client import OwnNode
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.dispatch import Desk
-from p2pledger.custodian.service.failover import StandIn
-from p2pledger.custodian.service.replica_handover import Briefer
+from p2pledger.custodian.service.dispatch import CustodianDispatcher
+from p2pledger.custodian.service.failover import FailoverReplica
+from p2pledger.custodian.service.replica_handover import FailoverUpdater
 from p2pledger.health import state_keys
 from p2pledger.health.records.batches import RecordedBatch
 from p2pledger.health.records.commitments import RecordRef
@@ -34,9 +34,9 @@ from p2pledger.health.records.integrity import IntegrityAlert
 from p2pledger.network.port import ClientCounters
 from p2pledger.node.home.disk_space import has_room
 from p2pledger.node.home.home import Home
-from p2pledger.node.monitoring.ops_server import Board, Facts, OpsServer
+from p2pledger.node.monitoring.ops_server import HealthBoard, HealthFacts, OpsServer
 from p2pledger.node.process import connections_that_fit
-from p2pledger.node.systemd import keep_telling, tell
+from p2pledger.node.systemd import run_watchdog, tell
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.errors import Code, ConfigError, PeerFault, Refused, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, Bytes16, NodeId
@@ -50,8 +50,8 @@ from p2pledger.storage.state_store import LmdbStateStore
 from p2pledger.vault.bucket import BucketStore
 from p2pledger.vault.connection import VaultAddress, VaultConnection, open_vault
 from p2pledger.vault.copies import Copies
-from p2pledger.vault.custodian_wire import OfficeQuestion
-from p2pledger.vault.objects import DirectoryStore, ObjectStore, Spoiled
+from p2pledger.vault.custodian_wire import CustodianRequest
+from p2pledger.vault.objects import CorruptObject, DirectoryStore, ObjectStore
 from p2pledger.vault.patient_wire import FetchOwn
 from p2pledger.vault.replicas import Finding, Replicas
 from p2pledger.vault.service import SETTINGS, Caller, vault_port
@@ -101,7 +101,7 @@ def holders_of(home: Home) -> list[VaultAddress]:
     return found
 
 
-def stand_ins_of(home: Home) -> list[int]:
+def failover_replicas_of(home: Home) -> list[int]:
     """Return the indices in `holders_of` of this home's failover replicas. Raises ConfigError."""
     vault = home.config.vault
     for name, address in vault.stand_ins.items():
@@ -122,7 +122,7 @@ def _founders(home: Home) -> dict[NodeId, Bytes16]:
     return {card.node: Bytes16(card.organisation) for card in home.founding.genesis.cards}
 
 
-def keepers_of(home: Home) -> dict[Bytes16, str]:
+def replica_holder_names(home: Home) -> dict[Bytes16, str]:
     """Return the names of the replica holders by organisation id. Raises ConfigError if one is not a known member."""
     names, members = home.founding.names, _founders(home) | custodians(home)
     found: dict[Bytes16, str] = {}
@@ -180,7 +180,7 @@ class VaultProcess:
             Custodian.of_box_seed(house, home.office().box.seed),
         )
         layout, staff = home.layout, home.layout.root / settings.staff
-        self._dispatcher = Desk(
+        self._dispatcher = CustodianDispatcher(
             lambda: node.ledger,
             lambda: OrganisationWallet(house, node.account, custodian),
             vault,
@@ -195,8 +195,10 @@ class VaultProcess:
             own | gateways_of("vault.partners", settings.partners),
             Tables(layout.office_tables, custodian),
         )
-        self._briefers = {place: Briefer(vault, tables, gateways, node.now_ms) for place in stand_ins_of(home)}
-        self._custodian, self._standing_in = custodian, dict[bytes, StandIn]()
+        self._briefers = {
+            place: FailoverUpdater(vault, tables, gateways, node.now_ms) for place in failover_replicas_of(home)
+        }
+        self._custodian, self._standing_in = custodian, dict[bytes, FailoverReplica]()
         sessions_max = connections_that_fit(home.config.vault.sessions_max, _OTHER_FILES)
         self.service = vault_port(
             home.keys.node,
@@ -207,7 +209,7 @@ class VaultProcess:
             gateways,
             replace(SETTINGS, sessions_max=sessions_max, strangers_max=sessions_max * 3 // 4),
         )
-        self.board = Board()
+        self.board = HealthBoard()
 
     async def run(self, *, task_status: trio.TaskStatus[dict[str, int]] = trio.TASK_STATUS_IGNORED) -> None:
         """Serve until cancelled, reporting the bound ports through `task_status`. Raises ConfigError or StoreError."""
@@ -234,10 +236,12 @@ class VaultProcess:
                 ports = {"vault": port, "ops": ops.port}
                 _write_ports(self.home, ports)
                 log.info("vault_started", version=__version__, **ports)
-                nursery.start_soon(keep_telling)
+                nursery.start_soon(run_watchdog)
                 task_status.started(ports)
                 while True:
-                    self.board.post(Facts({"listening": True, "room": self._has_room()}, {"version": __version__}))
+                    self.board.post(
+                        HealthFacts({"listening": True, "room": self._has_room()}, {"version": __version__})
+                    )
                     await trio.sleep(POST_EVERY_S)
 
     async def _follow_members(self) -> None:
@@ -247,7 +251,7 @@ class VaultProcess:
                 self._node.follow_account()
             except ConfigError as error:
                 log.warning("account_key_not_read", reason=str(error))
-            await self._node.tell_members()
+            await self._node.refresh_members()
             self.look_at_members()
 
     def look_at_members(self) -> None:
@@ -265,7 +269,7 @@ class VaultProcess:
         if isinstance(question, FetchOwn):
             async with self._gathering:
                 return await self._own.answer(caller.key, question)
-        if isinstance(question, OfficeQuestion):
+        if isinstance(question, CustodianRequest):
             return await self._dispatcher.answer(caller, question)
         if not isinstance(question, FetchRecords):
             raise Rejected(Code.E_ROLE, f"{type(question).__name__} is only for custodians, using their node key")
@@ -286,19 +290,21 @@ class VaultProcess:
             self._standing_in[owner].vault.forget(question.name)
         return answer
 
-    def _stand_in(self, owner: Bytes16) -> StandIn:
+    def _stand_in(self, owner: Bytes16) -> FailoverReplica:
         """Return the failover replica for a custodian. Raises Rejected unless it is another member."""
         if owner not in self.members.values():
             raise Rejected(Code.E_UNAVAILABLE, f"this vault keeps no copies for organisation {owner.hex()}")
         if owner not in self._standing_in:
             tables, node = Tables(self.home.layout.stand_in_tables(owner), self._custodian), self._node
-            self._standing_in[owner] = StandIn(copies_of(self.home, owner), tables, lambda: node.ledger, node.judge)
+            self._standing_in[owner] = FailoverReplica(
+                copies_of(self.home, owner), tables, lambda: node.ledger, node.judge
+            )
         return self._standing_in[owner]
 
     def _open_holder(self, place: int) -> AbstractAsyncContextManager[VaultConnection]:
         return open_vault(self.replicas.holders[place], self.home.keys.node, self.home.founding.chain)
 
-    def _note(self, ref: RecordRef, spoiled: Spoiled) -> None:
+    def _note(self, ref: RecordRef, spoiled: CorruptObject) -> None:
         """Queue an integrity alert for a corrupt object in our own store, once per record."""
         if (ref.batch_id, ref.index) in self._told:
             return
@@ -405,7 +411,7 @@ async def serve_vault(home: Home, vault: Vault, node: OwnNode) -> None:
     """Run the vault service until SIGTERM or SIGINT. Only one can run per home. Raises ConfigError or StoreError."""
     with exclusive_lock(home.layout.vault_lock), trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT) as signals:
         async with node.reached(), trio.open_nursery() as nursery:
-            await node.tell_members()
+            await node.refresh_members()
             await nursery.start(VaultProcess(home, vault, node).run)
             async for number in signals:
                 log.info("vault_stopping", signal=int(number))

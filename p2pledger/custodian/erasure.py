@@ -27,7 +27,7 @@ from p2pledger.client.encryption import seal_to
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.client.plurals import counted
 from p2pledger.custodian.backup import Backups
-from p2pledger.fhir.identity import may_be_one
+from p2pledger.fhir.identity import may_be_same_source
 from p2pledger.health import state_keys
 from p2pledger.health.identity.directory import Organisation
 from p2pledger.health.key_release.policy import label_of
@@ -127,7 +127,7 @@ def further_copies(vault: Vault, pid: bytes, refs: Collection[RecordRef]) -> lis
     return [
         ref
         for ref, name, source in chart
-        if ref not in refs and any(may_be_one(source, one) for one in meant.get(name, ()))
+        if ref not in refs and any(may_be_same_source(source, one) for one in meant.get(name, ()))
     ]
 
 
@@ -160,7 +160,7 @@ async def proven_erasure(ledger: LedgerClient, erase_id: bytes) -> Erasure:
     return found
 
 
-async def certify(ledger: LedgerClient, papers: "Papers", erase_id: bytes) -> Receipt | None:
+async def certify(ledger: LedgerClient, papers: "ErasureFiles", erase_id: bytes) -> Receipt | None:
     """Submit the certificate for an erasure's report and delete the order. Return None if the chain already had it.
 
     Raises Rejected(E_NOT_FOUND) if there is no report, and the errors of `LedgerClient.submit`.
@@ -364,7 +364,7 @@ async def erased_parts(ledger: LedgerClient, batches: Collection[bytes]) -> list
     return found
 
 
-def recheck(house: "House", parts: Mapping[ErasedPart, Patient]) -> int:
+def recheck(house: "ErasureContext", parts: Mapping[ErasedPart, Patient]) -> int:
     """Delete erased records that a replica or an old backup brought back, and return the number of objects deleted.
 
     Raises like `carry_out`.
@@ -396,7 +396,7 @@ class EraseReport(Record, frozen=True):
         return EraseCertificate(self.erase_id, Bytes32(sha256(encode(self))), self.finished_ms)
 
 
-class Papers:
+class ErasureFiles:
     """The erasure orders in progress and the finished reports, in a directory of the home."""
 
     def __init__(self, root: Path) -> None:
@@ -445,17 +445,17 @@ class Papers:
 
 
 @dataclass(frozen=True, slots=True)
-class House:
+class ErasureContext:
     """The stores and keys that a custodian needs in order to carry out an erasure."""
 
     vault: Vault
     chain: ChainId
     custodian: Custodian
     backups: Backups
-    papers: Papers
+    papers: ErasureFiles
 
 
-def carry_out(asked: Erasure, house: House, patient: Patient, now_ms: int) -> Iterator[str]:
+def carry_out(asked: Erasure, house: ErasureContext, patient: Patient, now_ms: int) -> Iterator[str]:
     """Run all steps of an erasure at the custodian, up to the report, yielding each step's name once it is durable.
 
     It resumes after a crash, and does nothing if the report exists. Raises InvalidInput if another erasure is

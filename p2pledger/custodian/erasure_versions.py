@@ -22,7 +22,7 @@ class _Planned(Record, frozen=True):
     letters: Annotated[tuple[EraseLetter, ...], Meta(min_length=1, max_length=limits.VERSIONS_ERASED_MAX)]
 
 
-class Plans:
+class ErasurePlans:
     """The extra requests of the decisions in progress, in a directory of the home."""
 
     def __init__(self, root: Path) -> None:

@@ -11,7 +11,7 @@ from p2pledger.client.epochs import Epochs
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.links import Links
 from p2pledger.client.links import Node as NodeAddress
-from p2pledger.client.timeouts import Patience
+from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.health.key_release.policy import ReleaseRequest
 from p2pledger.network.api import Judge, JudgeReply, Question
 from p2pledger.node.home.home import Home, load_seed
@@ -51,7 +51,7 @@ class OwnNode:
         if self._ledger is None or self._ledger.nodes != (address,):
             founding = self.home.founding
             links = Links(self._nursery, founding.chain, [address], self.account)
-            patience = Patience(silence_s=JUDGE_S_MAX)
+            patience = ClientTimeouts(silence_s=JUDGE_S_MAX)
             self._ledger = LedgerClient(founding, links, self.account, patience, self._now_s, self._epochs)
         return self._ledger
 
@@ -80,7 +80,7 @@ class OwnNode:
         reply = await self.ask(Judge(0, request, reader), JudgeReply)
         return Code(reply.code) if reply.code in Code.__members__.values() else Code.E_INTERNAL
 
-    async def tell_members(self) -> None:
+    async def refresh_members(self) -> None:
         """Update the home's epoch cache with the current validators. On failure, the cache stays as it is."""
         with trio.move_on_after(JUDGE_S_MAX), suppress(P2PLedgerError, PeerFault):
             await self.ledger.update_epochs()

@@ -18,7 +18,7 @@ from p2pledger.primitives.errors import Unavailable
 from p2pledger.records.manifest import Manifest, open_manifest, seal_manifest
 from p2pledger.records.vault import Vault, names_of
 from p2pledger.vault.objects import is_content
-from p2pledger.vault.replicas import Mended, Replicas
+from p2pledger.vault.replicas import RepairResult, Replicas
 from p2pledger.wallet.keyring import Custodian, Patient
 
 ErasedOf = Callable[[Sequence[Manifest]], Awaitable[Sequence[tuple[ErasedPart, Patient]]]]
@@ -38,10 +38,10 @@ async def nothing_erased(manifests: Sequence[Manifest]) -> list[tuple[ErasedPart
 
 
 @dataclass(slots=True)
-class Restored:
+class VaultRepairReport:
     """The result of a repair."""
 
-    mended: Mended
+    mended: RepairResult
     wanted: int
     erased: set[bytes] = field(default_factory=set)
     """The objects and capsules of erased records that some store still has. They were not restored."""
@@ -49,9 +49,9 @@ class Restored:
     """The number of objects at replicas that no manifest lists. They were not restored."""
 
 
-async def mend(
+async def repair_vault(
     vault: Vault, custodian: Custodian, replicas: Replicas, erased_of: ErasedOf, known: Sequence[bytes] = ()
-) -> Restored:
+) -> VaultRepairReport:
     """Restore missing objects to our own store and to every replica. Errors from `erased_of` precede any write.
 
     Pass `Replicas.known` as `known` to also restore batches that our own store has lost completely.
@@ -76,7 +76,7 @@ async def mend(
     mended.lost += lost
     contents = {name for name in known if is_content(name)}
     left = erased & contents | await trio.to_thread.run_sync(_there, vault, erased)
-    return Restored(mended, len(wanted) + len(lost), left, len(contents - wanted.keys() - erased))
+    return VaultRepairReport(mended, len(wanted) + len(lost), left, len(contents - wanted.keys() - erased))
 
 
 def _batches(vault: Vault) -> list[bytes]:

@@ -25,7 +25,7 @@ import trio
 
 from p2pledger import NATIVE
 from p2pledger.chain.block import PROTOCOL_VERSION
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.links import Node as NodeAddress
 from p2pledger.node.config import ENV_PREFIX
 from p2pledger.node.genesis.ceremony import CreatedMember, create_consortium, default_members, render_config
@@ -86,7 +86,7 @@ class ProcessFailed(P2PLedgerError):
 class Cluster:
     """The members of one consortium, by name. As a context manager, it kills the remaining nodes on exit."""
 
-    def __init__(self, members: Sequence[Member], founding: Founding) -> None:
+    def __init__(self, members: Sequence[Member], founding: VerifiedGenesis) -> None:
         self.members = {member.name: member for member in members}
         self.founding = founding
         self._cards = {card.name: card for card in founding.genesis.cards}

@@ -21,7 +21,7 @@ RULES = {"heartbeat_ms": 1_000, "checkpoint_interval": 2}
 
 
 @dataclass(frozen=True, slots=True)
-class TypedStage:
+class CommandRunner:
     """A running consortium, with a private folder for each person who runs commands."""
 
     narrator: Narrator

@@ -7,7 +7,15 @@ from pathlib import Path
 import trio
 
 from p2pledger.custodian.backup import Backups
-from p2pledger.custodian.erasure import EraseLetter, House, Papers, carry_out, certify, parts_of, proven_erasure
+from p2pledger.custodian.erasure import (
+    EraseLetter,
+    ErasureContext,
+    ErasureFiles,
+    carry_out,
+    certify,
+    parts_of,
+    proven_erasure,
+)
 from p2pledger.custodian.ingest.commit import committed_root
 from p2pledger.demo.narrator import Narrator
 from p2pledger.demo.participants import A, DemoStage, client_of, now_ms, refusal, when_proven
@@ -26,7 +34,7 @@ async def erase(stage: DemoStage, manifest: Manifest) -> RecordRef:
     ref = next(manifest.ref(one.index) for one in manifest.entries if one.resource_class == "condition")
     home, custodian = stage.cluster.homes[A], stage.organisations[A].custodian
     chain, backups = stage.cluster.founding.chain, Backups(home / "vault-backups")
-    house = House(vault, chain, custodian, backups, Papers(home / "erasures"))
+    house = ErasureContext(vault, chain, custodian, backups, ErasureFiles(home / "erasures"))
     house.backups.make(vault.store, stage.folder / "tapes", now_ms())
     needles = _needles(stage, manifest, ref)
     places = [*stage.cluster.homes.values(), stage.folder / "tapes", stage.folder / "wallets"]

@@ -9,7 +9,7 @@ from p2pledger.client.plurals import counted
 from p2pledger.demo.load import Load, quantile_ms
 from p2pledger.demo.narrator import DemoFailed
 from p2pledger.demo.participants import AGENCY, A, B, DemoStage
-from p2pledger.demo.store_inspection import remains_of, watching
+from p2pledger.demo.store_inspection import open_stopped_node, watching
 
 IN_FLIGHT = 500
 EACH = 1_000
@@ -35,7 +35,7 @@ async def kill_the_primary(stage: DemoStage) -> int:
                     await trio.sleep(0)
                 cluster.kill(status.primary)
             in_flight = await _pending(stage, survivor)
-            with remains_of(cluster.homes[status.primary]) as remains:
+            with open_stopped_node(cluster.homes[status.primary]) as remains:
                 prepared, tip = remains.prepared(), remains.tip
             if in_flight >= IN_FLIGHT and prepared:
                 break

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.export import read_export
 from p2pledger.consensus.anchor import Anchor
 from p2pledger.consensus.messages import Certificate, Vote, ballot_statement
@@ -15,7 +15,7 @@ from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import SigningKey
 
 
-def forgeries(export: bytes, lookalike: Founding, consensus_keys: Sequence[SigningKey]) -> dict[str, bytes]:
+def forgeries(export: bytes, lookalike: VerifiedGenesis, consensus_keys: Sequence[SigningKey]) -> dict[str, bytes]:
     """Return the forged files by description. `lookalike` is another chain, whose validators' keys the forger has."""
     document = json.loads(export)
     anchor = read_export(export).anchor
@@ -46,7 +46,7 @@ def _with_votes(document: dict[str, Any], anchor: Anchor, votes: tuple[Vote, ...
 
 
 def _on_another_chain(
-    document: dict[str, Any], anchor: Anchor, founding: Founding, keys: Sequence[SigningKey]
+    document: dict[str, Any], anchor: Anchor, founding: VerifiedGenesis, keys: Sequence[SigningKey]
 ) -> bytes:
     """Sign the same entries under a valid genesis and quorum that have nothing to do with the real consortium."""
     headers: list[Header] = []

@@ -13,6 +13,7 @@ from p2pledger.demo.search import files_with, memory_has
 from p2pledger.health.key_release.policy import label_of
 from p2pledger.health.records.commitments import RecordRef, commit
 from p2pledger.health.threshold_key.contracts import ActiveKey
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.records.manifest import SealedRecord, open_record, open_with_key
 from p2pledger.storage.share_files import ShareFiles
@@ -24,7 +25,7 @@ NEEDED = 3
 """The number of shares needed: t = n − f, with four validators."""
 
 
-async def make_joint_key(stage: DemoStage) -> None:
+async def generate_threshold_key(stage: DemoStage) -> None:
     """Wait for the distributed key generation, which the nodes start once they are connected, and check its result."""
     narrator = stage.narrator
     narrator.step(2, "The four nodes generate a shared key that none of them holds alone")
@@ -167,3 +168,6 @@ def _look_for_secret(
     own_keys = _organisations_secrets(stage)
     found = [any(memory_has(pid, own_keys)) for pid in nodes]
     narrator.check("no node has its organisation's own keys in memory", not any(found))
+
+
+__getattr__ = names_of(__name__)

@@ -10,11 +10,11 @@ from pathlib import Path
 import trio
 from rich.console import Console
 
-from p2pledger.audit.disclosures import Slip
+from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.custodian.erasure import EraseLetter
-from p2pledger.custodian.service.emergency_reasons import Slips
+from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.demo.cluster import Cluster, ProcessFailed
-from p2pledger.demo.keys import make_joint_key
+from p2pledger.demo.keys import generate_threshold_key
 from p2pledger.demo.narrator import Narrator
 from p2pledger.demo.participants import DAY_MS, MEMBERS, A, B, DemoStage, all_clients, client_of, enter, now_ms
 from p2pledger.demo.records import ingest
@@ -78,7 +78,7 @@ async def live_story(stage: DemoStage) -> Wallet:
     """
     await stage.cluster.wait_ready()
     async with all_clients(stage):
-        await make_joint_key(stage)
+        await generate_threshold_key(stage)
         stage.narrator.step(3, "A patient and a doctor are registered")
         wallet, doctors = (Wallet.create(stage.folder / "wallets" / name, None) for name in ("patient", "doctor"))
         employer = stage.organisations[B]
@@ -122,8 +122,8 @@ async def _visits(stage: DemoStage, manifest: Manifest) -> None:
         request, ticket = ask_for(doctor, chain, medicines, "BTG", until_ms, reason=REASON.encode())
         Tickets(stage.folder / "tickets").keep(ticket)
         (stage.folder / "reason.json").write_bytes(reason_file(ticket, REASON))
-        slip = Slip(ticket.access_id, ticket.salt, ticket.scope, REASON)
-        await Slips(tables_of(stage, A)).keep(slip.dump(), request)
+        slip = AccessStatement(ticket.access_id, ticket.salt, ticket.scope, REASON)
+        await EmergencyReasons(tables_of(stage, A)).keep(slip.dump(), request)
         await stage.submit(ledger, request, cosigners=(stage.organisations[B].account,))
         narrator.check(
             "in an emergency the doctor can read them (break the glass), and it is logged",

@@ -11,7 +11,7 @@ from rich.console import Console
 from rich.markup import escape
 
 from p2pledger.demo.cluster import Cluster
-from p2pledger.demo.command_runner import REFUSED, RULES, UNPROVEN, TypedStage
+from p2pledger.demo.command_runner import REFUSED, RULES, UNPROVEN, CommandRunner
 from p2pledger.demo.narrator import Narrator
 from p2pledger.node.genesis.profiles import BY_NAME, ProfileName
 from p2pledger.primitives.errors import Code
@@ -42,7 +42,7 @@ async def tell_profile(console: Console, profile: ProfileName) -> None:
             try:
                 await cluster.start()
                 await cluster.wait_ready()
-                await STORIES[profile](TypedStage(narrator, cluster, Path(root) / "desks"))
+                await STORIES[profile](CommandRunner(narrator, cluster, Path(root) / "desks"))
             except Exception:
                 narrator.say(escape(cluster.last_words()))
                 raise
@@ -52,7 +52,7 @@ async def tell_profile(console: Console, profile: ProfileName) -> None:
 # Medicines
 
 
-async def medicines(stage: TypedStage) -> None:
+async def medicines(stage: CommandRunner) -> None:
     """Follow a package from the manufacturer to a patient, detect counterfeits, and recall the lot."""
     narrator, lot = stage.narrator, ("--gtin", GTIN, "--lot", "LOT7")
     files = stage.desk("files")
@@ -104,7 +104,7 @@ async def medicines(stage: TypedStage) -> None:
 # A trial
 
 
-async def trial(stage: TypedStage) -> None:
+async def trial(stage: CommandRunner) -> None:
     """Register a study, leave out a participant who withdraws, and verify the report."""
     narrator, (hospital, *_) = stage.narrator, stage.cluster.names
     study, cards = stage.desk("study"), stage.desk("cards")
@@ -157,7 +157,7 @@ def _write_report(path: Path, *outcomes: dict[str, str]) -> None:
 # An access log on its own
 
 
-async def audit(stage: TypedStage) -> None:
+async def audit(stage: CommandRunner) -> None:
     """Log who asks for a patient's records, while the records stay in the hospitals' own systems."""
     narrator, (hospital, other, *_) = stage.narrator, stage.cluster.names
     narrator.step(2, "A patient and a doctor register at their hospitals")
@@ -183,7 +183,7 @@ async def audit(stage: TypedStage) -> None:
     narrator.check("anybody can verify the exported log offline", True)
 
 
-STORIES: dict[ProfileName, Callable[[TypedStage], Awaitable[None]]] = {
+STORIES: dict[ProfileName, Callable[[CommandRunner], Awaitable[None]]] = {
     "audit": audit,
     "trial": trial,
     "drug": medicines,

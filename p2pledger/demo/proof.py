@@ -13,16 +13,17 @@ import trio
 from p2pledger.client.export import code_name
 from p2pledger.client.ledger import Receipt
 from p2pledger.client.plurals import counted
-from p2pledger.client.threshold_keys import Audited, audit_releases
+from p2pledger.client.threshold_keys import AuditedRelease, audit_releases
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.forgery import forgeries
 from p2pledger.demo.load import quantile_ms
 from p2pledger.demo.participants import MEMBERS, A, DemoStage, client_of
-from p2pledger.demo.store_inspection import Remains, remains_of
+from p2pledger.demo.store_inspection import StoppedNodeStores, open_stopped_node
+from p2pledger.moved import names_of
 from p2pledger.node.home.home import Home, Layout, load_seed
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code
-from p2pledger.storage.release_entries import ReleaseEntries
+from p2pledger.storage.release_entries import ReleaseLog
 
 UNPROVEN = 5
 """The exit status for a proof that does not verify."""
@@ -69,10 +70,10 @@ async def read_log(stage: DemoStage) -> bytes:
 
 async def _audit_shares(stage: DemoStage) -> None:
     """Compare each validator's own log of released shares with what it reported on the chain (invariant I-9)."""
-    audited: list[Audited] = []
+    audited: list[AuditedRelease] = []
     for name, folder in stage.cluster.homes.items():
         home = Home.load(folder, {})
-        with closing(ReleaseEntries(home.releases, home.founding.chain, home.node)) as entries:
+        with closing(ReleaseLog(home.releases, home.founding.chain, home.node)) as entries:
             counts = Counter(entry.access.access_id for entry in entries)
         audited += await audit_releases(stage.clients[name], counts, home.validator)
     stage.narrator.check(
@@ -125,7 +126,7 @@ async def _verify(path: Path, chain: str) -> int:
 # 14. The stores
 
 
-async def close_books(stage: DemoStage, view_changes: int) -> None:
+async def compare_stores(stage: DemoStage, view_changes: int) -> None:
     """Check that the four stopped nodes stored the same chain and state, and print the run's figures."""
     narrator, cluster = stage.narrator, stage.cluster
     narrator.step(14, "The four stopped nodes have stored the same ledger")
@@ -133,11 +134,11 @@ async def close_books(stage: DemoStage, view_changes: int) -> None:
     rows: list[Sequence[object]] = []
     digests: dict[str, tuple[object, ...]] = {}
     for name, home in cluster.homes.items():
-        with remains_of(home) as remains:
+        with open_stopped_node(home) as remains:
             tips[name] = int(remains.tip)
     common = min(tips.values())
     for name, home in cluster.homes.items():
-        with remains_of(home) as remains:
+        with open_stopped_node(home) as remains:
             checkpoint = remains.last_checkpoint(common)
             roots = tuple(remains.effects_root(height) for height in range(1, common + 1))
             block, state = remains.block_hash(common), remains.state_root(checkpoint)
@@ -166,7 +167,7 @@ def _quantiles(latencies_s: Sequence[float]) -> str:
     return f"{quantile_ms(latencies_s, 0.5):.0f} / {quantile_ms(latencies_s, 0.99):.0f} ms"
 
 
-def _lost(receipts: Sequence[Receipt], remains: Remains) -> int:
+def _lost(receipts: Sequence[Receipt], remains: StoppedNodeStores) -> int:
     """Count the acknowledged receipts that a stopped node's store lacks or holds with other content."""
     held = {
         executed
@@ -174,3 +175,6 @@ def _lost(receipts: Sequence[Receipt], remains: Remains) -> int:
         for executed in remains.receipts(height)
     }
     return sum(1 for receipt in receipts if receipt.executed not in held)
+
+
+__getattr__ = names_of(__name__)

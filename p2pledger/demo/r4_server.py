@@ -22,7 +22,7 @@ from starlette.routing import Route
 
 from p2pledger.fhir.code_tables import codings
 from p2pledger.fhir.resources import local_id
-from p2pledger.fhir.spans import Extracted, extract_bundle
+from p2pledger.fhir.spans import ExtractedResource, extract_bundle
 from p2pledger.fhir.subjects import subjects_of
 from p2pledger.gateway.http.server import serve_at
 
@@ -43,7 +43,7 @@ class R4Server:
     """An in-memory FHIR server that keeps only the latest version of each resource."""
 
     def __init__(self, bundles: Iterable[bytes] = ()) -> None:
-        self.records: dict[tuple[str, str], Extracted] = {}
+        self.records: dict[tuple[str, str], ExtractedResource] = {}
         """The resources by type and id. Tests may change them directly."""
         self.asked: list[str] = []
         """The path and query of each request."""
@@ -68,7 +68,7 @@ class R4Server:
     def put(self, resource: dict[str, Any]) -> None:
         """Store a resource, replacing any that has the same type and id."""
         data = json.dumps(resource).encode()
-        self.records[resource["resourceType"], resource["id"]] = Extracted(0, data, resource)
+        self.records[resource["resourceType"], resource["id"]] = ExtractedResource(0, data, resource)
 
     def collection(self) -> bytes:
         """Return all resources as one Bundle, to be loaded into another server."""
@@ -158,7 +158,7 @@ class R4Server:
         count, start = int(query.get("_count", _PAGE)), int(query.get("_start", 0))
         return _response(_bundle("searchset", found, request, start, count))
 
-    def is_meant(self, one: Extracted, request: Request) -> bool:
+    def is_meant(self, one: ExtractedResource, request: Request) -> bool:
         """Return whether a resource matches a search."""
         query = request.query_params
         if one.resource_type != request.path_params["type"]:
@@ -179,7 +179,7 @@ class R4Server:
         self.headers.append(dict(request.headers))
 
 
-def _bundle(kind: str, found: Sequence[Extracted], request: Request, start: int, count: int) -> bytes:
+def _bundle(kind: str, found: Sequence[ExtractedResource], request: Request, start: int, count: int) -> bytes:
     server = str(request.base_url).rstrip("/") + BASE
     links = [{"relation": "self", "url": str(request.url)}]
     if start + count < len(found):

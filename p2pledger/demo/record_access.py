@@ -9,7 +9,7 @@ from p2pledger.client.export import code_name
 from p2pledger.client.plurals import counted
 from p2pledger.demo.participants import A, B, DemoStage, block_time_passes, client_of, now_ms, refusal
 from p2pledger.demo.records import bundle_of
-from p2pledger.demo.service import Served
+from p2pledger.demo.service import DemoVaultService
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Millis
 from p2pledger.records.chart_index import ChartIndex
@@ -34,7 +34,7 @@ class Read:
     ends_ms: Millis
 
 
-async def read_allergies(stage: DemoStage, manifest: Manifest, served: Served) -> Read:
+async def read_allergies(stage: DemoStage, manifest: Manifest, served: DemoVaultService) -> Read:
     """Have the doctor read the seven allergies, and check that an eighth record is refused."""
     narrator, doctor, patient = stage.narrator, stage.doctor, stage.patient[A]
     narrator.step(6, "The doctor reads records: the ledger logs the request, then three nodes release their key shares")
@@ -76,7 +76,7 @@ async def read_allergies(stage: DemoStage, manifest: Manifest, served: Served) -
     return Read(ticket, allergies, card, ends_ms)
 
 
-async def read_after_the_end(stage: DemoStage, read: Read, served: Served) -> None:
+async def read_after_the_end(stage: DemoStage, read: Read, served: DemoVaultService) -> None:
     """Repeat the read once block time has passed the end of the consent, and check that it is refused."""
     narrator, doctor = stage.narrator, stage.doctor
     narrator.step(8, "The doctor's consent expires")

@@ -5,7 +5,7 @@ from importlib.resources import files
 
 import trio
 
-from p2pledger.custodian.ingest.seal import Capsules, Origin, Prepared, prepare_bundle, prepare_ndjson
+from p2pledger.custodian.ingest.seal import Capsules, IngestContext, PreparedBatch, prepare_bundle, prepare_ndjson
 from p2pledger.demo.participants import A, DemoStage, enter
 from p2pledger.records.manifest import Manifest
 from p2pledger.wallet.keyring import Patient, Wallet
@@ -43,13 +43,13 @@ async def ingest(stage: DemoStage) -> Manifest:
     return manifest
 
 
-def _sealed_bundle(stage: DemoStage, name: str, patient: Patient) -> Prepared:
+def _sealed_bundle(stage: DemoStage, name: str, patient: Patient) -> PreparedBatch:
     """Encrypt a Bundle for the hospital and the patient, with a capsule of each record's key for the validators."""
     assert stage.joint_key is not None, "the threshold key must exist before the first record"
     capsules = Capsules.to_key(stage.joint_key.key, stage.cluster.founding.chain)
     with stage.narrator.progress(name) as progress:
         return prepare_bundle(
-            bundle_of(name), Origin(stage.organisations[A].custodian, capsules=capsules), patient, progress
+            bundle_of(name), IngestContext(stage.organisations[A].custodian, capsules=capsules), patient, progress
         )
 
 
@@ -61,7 +61,7 @@ async def _another_patient(stage: DemoStage, name: str) -> Patient:
     return persona.patient
 
 
-async def _sealed_bulk(stage: DemoStage) -> list[Prepared]:
+async def _sealed_bulk(stage: DemoStage) -> list[PreparedBatch]:
     """Encrypt an NDJSON export as one record batch per patient, for the hospital and the patients only (no
     capsules).
     """
@@ -77,7 +77,7 @@ async def _sealed_bulk(stage: DemoStage) -> list[Prepared]:
             nursery.start_soon(enter, stage, persona, "patient", A)
     with stage.narrator.progress("bulk export") as progress:
         found = {name: persona.patient for name, persona in personas.items()}
-        return list(prepare_ndjson(data, Origin(custodian.custodian), found.get, progress).values())
+        return list(prepare_ndjson(data, IngestContext(custodian.custodian), found.get, progress).values())
 
 
 def bundle_of(name: str) -> bytes:
@@ -90,7 +90,7 @@ def _patient_ids(ndjson: bytes) -> list[str]:
     return [json.loads(line)["id"] for line in ndjson.splitlines() if line.strip()]
 
 
-async def _keep(stage: DemoStage, prepared: Prepared) -> None:
+async def _keep(stage: DemoStage, prepared: PreparedBatch) -> None:
     """Store a record batch in the vault. It must be durable before the chain commits to it."""
     batch = (prepared.operation.batch_id, prepared.sealed_manifest, prepared.objects)
     await trio.to_thread.run_sync(stage.vault(A).put_batch, *batch)

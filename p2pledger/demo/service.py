@@ -11,6 +11,7 @@ from dataclasses import dataclass
 import trio
 
 from p2pledger.demo.cluster import POLL_S, READY_S_MAX, Cluster, ProcessFailed
+from p2pledger.moved import names_of
 from p2pledger.node.config import ENV_PREFIX
 from p2pledger.node.home.home import Layout
 from p2pledger.primitives.ids import NodeId
@@ -18,7 +19,7 @@ from p2pledger.vault.connection import VaultAddress
 
 
 @dataclass(frozen=True, slots=True)
-class Served:
+class DemoVaultService:
     """A vault service that is starting or running."""
 
     name: str
@@ -39,7 +40,7 @@ class Served:
 
 
 @contextmanager
-def vault_service(cluster: Cluster, name: str, gateways: str = "", partners: str = "") -> Iterator[Served]:
+def vault_service(cluster: Cluster, name: str, gateways: str = "", partners: str = "") -> Iterator[DemoVaultService]:
     """Serve a member's vault on a free port until the block ends.
 
     `gateways` and `partners` are the values of the settings `vault.gateways` and `vault.partners`.
@@ -68,7 +69,10 @@ def vault_service(cluster: Cluster, name: str, gateways: str = "", partners: str
             start_new_session=True,
         )
     try:
-        yield Served(name, layout, cluster.address(name).key, process)
+        yield DemoVaultService(name, layout, cluster.address(name).key, process)
     finally:
         process.kill()
         process.wait()
+
+
+__getattr__ = names_of(__name__)

@@ -13,7 +13,7 @@ from p2pledger.chain.receipt import Executed
 from p2pledger.chain.transaction import parse
 from p2pledger.consensus.journal import BlockRecord, JournalRecord, LockRecord, ViewRecord, VoteRecord
 from p2pledger.consensus.messages import Commit
-from p2pledger.engine.epochs import charters_of
+from p2pledger.engine.epochs import load_epoch_configs
 from p2pledger.engine.executor import Executor
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.ledger import open_ledger
@@ -26,7 +26,7 @@ from p2pledger.storage.ledger import BLOCKS, JOURNAL, LmdbLedgerStore
 from p2pledger.storage.state_store import LmdbStateStore
 
 
-class Remains:
+class StoppedNodeStores:
     """The stores of a stopped node. All roots come from executing its blocks, not from the block headers."""
 
     def __init__(self, home: Home, ledger: LmdbLedgerStore, state: LmdbStateStore, executor: Executor) -> None:
@@ -113,7 +113,7 @@ class Remains:
 
 
 @contextmanager
-def remains_of(home: Path) -> Iterator[Remains]:
+def open_stopped_node(home: Path) -> Iterator[StoppedNodeStores]:
     """Open a stopped node's stores. Raises ConfigError if it is running, and StoreError or Divergence on damage."""
     loaded = Home.load(home, {})
     founding = loaded.founding
@@ -124,10 +124,10 @@ def remains_of(home: Path) -> Iterator[Remains]:
         stack.callback(ledger.close)
         state = LmdbStateStore(loaded.state, founding.chain, map_size)
         stack.callback(state.close)
-        executor = Executor(charters_of(founding, ledger), KNOWN, ledger, state)
+        executor = Executor(load_epoch_configs(founding, ledger), KNOWN, ledger, state)
         stack.callback(executor.close)
         executor.recover(state.height())
-        remains = Remains(loaded, ledger, state, executor)
+        remains = StoppedNodeStores(loaded, ledger, state, executor)
         remains.execute_rest()
         yield remains
 

@@ -15,10 +15,10 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.erasure import erase
 from p2pledger.demo.failure import kill_the_primary
-from p2pledger.demo.keys import make_joint_key, try_stolen_homes
+from p2pledger.demo.keys import generate_threshold_key, try_stolen_homes
 from p2pledger.demo.narrator import Narrator
 from p2pledger.demo.participants import AGENCY, DAY_MS, MEMBERS, A, B, DemoStage, all_clients, client_of, enter, now_ms
-from p2pledger.demo.proof import close_books, read_log, verify_offline
+from p2pledger.demo.proof import compare_stores, read_log, verify_offline
 from p2pledger.demo.record_access import Read, read_after_the_end, read_allergies
 from p2pledger.demo.records import ingest
 from p2pledger.demo.service import vault_service
@@ -67,7 +67,7 @@ async def _play(stage: DemoStage) -> None:
     await _found(stage)
     with vault_service(stage.cluster, A) as served:
         async with all_clients(stage):
-            await make_joint_key(stage)
+            await generate_threshold_key(stage)
             await _register(stage)
             manifest = await ingest(stage)
             await _consent(stage, manifest)
@@ -80,7 +80,7 @@ async def _play(stage: DemoStage) -> None:
             processes = {**stage.cluster.pids(), f"the vault of {A}": served.process.pid}
             await try_stolen_homes(stage, _closed_record(stage, manifest, read, gone), gone, processes)
     await verify_offline(stage, export)
-    await close_books(stage, views)
+    await compare_stores(stage, views)
     narrator.say(f"\nAll {narrator.checked} checks passed.")
 
 

@@ -75,7 +75,7 @@ async def _name_guardians(
             client = await client_of(stack, stage, persona.signing, name)
             _, _, active = await newest(client)
             assert active is not None, "the threshold key must exist by now"
-            escrow = guardians.keep_boxes(persona, wallet.box_secrets(persona.organisation), chain, active)
+            escrow = guardians.escrow_box_keys(persona, wallet.box_secrets(persona.organisation), chain, active)
             one = guardians.name_guardians(persona, accepted, NEEDED, DELAY_MS, escrow)
             await stage.submit(client, one.operation)
             named.append(one)

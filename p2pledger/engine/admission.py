@@ -6,7 +6,7 @@ The cheap checks come first, in `preview`. The driver then verifies the signatur
 
 from collections.abc import Sequence
 
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.transaction import Body, Transaction
 from p2pledger.engine.events import Answer, Now, Submitted
 from p2pledger.engine.executor import Executor
@@ -37,7 +37,7 @@ class _Sender(Value, frozen=True):
 class Admission:
     """Checks submitted transactions against the current state, and adds the valid ones to the mempool."""
 
-    def __init__(self, founding: Founding, executor: Executor, mempool: Mempool) -> None:
+    def __init__(self, founding: VerifiedGenesis, executor: Executor, mempool: Mempool) -> None:
         self._chain = founding.chain
         self._executor = executor
         self.mempool = mempool

@@ -10,12 +10,12 @@ from dataclasses import dataclass
 from typing import TypeAlias
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charters
-from p2pledger.chain.genesis import Founding, parse_genesis
+from p2pledger.chain.epoch_config import EpochConfigs
+from p2pledger.chain.genesis import VerifiedGenesis, parse_genesis
 from p2pledger.chain.receipt import Executed
-from p2pledger.consensus.epoch_change import Passage, follow
+from p2pledger.consensus.epoch_change import EpochChangeProof, follow
 from p2pledger.engine.ports import LedgerStore, StateSnapshot
-from p2pledger.engine.statesync.pruned_blocks import check_past, receipt_keys, told_from
+from p2pledger.engine.statesync.pruned_blocks import build_past_reply, check_past, receipt_keys
 from p2pledger.messages import PastBlock, PastReply
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.errors import InvalidInput, ProofError
@@ -33,7 +33,7 @@ class ArchiveHead(Record, frozen=True, tag=1):
     format: int
     genesis: bytes
     """The signed genesis, as stored in every node's home directory."""
-    passages: tuple[Passage, ...]
+    passages: tuple[EpochChangeProof, ...]
     """The epoch change proofs of all epochs that ended before the first block."""
     before: Header
 
@@ -69,7 +69,7 @@ class StoredOutcomes:
 # Writing
 
 
-def archive_head(founding: Founding, ledger: LedgerStore, first: Height) -> ArchiveHead | None:
+def archive_head(founding: VerifiedGenesis, ledger: LedgerStore, first: Height) -> ArchiveHead | None:
     """Build the head of an archive that starts at `first`. Return None if an epoch's last block lacks a certificate."""
     before = ledger.block(Height(first - 1))
     passages = []
@@ -79,7 +79,7 @@ def archive_head(founding: Founding, ledger: LedgerStore, first: Height) -> Arch
             break
         if end is None or end.certificate is None:
             return None
-        passages.append(Passage(end.header, end.certificate, charter))
+        passages.append(EpochChangeProof(end.header, end.certificate, charter))
     header = founding.header if before is None else before.header
     return ArchiveHead(FORMAT, encode(founding.signed), tuple(passages), header)
 
@@ -88,7 +88,7 @@ def archived(ledger: LedgerStore, outcomes: StoredOutcomes, first: Height, last:
     """Yield an archive's parts from `first` up to `last`, stopping early at the size limit or if a proof is missing."""
     size = 0
     while first <= last and size < STEP_BYTES:
-        reply = told_from(ledger, outcomes, first, last)
+        reply = build_past_reply(ledger, outcomes, first, last)
         if reply is None:
             return
         yield reply
@@ -113,8 +113,8 @@ class ArchiveReader:
         if not isinstance(head, ArchiveHead) or head.format != FORMAT:
             raise ProofError("this is not an archive of blocks, or it was written by a newer release")
         try:
-            self.founding = Founding(parse_genesis(head.genesis))
-            self._charters = Charters(self.founding)
+            self.founding = VerifiedGenesis(parse_genesis(head.genesis))
+            self._charters = EpochConfigs(self.founding)
             follow(head.passages, self._charters)
         except InvalidInput as error:
             raise ProofError(f"the archive is invalid: {error}") from error

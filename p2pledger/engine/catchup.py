@@ -3,35 +3,35 @@
 from collections.abc import Iterator, Sequence
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.pruned import NOTHING_LEFT
-from p2pledger.consensus.epoch_change import Passage
+from p2pledger.consensus.epoch_change import EpochChangeProof
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.consensus.messages import Certificate
 from p2pledger.consensus.replica import Replica
-from p2pledger.engine.certificates import Certificates
+from p2pledger.engine.certificates import CertificateBackfill
 from p2pledger.engine.dissemination import FETCH_RETRY_MS, Bodies, transmit
 from p2pledger.engine.events import EngineEffect, Note
 from p2pledger.engine.executor import Executor, parse_bodies
-from p2pledger.engine.observer_feed import Serving
+from p2pledger.engine.observer_feed import ObserverFeed
 from p2pledger.engine.ports import LedgerStore
 from p2pledger.engine.rate_limit import ASK_MS
 from p2pledger.engine.statesync.transfers import Transfers
 from p2pledger.engine.timers import Timers
-from p2pledger.engine.uncertified_ranges import BareStretches
+from p2pledger.engine.uncertified_ranges import UncertifiedRanges
 from p2pledger.gossip import Router
 from p2pledger.messages import STATE_WANTED, HeaderReply, HeaderRequest, RangeReply, RangeRequest, SyncBlock
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput, UnusableStore
 from p2pledger.primitives.ids import BatchId, BlockHash, Height, NodeId
-from p2pledger.sync import RETRY_MS, Descent, PrunedRange, Syncer, Unproven, check_range
+from p2pledger.sync import RETRY_MS, HeaderBackfill, PrunedRange, Syncer, Unproven, check_range
 
 Synced = tuple[CommittedRecord, Bodies, tuple[bytes, ...]]
 """A block to apply, with its bodies both parsed and as bytes."""
 
 
-def range_reply(ledger: LedgerStore, start: Height, bare: BareStretches | None = None) -> RangeReply | None:
+def range_reply(ledger: LedgerStore, start: Height, bare: UncertifiedRanges | None = None) -> RangeReply | None:
     """Build a reply with the blocks from `start` and their certificate, or return None if there is nothing to send.
 
     The range ends at the last block that has its own certificate, so that the receiver can serve it in turn. If no
@@ -64,7 +64,7 @@ def range_reply(ledger: LedgerStore, start: Height, bare: BareStretches | None =
     return RangeReply(known, tuple(tail), certified.certificate)
 
 
-def passages(ledger: LedgerStore, first: int = 0) -> Iterator[Passage]:
+def passages(ledger: LedgerStore, first: int = 0) -> Iterator[EpochChangeProof]:
     """Yield the epoch change proofs from epoch `first` on, for as long as the ledger has their certificates.
 
     The last certificate may be missing after a crash.
@@ -73,7 +73,7 @@ def passages(ledger: LedgerStore, first: int = 0) -> Iterator[Passage]:
         last = ledger.block(Height(charter.first - 1))
         if last is None or last.certificate is None:
             return
-        yield Passage(last.header, last.certificate, charter)
+        yield EpochChangeProof(last.header, last.certificate, charter)
 
 
 def _kept(ledger: LedgerStore, key: BatchId, header: Header) -> bytes:
@@ -92,18 +92,18 @@ class Catchup:
 
     def __init__(
         self,
-        charters: Charters,
+        charters: EpochConfigs,
         replica: Replica,
         router: Router,
         executor: Executor,
         ledger: LedgerStore,
         timers: Timers,
         transfers: Transfers,
-        serving: Serving,
+        serving: ObserverFeed,
     ) -> None:
         self.syncer = Syncer()
-        self.certificates = Certificates(charters, router, ledger, timers, lambda: self.syncer.is_active)
-        self._descent = Descent()
+        self.certificates = CertificateBackfill(charters, router, ledger, timers, lambda: self.syncer.is_active)
+        self._descent = HeaderBackfill()
         self._header_turn = self._header_retry_ms = 0
         self._header_asked: Height | None = None
         self._charters = charters

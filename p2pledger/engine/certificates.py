@@ -7,7 +7,7 @@ number of headers to reach the next certificate, so certificates must be at most
 from collections import deque
 from collections.abc import Callable, Iterator
 
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.consensus.certificates import check_certificate
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.consensus.messages import Certificate
@@ -15,9 +15,10 @@ from p2pledger.engine.dissemination import transmit
 from p2pledger.engine.events import EngineEffect, Note, Write
 from p2pledger.engine.ports import KeepCertificate, LedgerStore
 from p2pledger.engine.timers import Timers
-from p2pledger.engine.uncertified_ranges import BareStretches
+from p2pledger.engine.uncertified_ranges import UncertifiedRanges
 from p2pledger.gossip import Router
 from p2pledger.messages import RangeReply, RangeRequest
+from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.ids import Height, NodeId
 
@@ -45,17 +46,17 @@ and the third the lowest.
 """
 
 
-class Certificates:
+class CertificateBackfill:
     """Keeps one ledger's commit certificates close enough together."""
 
     def __init__(
-        self, charters: Charters, router: Router, ledger: LedgerStore, timers: Timers, is_busy: Callable[[], bool]
+        self, charters: EpochConfigs, router: Router, ledger: LedgerStore, timers: Timers, is_busy: Callable[[], bool]
     ) -> None:
         """`is_busy` tells whether block sync is running. No certificates are requested while it is."""
         self._charters = charters
         self._router = router
         self._ledger = ledger
-        self.bare = BareStretches(ledger)
+        self.bare = UncertifiedRanges(ledger)
         self._timers = timers
         self._is_busy = is_busy
         self._to_come: dict[Height, Certificate] = {}
@@ -165,3 +166,6 @@ class Certificates:
         self.bare.fill(certificate.height)
         yield Write(KeepCertificate(certificate))
         yield Note("certificate_found", (("height", certificate.height),))
+
+
+__getattr__ = names_of(__name__)

@@ -22,7 +22,7 @@ MISSING = "start the missing nodes with 'p2pledger start', or restore the networ
 """Remedies that are also used by commands that combine several nodes' reports."""
 
 
-class Seen(Record, frozen=True):
+class ValidatorHealth(Record, frozen=True):
     """One validator as this node sees it. The node also lists itself."""
 
     node: NodeId
@@ -141,7 +141,7 @@ class Condition:
     """The last block's time minus this node's clock."""
     set_ms: int
     """How far this node's clock has jumped recently."""
-    seen: tuple[Seen, ...]
+    seen: tuple[ValidatorHealth, ...]
     """All validators, sorted by name."""
     refused: str = ""
     """Why block sync rejected the last blocks that a peer sent."""
@@ -177,7 +177,7 @@ class Condition:
         """Whether this node's clock differs too much from the median."""
         return abs(self.common_ms) > self.clock_limit_ms
 
-    def clock_off_ms(self, one: Seen) -> int:
+    def clock_off_ms(self, one: ValidatorHealth) -> int:
         """Return a validator's clock minus the median, or 0 if it does not report its time."""
         return 0 if one.clock_ms is None else one.clock_ms - self.common_ms
 
@@ -365,7 +365,7 @@ def _why(condition: Condition) -> str:
     return f"votes for height {height} do not make a quorum; the primary is {condition.primary}"
 
 
-def _why_clocks(condition: Condition, heard: Sequence[Seen]) -> str | None:
+def _why_clocks(condition: Condition, heard: Sequence[ValidatorHealth]) -> str | None:
     """Explain the stall if clock differences prevent every possible primary from getting a quorum (P3)."""
     clocks = [condition.clock_off_ms(one) for one in heard]
     most = max(sum(abs(clock - primary) <= condition.drift_ms for clock in clocks) for primary in clocks)

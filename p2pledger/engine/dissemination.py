@@ -7,8 +7,8 @@ from collections.abc import Iterable, Iterator
 
 from p2pledger.chain.batch import Batch, batch_id, parse_batch, seal
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charter
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.epoch_config import EpochConfig
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.transaction import Transaction
 from p2pledger.consensus.messages import Commit, Message
 from p2pledger.engine.events import BatchVerified, EngineEffect, Transmit, VerifyBatch, Write
@@ -49,7 +49,7 @@ class Dissemination:
 
     def __init__(
         self,
-        founding: Founding,
+        founding: VerifiedGenesis,
         node_key: SigningKey,
         router: Router,
         ledger: LedgerStore,
@@ -82,7 +82,7 @@ class Dissemination:
         self.waited_ms = 0
         """How long that block's oldest batch had waited, which is the latency that clients currently see."""
 
-    def follow(self, charter: Charter) -> None:
+    def follow(self, charter: EpochConfig) -> None:
         """Start a new epoch, and drop the batches of nodes that left the validator set. Their clients will go
         elsewhere.
         """

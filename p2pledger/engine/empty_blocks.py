@@ -6,7 +6,7 @@ Byzantine one can trigger a few hundred, and after that no more than an idle cha
 
 from dataclasses import dataclass, field
 
-from p2pledger.engine.peer_activity import Pulse
+from p2pledger.engine.peer_activity import PeerActivity
 from p2pledger.engine.timers import Timers
 from p2pledger.primitives.ids import Height, NodeId
 
@@ -19,10 +19,10 @@ EACH_MS = 60_000
 
 
 @dataclass(slots=True)
-class AwaitedHeights:
+class EmptyBlockAllowance:
     """The primary's record of how much of its allowance each validator has used."""
 
-    pulse: Pulse
+    pulse: PeerActivity
     timers: Timers
     _paid_ms: dict[NodeId, int] = field(default_factory=dict)
     """The time until which each validator's allowance is used up. Each block adds `EACH_MS`."""

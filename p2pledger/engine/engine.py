@@ -10,8 +10,8 @@ from collections.abc import Iterable, Iterator
 from typing import assert_never
 
 from p2pledger import messages as wire
-from p2pledger.chain.epoch_config import Charter
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.epoch_config import EpochConfig
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as replica_event
 from p2pledger.consensus.journal import BlockRecord, CommittedRecord, EvidenceRecord, HaltRecord
@@ -21,27 +21,35 @@ from p2pledger.engine.admission import Admission
 from p2pledger.engine.catchup import Catchup
 from p2pledger.engine.certificates import DEADLINE as CERTIFICATES
 from p2pledger.engine.dissemination import FETCH_RETRY_MS, Bodies, Dissemination, transmit
-from p2pledger.engine.epochs import Ending, charters_of
+from p2pledger.engine.epochs import EpochEndWatcher, load_epoch_configs
 from p2pledger.engine.events import Disconnect, EngineEffect, Note, Now, SignMessage, Stop, VerifyMessage, Write
 from p2pledger.engine.evidence import DEADLINE as EVIDENCE
 from p2pledger.engine.evidence import Evidence
 from p2pledger.engine.executor import Executor, RootMismatch
-from p2pledger.engine.flush_policy import Flushing
-from p2pledger.engine.message_sender import Speech
+from p2pledger.engine.flush_policy import FlushPolicy
+from p2pledger.engine.message_sender import MessageSender
 from p2pledger.engine.node_account import NodeAccount
 from p2pledger.engine.observer_feed import DEADLINE as OBSERVERS
-from p2pledger.engine.observer_feed import Serving
-from p2pledger.engine.peer_activity import Pulse
-from p2pledger.engine.peer_heights import Heads
-from p2pledger.engine.ports import AppendBlock, LedgerStore, PutBody, PutJournal, ReserveSerials, Shelf, StateStore
+from p2pledger.engine.observer_feed import ObserverFeed
+from p2pledger.engine.peer_activity import PeerActivity
+from p2pledger.engine.peer_heights import PeerHeights
+from p2pledger.engine.ports import (
+    AppendBlock,
+    LedgerStore,
+    PutBody,
+    PutJournal,
+    ReserveSerials,
+    StagingStore,
+    StateStore,
+)
 from p2pledger.engine.primary_watch import PrimaryWatch
-from p2pledger.engine.proposer import Proposing
+from p2pledger.engine.proposer import Proposer
 from p2pledger.engine.rate_limit import RateLimit
 from p2pledger.engine.restart_queries import Inquiries
-from p2pledger.engine.signature_checks import Checker
+from p2pledger.engine.signature_checks import SignatureChecker
 from p2pledger.engine.statesync.transfers import Transfers
 from p2pledger.engine.timers import Timers
-from p2pledger.engine.view_follower import Following
+from p2pledger.engine.view_follower import ViewFollower
 from p2pledger.execution.contract import Rulebook
 from p2pledger.gossip import Router
 from p2pledger.mempool import Mempool
@@ -57,7 +65,7 @@ class Engine:
 
     def __init__(
         self,
-        founding: Founding,
+        founding: VerifiedGenesis,
         rules: Rulebook,
         node_key: SigningKey,
         validator: ValidatorId | None,
@@ -67,7 +75,7 @@ class Engine:
         mempool: Mempool | None = None,
         *,
         life: int,
-        shelf: Shelf | None = None,
+        shelf: StagingStore | None = None,
         is_observer: bool = False,
     ) -> None:
         """Wire up a node's parts.
@@ -76,8 +84,8 @@ class Engine:
         current one. `is_observer` means that the node's links go to nodes that send it blocks but no votes.
         """
         self.founding, self._is_observer = founding, is_observer
-        self.charters = charters_of(founding, ledger)
-        self.checker = Checker(self.charters, rules)
+        self.charters = load_epoch_configs(founding, ledger)
+        self.checker = SignatureChecker(self.charters, rules)
         self.chain, self.me = founding.chain, NodeId(node_key.public)
         self.validator, self._rules, self._life, self._ledger = validator, rules, life, ledger
         self._generations: dict[str, int] = {}
@@ -86,7 +94,7 @@ class Engine:
         self.view_changes = 0
         executor = self.executor = Executor(self.charters, rules, ledger, state)
         self.admission = Admission(founding, executor, Mempool() if mempool is None else mempool)
-        self._ending = Ending(self.charters, executor)
+        self._ending = EpochEndWatcher(self.charters, executor)
         # Nodes of 0.1.0 took their serials from the clock and reserved none.
         self.router = Router(self.chain, node_key, founding.names, max(ledger.reserved_serial(), now.wall_ms << 16))
         timers = self._timers = Timers(now)
@@ -96,32 +104,32 @@ class Engine:
         charter = self.charters.at(Height(ledger.tip() + 1))
         self.evidence = Evidence(charter, self.me, self._account, executor, timers, lambda: self.is_at_tip)
         self._limit = RateLimit(timers)
-        self._serving = Serving(self.router, ledger, timers, self._limit)
+        self._serving = ObserverFeed(self.router, ledger, timers, self._limit)
         self._transfers = Transfers(founding, executor, ledger, shelf, self.router, timers, self._limit)
-        self.flushing = Flushing(executor, ledger, timers, self._transfers.shown)
+        self.flushing = FlushPolicy(executor, ledger, timers, self._transfers.shown)
         self._set_up_epoch(charter)
 
-    def _set_up_epoch(self, charter: Charter) -> None:
+    def _set_up_epoch(self, charter: EpochConfig) -> None:
         """Create the replica and every other part that lasts for one epoch. Raise UnknownRules if we cannot run it."""
         if charter.rules not in self._rules:
             raise UnknownRules(charter.rules, max(self._rules), charter.boundary.height + 1)
         seat = self.validator if self.validator in charter.validators else None
         replica, timers, router, executor = Replica(charter, seat), self._timers, self.router, self.executor
         self.replica = replica
-        self.pulse = Pulse(replica, timers)
+        self.pulse = PeerActivity(replica, timers)
         self._watch = PrimaryWatch(replica, self._batches, timers)
-        self._following = Following(replica, router, timers, self._tell)
+        self._following = ViewFollower(replica, router, timers, self._tell)
         catchup = self._catchup = Catchup(
             self.charters, replica, router, executor, self._ledger, timers, self._transfers, self._serving
         )
         self.syncer = catchup.syncer
         self.syncer.follows = self._is_observer and seat is None
-        self._heads = Heads(self.charters, replica, router, self._ledger, catchup, self._following, self._tell)
-        self._proposing = Proposing(
+        self._heads = PeerHeights(self.charters, replica, router, self._ledger, catchup, self._following, self._tell)
+        self._proposing = Proposer(
             replica, executor, self._batches, timers, self._tell, catchup.known_header, self.pulse
         )
         self._inquiries = Inquiries(self.charters, replica, (self._life + charter.epoch) % 2**64)
-        self.speech = Speech(replica, router, self._inquiries, lambda: self._stopped)
+        self.speech = MessageSender(replica, router, self._inquiries, lambda: self._stopped)
         for part in (self._account, self._batches, self.evidence, router):
             part.follow(charter)
         self.admission.has_seat = self.me in self._batches.origins
@@ -316,13 +324,13 @@ class Engine:
 
     # Epochs
 
-    def _switch_epoch(self, charter: Charter) -> None:
+    def _switch_epoch(self, charter: EpochConfig) -> None:
         """Create the next epoch's replica. A silence carries over, but locks and votes do not (P20)."""
         before = self.replica.recovery
         self._set_up_epoch(charter)
         self.replica.recovery.follow(before, charter.epoch)
 
-    def _enter(self, charter: Charter) -> Iterator[EngineEffect]:
+    def _enter(self, charter: EpochConfig) -> Iterator[EngineEffect]:
         """Start the next epoch (P18)."""
         for name in self._generations:
             self._timers.cancel(name)

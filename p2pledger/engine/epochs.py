@@ -3,8 +3,8 @@
 from collections.abc import Callable, Iterator
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charter, Charters, NextCharter
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.epoch_config import EpochConfig, EpochConfigs, NextEpochConfig
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.consensus.ballots import NO_END
 from p2pledger.consensus.events import LastHeightKnown
 from p2pledger.consensus.journal import ViewRecord
@@ -14,13 +14,14 @@ from p2pledger.engine.events import EngineEffect, Write
 from p2pledger.engine.executor import Executor
 from p2pledger.engine.ports import KeepCharter, LedgerStore, LedgerWrite, PutJournal
 from p2pledger.engine.proposer import Tell
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput, UnusableStore
 from p2pledger.primitives.ids import Epoch, Height, View
 
 
-def charters_of(founding: Founding, ledger: LedgerStore) -> Charters:
+def load_epoch_configs(founding: VerifiedGenesis, ledger: LedgerStore) -> EpochConfigs:
     """Load the configurations of all epochs that a ledger has reached."""
-    later: list[Charter] = []
+    later: list[EpochConfig] = []
     for following in ledger.charters():
         last = ledger.block(Height(following.first - 1))
         if last is None:
@@ -31,16 +32,16 @@ def charters_of(founding: Founding, ledger: LedgerStore) -> Charters:
             later.append(following.after(last.header))
         except InvalidInput as error:
             raise UnusableStore(f"ledger has an epoch configuration that does not match the chain: {error}") from error
-    return Charters(founding, later)
+    return EpochConfigs(founding, later)
 
 
-class Ending:
+class EpochEndWatcher:
     """Watches executed blocks for the end of the current epoch."""
 
-    def __init__(self, charters: Charters, executor: Executor) -> None:
+    def __init__(self, charters: EpochConfigs, executor: Executor) -> None:
         self._charters = charters
         self._executor = executor
-        self._entered: Charter | None = None
+        self._entered: EpochConfig | None = None
 
     @property
     def last(self) -> Height:
@@ -60,7 +61,7 @@ class Ending:
         if self.last == header.height:
             yield from self._end(following, header)
 
-    def missed(self, tip: Header, convene: Callable[[Charter], None]) -> Iterator[EngineEffect]:
+    def missed(self, tip: Header, convene: Callable[[EpochConfig], None]) -> Iterator[EngineEffect]:
         """At startup, enter the next epoch if an older release committed the last block without knowing
         what follows.
         """
@@ -71,24 +72,27 @@ class Ending:
             assert entered is not None
             convene(entered)
 
-    def _end(self, following: NextCharter, last: Header) -> Iterator[EngineEffect]:
+    def _end(self, following: NextEpochConfig, last: Header) -> Iterator[EngineEffect]:
         self._entered = following.after(last)
         self._charters.add(self._entered)
         yield from map(Write, entering(following, last))
 
-    def take(self) -> Charter | None:
+    def take(self) -> EpochConfig | None:
         """Return the configuration of an epoch that has just begun, once, or else None."""
         entered, self._entered = self._entered, None
         return entered
 
 
-def entering(following: NextCharter, last: Header) -> list[LedgerWrite]:
+def entering(following: NextEpochConfig, last: Header) -> list[LedgerWrite]:
     """Return the writes that must accompany an epoch's last block, so that the journal never lags behind the ledger."""
     view = ViewRecord(following.epoch, View(0), True, *following.after(last).base, None)
     return [KeepCharter(following), PutJournal(view)]
 
 
-def end_of(epoch: Epoch, charters: Charters, ledger: LedgerStore) -> Certificate | None:
+def end_of(epoch: Epoch, charters: EpochConfigs, ledger: LedgerStore) -> Certificate | None:
     """Return the certificate of an epoch's last block. A peer still in that epoch needs it to reach the next one."""
     last = ledger.block(charters.of(Epoch(epoch + 1)).boundary.height)
     return None if last is None else last.certificate
+
+
+__getattr__ = names_of(__name__)

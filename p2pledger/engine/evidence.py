@@ -8,7 +8,7 @@ normally only one transaction is sent. If that transaction expires unexecuted, i
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 
-from p2pledger.chain.epoch_config import Charter
+from p2pledger.chain.epoch_config import EpochConfig
 from p2pledger.chain.statement import Place, place_of
 from p2pledger.consensus.journal import EvidenceRecord
 from p2pledger.consensus.messages import contradicts, statement_of
@@ -40,7 +40,7 @@ class Evidence:
 
     def __init__(
         self,
-        charter: Charter,
+        charter: EpochConfig,
         me: NodeId,
         account: NodeAccount,
         executor: Executor,
@@ -59,7 +59,7 @@ class Evidence:
         self._seat: int | None = None
         self.follow(charter)
 
-    def follow(self, charter: Charter) -> None:
+    def follow(self, charter: EpochConfig) -> None:
         """Start a new epoch, and reschedule all evidence according to our position in the new validator set."""
         self._validators = charter.validators
         own = charter.validators.of_node(self._me)

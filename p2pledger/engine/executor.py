@@ -13,12 +13,12 @@ from dataclasses import dataclass, field
 from p2pledger.chain.batch import Batch, parse_batch
 from p2pledger.chain.block import Header, StateRoot, is_checkpoint
 from p2pledger.chain.continuation import NextGenesis
-from p2pledger.chain.epoch_config import Charters, NextCharter, first_charter
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.epoch_config import EpochConfigs, NextEpochConfig, first_epoch_config
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.receipt import Executed, effects_root
 from p2pledger.chain.transaction import Transaction, parse
-from p2pledger.engine.ports import Forgetting, LedgerStore, StateFlush, StateSnapshot, StateStore
-from p2pledger.engine.signer_lookup import LedgerPast
+from p2pledger.engine.ports import LedgerStore, PruningStep, StateFlush, StateSnapshot, StateStore
+from p2pledger.engine.signer_lookup import SignerLookup
 from p2pledger.execution import validator_set
 from p2pledger.execution.chain_recovery import take_over
 from p2pledger.execution.contract import Application, Rulebook
@@ -61,11 +61,11 @@ class _Since:
 class Executor:
     """The owner of the state as of the last executed height, which is always the last committed height."""
 
-    def __init__(self, charters: Charters, rules: Rulebook, ledger: LedgerStore, store: StateStore) -> None:
+    def __init__(self, charters: EpochConfigs, rules: Rulebook, ledger: LedgerStore, store: StateStore) -> None:
         self._charters = charters
         self._rules = rules
         self._ledger = ledger
-        self._past = LedgerPast(charters, ledger)
+        self._past = SignerLookup(charters, ledger)
         self._store = store
         self._snapshot: StateSnapshot = store.snapshot()
         self._shown = deque([self._snapshot])
@@ -82,7 +82,7 @@ class Executor:
         self.executed: Height = charters.founding.header.height
         self.checkpoint = self.executed
         self.last: Header = charters.founding.header
-        self._adopted: tuple[int, NextCharter | None] = (-1, None)
+        self._adopted: tuple[int, NextEpochConfig | None] = (-1, None)
         """A height, and the configuration that the members had last adopted at that height."""
         self.effects_roots: dict[Height, bytes] = {}
         self.state_roots: dict[Height, bytes] = {}
@@ -104,7 +104,7 @@ class Executor:
         return self._rules[self._past.charter.rules]
 
     @property
-    def next_charter(self) -> NextCharter | None:
+    def next_charter(self) -> NextEpochConfig | None:
         """The next epoch's configuration, once the members have adopted it (P17)."""
         at, adopted = self._adopted
         if at != self.executed:  # Cached, because every event reads this.
@@ -263,7 +263,7 @@ class Executor:
             self._nodes = tree.inner_nodes(self._read_tree)
         return self._nodes
 
-    def learn_tree(self) -> None:
+    def preload_tree(self) -> None:
         """Load the last checkpoint's tree in advance, so that the first checkpoint under load is not delayed."""
         self._tree_nodes().learn(self._read_tree)
 
@@ -330,7 +330,7 @@ class Executor:
         """The disk space used by receipts."""
         return self._store.receipt_bytes()
 
-    def take_flush(self, forgetting: Forgetting | None = None) -> StateFlush | None:
+    def take_flush(self, forgetting: PruningStep | None = None) -> StateFlush | None:
         """Start a flush and return what to write, or return None if a flush is not possible now."""
         if not self.may_flush:
             return None
@@ -374,7 +374,7 @@ class Executor:
         return reversed(self._shown)
 
     def lend(self) -> StateSnapshot | None:
-        """Return the newest checkpoint whose root is in a header, if any, and keep it open until `take_back`."""
+        """Return the newest checkpoint whose root is in a header, if any, and keep it open until `restore_archives`."""
         self.take_back()
         self._lent = next((one for one in self.checkpoints() if 0 < one.height <= self.last.executed_height), None)
         return self._lent
@@ -430,13 +430,13 @@ def check_not_ahead(state: Height, tip: Height) -> None:
         raise UnusableStore(f"state store is at height {state}, the ledger only at {tip}; restore both together")
 
 
-def genesis_flush(rules: Rulebook, founding: Founding, inherited: StateRows = ()) -> StateFlush:
+def genesis_flush(rules: Rulebook, founding: VerifiedGenesis, inherited: StateRows = ()) -> StateFlush:
     """Return the first flush of a new state store, which writes the state at the genesis.
 
     For a recovered chain, `inherited` is the old chain's entire last state. Raise InvalidInput if its root is not the
     one that the genesis names.
     """
-    application, genesis = rules[first_charter(founding).rules], founding.genesis
+    application, genesis = rules[first_epoch_config(founding).rules], founding.genesis
     writes: Writes
     if isinstance(genesis, NextGenesis):
         root, _ = tree.update(lambda key: None, dict(inherited))

@@ -13,8 +13,8 @@ from collections.abc import Callable, Iterator
 from p2pledger.chain.pruned import PrunedBatch, prunable
 from p2pledger.engine.events import Archived, EngineEffect, Flush, Flushed, Write
 from p2pledger.engine.executor import Executor
-from p2pledger.engine.ports import Forgetting, LedgerStore, PutPruned
-from p2pledger.engine.retention import LettingGo
+from p2pledger.engine.ports import LedgerStore, PruningStep, PutPruned
+from p2pledger.engine.retention import RetentionEnforcer
 from p2pledger.engine.timers import Timers
 from p2pledger.execution.contract import Pruning
 from p2pledger.primitives.codec import encode
@@ -26,14 +26,14 @@ STEP_BYTES = 8 * 1024 * 1024
 """A step is one durable write, which delays votes. This size keeps it to some tens of milliseconds."""
 
 
-class Flushing:
+class FlushPolicy:
     """Flushes the state at checkpoints, each time with the next step of any approved pruning."""
 
     def __init__(
         self, executor: Executor, ledger: LedgerStore, timers: Timers, shown: Callable[[], Height | None]
     ) -> None:
         """`shown` returns the checkpoint that we are currently serving for state sync, if any."""
-        self.letting_go = LettingGo(executor, ledger, timers, shown)
+        self.letting_go = RetentionEnforcer(executor, ledger, timers, shown)
         self._executor = executor
         self._ledger = ledger
 
@@ -61,7 +61,7 @@ class Flushing:
         yield from (Write(write) for write in writes)
         yield Flush(flush)
 
-    def _step(self) -> tuple[list[PutPruned], Forgetting] | None:
+    def _step(self) -> tuple[list[PutPruned], PruningStep] | None:
         number, upto = self._executor.forgotten
         pruning = self._pruning(number)
         if pruning is None or upto >= pruning.horizon:
@@ -80,7 +80,7 @@ class Flushing:
             size += sum(len(encode(write.left)) for write in found)
             if size > STEP_BYTES:
                 break
-        return writes, Forgetting(number, upto, places)
+        return writes, PruningStep(number, upto, places)
 
     def _pruning(self, number: int) -> Pruning | None:
         return self._executor.application.pruning(number, self._executor.state) if number else None

@@ -18,7 +18,7 @@ Spoken: TypeAlias = do.SendSigned | do.SendCertificate | do.SendStatus | do.Send
 
 
 @dataclass(frozen=True, slots=True)
-class Speech:
+class MessageSender:
     """Sends the replica's messages that are already signed or need no signature."""
 
     replica: Replica

@@ -7,8 +7,8 @@ so callers must submit again if their operation does not reach the chain.
 
 from collections.abc import Iterator, Sequence
 
-from p2pledger.chain.epoch_config import Charter
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.epoch_config import EpochConfig
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.transaction import Transaction, parse, sign
 from p2pledger.engine.admission import Admission
 from p2pledger.engine.events import DutiesOwed, EngineEffect, Note
@@ -28,7 +28,7 @@ class NodeAccount:
     """The account of this validator's node."""
 
     def __init__(
-        self, founding: Founding, node_key: SigningKey, executor: Executor, admission: Admission, timers: Timers
+        self, founding: VerifiedGenesis, node_key: SigningKey, executor: Executor, admission: Admission, timers: Timers
     ) -> None:
         self.offer_ms = OFFER_MS + founding.parameters.drift_ms
         """The time after which a transaction that has not been executed never will be."""
@@ -40,7 +40,7 @@ class NodeAccount:
         self._nonce = 0
         """The last nonce used since the node started. Earlier ones are in the state."""
 
-    def follow(self, charter: Charter) -> None:
+    def follow(self, charter: EpochConfig) -> None:
         """Adopt a new epoch's parameters."""
         self.offer_ms = OFFER_MS + charter.parameters.drift_ms
 

@@ -18,7 +18,7 @@ SOON_MS = 5
 """The delay after a commit. By then the block is in the ledger, and blocks in quick succession are sent together."""
 
 
-class Serving:
+class ObserverFeed:
     """The observers that are connected to this node. Each gets one reply per block, which is built once for all."""
 
     def __init__(self, router: Router, ledger: LedgerStore, timers: Timers, limit: RateLimit) -> None:

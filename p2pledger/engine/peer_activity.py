@@ -21,7 +21,7 @@ timeout (P16).
 
 
 @dataclass(slots=True)
-class Signs:
+class ValidatorActivity:
     """What we have heard from one validator."""
 
     id: ValidatorId
@@ -43,14 +43,14 @@ class Signs:
     """The height up to which it has only headers."""
 
 
-class Pulse:
+class PeerActivity:
     """The activity of all validators, which the engine updates as events happen."""
 
     def __init__(self, replica: Replica, timers: Timers) -> None:
         self._replica = replica
         self._timers = timers
         self._silence_ms = max(SILENCE_MS_LEAST, 3 * replica.parameters.timeout_cap_ms)
-        self.members = {member.node: Signs(member.id) for member in replica.validators.members}
+        self.members = {member.node: ValidatorActivity(member.id) for member in replica.validators.members}
         self._has_work = False
         self._moved_ms = timers.monotonic_ms
         """When the last block was committed, or work arrived after an idle period."""
@@ -77,7 +77,7 @@ class Pulse:
             case _:
                 pass
 
-    def _count(self, signs: Signs, vote: Message) -> None:
+    def _count(self, signs: ValidatorActivity, vote: Message) -> None:
         if not isinstance(vote, Prepare | Commit) or vote.author != signs.id:
             return
         committed = self._replica.committed

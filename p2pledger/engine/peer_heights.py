@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.consensus.certificates import check_certificate
 from p2pledger.consensus.events import CertificateReceived, PeerStatus
 from p2pledger.consensus.messages import Certificate
@@ -14,22 +14,22 @@ from p2pledger.engine.epochs import end_of
 from p2pledger.engine.events import EngineEffect
 from p2pledger.engine.ports import LedgerStore
 from p2pledger.engine.proposer import Tell
-from p2pledger.engine.view_follower import Following
+from p2pledger.engine.view_follower import ViewFollower
 from p2pledger.gossip import Router
 from p2pledger.messages import Certified, Status
 from p2pledger.primitives.ids import NodeId
 
 
 @dataclass(frozen=True, slots=True)
-class Heads:
+class PeerHeights:
     """Handles the certificates and statuses that peers send."""
 
-    charters: Charters
+    charters: EpochConfigs
     replica: Replica
     router: Router
     ledger: LedgerStore
     catchup: Catchup
-    following: Following
+    following: ViewFollower
     tell: Tell
 
     def on_certificate(self, node: NodeId, certificate: Certificate) -> Iterator[EngineEffect]:

@@ -11,11 +11,12 @@ crash the blocks above that height are executed again. It can be deleted and reb
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Protocol, TypeAlias
 
-from p2pledger.chain.epoch_config import NextCharter
+from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.chain.pruned import PrunedBatch
 from p2pledger.chain.receipt import Executed
 from p2pledger.consensus.journal import CommittedRecord, JournalRecord
 from p2pledger.consensus.messages import Certificate
+from p2pledger.moved import names_of
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.ids import BatchId, Height
 from p2pledger.state.view import StateView, Writes
@@ -72,7 +73,7 @@ class KeepCharter(Value, frozen=True):
     Raises StoreError unless that block is the ledger's tip.
     """
 
-    charter: NextCharter
+    charter: NextEpochConfig
 
 
 class LetGo(Value, frozen=True):
@@ -153,14 +154,14 @@ class LedgerStore(Protocol):
     def journal(self) -> list[JournalRecord]:
         """Return all journal records that have not been pruned by a commit."""
 
-    def charters(self) -> Sequence[NextCharter]:
+    def charters(self) -> Sequence[NextEpochConfig]:
         """Return the configurations of all epochs after the first, in order."""
 
     def reserved_serial(self) -> int:
         """Return the highest relay serial number that this node may have used, or 0 if none is reserved."""
 
 
-class Forgetting(Value, frozen=True):
+class PruningStep(Value, frozen=True):
     """One step of an approved pruning, as it applies to the state store (docs/decisions.md)."""
 
     number: int
@@ -183,7 +184,7 @@ class StateFlush(Value, frozen=True):
     """Changed records of the authenticated tree."""
     effects: Sequence[tuple[Height, bytes]]
     """Per height: the concatenated 32-byte leaf hashes of its effects tree."""
-    forgetting: Forgetting | None = None
+    forgetting: PruningStep | None = None
 
 
 class StateStore(Protocol):
@@ -244,7 +245,7 @@ class StateSnapshot(StateView, Protocol):
         """End the read transaction."""
 
 
-class Shelf(Protocol):
+class StagingStore(Protocol):
     """The staging store for state sync. It holds the verified rows received so far, and survives a restart (P21)."""
 
     def put(self, rows: Mapping[bytes, bytes | None]) -> None:
@@ -258,3 +259,6 @@ class Shelf(Protocol):
 
     def clear(self) -> None:
         """Delete all rows."""
+
+
+__getattr__ = names_of(__name__)

@@ -6,7 +6,7 @@ from enum import Enum, auto
 
 from p2pledger.chain.batch import Batch
 from p2pledger.chain.block import Header, transaction_root, unsettled_after
-from p2pledger.chain.epoch_config import Charter, NextCharter
+from p2pledger.chain.epoch_config import EpochConfig, NextEpochConfig
 from p2pledger.chain.transaction import Transaction
 from p2pledger.engine.executor import Executor
 from p2pledger.execution.windows import EMPTY, UsedNumbers
@@ -73,7 +73,7 @@ def judge(
     bodies: Sequence[tuple[Batch, Sequence[Transaction]]],
     windows: OriginWindows,
     executor: Executor,
-    charter: Charter,
+    charter: EpochConfig,
     wall_ms: int,
 ) -> Judgement:
     """Decide whether a block, whose bodies are all here, may be prepared on top of `parent`."""
@@ -91,7 +91,7 @@ def judge(
     return _roots(header, parent, executor, charter)
 
 
-def structure_fault(header: Header, parent: Header, charter: Charter) -> str:
+def structure_fault(header: Header, parent: Header, charter: EpochConfig) -> str:
     """Check a header against its parent and epoch. Return what is wrong, or an empty string."""
     if header.version != charter.rules:
         return f"protocol version {header.version}, this is {charter.rules}"
@@ -113,7 +113,7 @@ def _contents(
     parent: Header,
     bodies: Sequence[tuple[Batch, Sequence[Transaction]]],
     windows: OriginWindows,
-    charter: Charter,
+    charter: EpochConfig,
 ) -> str:
     seen = windows.copied()
     ids = []
@@ -133,7 +133,7 @@ def _contents(
     return ""
 
 
-def _roots(header: Header, parent: Header, executor: Executor, charter: Charter) -> Judgement:
+def _roots(header: Header, parent: Header, executor: Executor, charter: EpochConfig) -> Judgement:
     executed = header.executed_height
     if not max(parent.executed_height, header.height - charter.parameters.window) <= executed < header.height:
         return Judgement(Verdict.BAD, f"executed height {executed} is not allowed at height {header.height}")
@@ -155,7 +155,7 @@ def _roots(header: Header, parent: Header, executor: Executor, charter: Charter)
     return GOOD
 
 
-def ended_by(height: Height, executor: Executor) -> NextCharter | None:
+def ended_by(height: Height, executor: Executor) -> NextEpochConfig | None:
     """Return the next epoch's configuration if the current epoch ends at this height, or else None (P17)."""
     following = executor.next_charter
     return following if following is not None and following.first == height + 1 else None
@@ -188,7 +188,7 @@ def select(pool: BatchPool, windows: OriginWindows, target: int = limits.BLOCK_T
     return chosen
 
 
-def build(parent: Header, chosen: Selection, executor: Executor, charter: Charter, wall_ms: int) -> Header:
+def build(parent: Header, chosen: Selection, executor: Executor, charter: EpochConfig, wall_ms: int) -> Header:
     """Build the header of the next block."""
     executed = executor.executed
     effects, states = executor.roots_between(parent.executed_height, executed)

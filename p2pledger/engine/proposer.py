@@ -9,10 +9,10 @@ from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as replica_event
 from p2pledger.consensus.replica import Replica
 from p2pledger.engine.dissemination import FETCH_RETRY_MS, Bodies, Dissemination
-from p2pledger.engine.empty_blocks import AwaitedHeights
+from p2pledger.engine.empty_blocks import EmptyBlockAllowance
 from p2pledger.engine.events import EngineEffect, Note
 from p2pledger.engine.executor import Executor
-from p2pledger.engine.peer_activity import Pulse
+from p2pledger.engine.peer_activity import PeerActivity
 from p2pledger.engine.proposals import (
     OriginWindows,
     Selection,
@@ -35,7 +35,7 @@ PARTS_OF_TIMEOUT = 2
 """A block that takes more than half the view change timeout is too large."""
 
 
-class Pace:
+class BlockSizeTarget:
     """The target size of our next blocks, adjusted so that each block takes at most `time_ms`.
 
     On a slow machine under overload, full blocks would take longer than the timeout and cause view changes although
@@ -72,7 +72,7 @@ class Pace:
             self.transactions = min(self.transactions * 5 // 4, limits.BLOCK_TRANSACTIONS_TARGET)
 
 
-class Proposing:
+class Proposer:
     """The replica's open requests about blocks. Each is answered as soon as everything that it needs is here."""
 
     def __init__(
@@ -83,7 +83,7 @@ class Proposing:
         timers: Timers,
         tell: Tell,
         find_header: FindHeader,
-        pulse: Pulse,
+        pulse: PeerActivity,
     ) -> None:
         self._replica = replica
         self._executor = executor
@@ -91,13 +91,13 @@ class Proposing:
         self._timers = timers
         self._tell = tell
         self._find_header = find_header
-        self._awaited = AwaitedHeights(pulse, timers)
+        self._awaited = EmptyBlockAllowance(pulse, timers)
         self._build: do.BuildProposal | None = None
         self._checks: dict[BlockHash, do.CheckProposal] = {}
         self._wanted: dict[BlockHash, Header] = {}
         self._quiet: tuple[Height, int] | None = None
         """The last executed height and the time since which the chain has been idle. None before the first check."""
-        self._pace = Pace(replica.parameters.timeout_ms // PARTS_OF_TIMEOUT)
+        self._pace = BlockSizeTarget(replica.parameters.timeout_ms // PARTS_OF_TIMEOUT)
         self._selected: tuple[tuple[BlockHash, Height, int], Selection] | None = None
         """The last selection of batches and its inputs, cached because every event asks for it."""
 

@@ -1,6 +1,6 @@
 """The inquiry with which a restarted validator asks what it has signed, and our answers to other validators' (P20)."""
 
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.consensus.events import InquiryAnswered
 from p2pledger.consensus.replica import Replica
 from p2pledger.consensus.verification import verify_message
@@ -14,7 +14,7 @@ STATEMENTS_MAX = 8
 class Inquiries:
     """Sends and answers inquiries. A random serial number for each start stops old answers from being replayed."""
 
-    def __init__(self, charters: Charters, replica: Replica, serial: int) -> None:
+    def __init__(self, charters: EpochConfigs, replica: Replica, serial: int) -> None:
         self._charters = charters
         self._replica = replica
         self._serial = serial

@@ -11,6 +11,7 @@ from p2pledger.engine.events import Archive, EngineEffect, Write
 from p2pledger.engine.executor import Executor
 from p2pledger.engine.ports import LedgerStore, LetGo
 from p2pledger.engine.timers import Timers
+from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.ids import Height
@@ -30,7 +31,7 @@ class Retention(Value, frozen=True):
     """The maximum disk space for batches and receipts."""
 
 
-class LettingGo:
+class RetentionEnforcer:
     """Archives and drops old blocks, one step at a time, until the retention limits are met."""
 
     def __init__(
@@ -97,3 +98,6 @@ class LettingGo:
             assert record is not None, f"block {middle} is below the tip"
             low, high = (middle, high) if record.header.time_ms < time_ms else (low, middle - 1)
         return Height(low)
+
+
+__getattr__ = names_of(__name__)

@@ -8,19 +8,19 @@ sent again.
 from collections.abc import Iterable, Sequence
 
 from p2pledger.chain.batch import Batch, JunkBatch, batch_id, check_batch, parse_batch
-from p2pledger.chain.epoch_config import Charter, Charters
+from p2pledger.chain.epoch_config import EpochConfig, EpochConfigs
 from p2pledger.chain.transaction import ProofsIn, Transaction, no_proofs, refusals
 from p2pledger.consensus.verification import verify_message
 from p2pledger.engine.events import BatchVerified, MessageBad, MessageVerified, VerifyBatch, VerifyMessage
 from p2pledger.execution.contract import Rulebook
 from p2pledger.primitives.errors import InvalidInput, Rejected
-from p2pledger.primitives.signatures import judge_of
+from p2pledger.primitives.signatures import signature_rule_of
 
 
-class Checker:
+class SignatureChecker:
     """Performs one node's signature verification jobs."""
 
-    def __init__(self, charters: Charters, rules: Rulebook) -> None:
+    def __init__(self, charters: EpochConfigs, rules: Rulebook) -> None:
         self._charters = charters
         self._rules = rules
 
@@ -46,14 +46,14 @@ class Checker:
 
     def _checked(self, batch: Batch, rules: int) -> list[Transaction]:
         def refused(transactions: Sequence[Transaction]) -> Iterable[Rejected | None]:
-            return refusals(transactions, judge_of(rules), self._proofs_in(rules))
+            return refusals(transactions, signature_rule_of(rules), self._proofs_in(rules))
 
         return check_batch(self._charters.chain, batch, refused)
 
-    def _may_hold_later(self, batch: Batch, charter: Charter) -> bool:
+    def _may_hold_later(self, batch: Batch, charter: EpochConfig) -> bool:
         """Tell whether a newer protocol version accepts the batch. If so, its sender may be ahead, not faulty."""
         newest = max(self._rules)
-        if judge_of(newest) is judge_of(charter.rules):
+        if signature_rule_of(newest) is signature_rule_of(charter.rules):
             return False
         try:
             return bool(self._checked(batch, newest))
@@ -66,7 +66,7 @@ class Checker:
         This uses the chain's first protocol version, so that a correct node never creates a batch that a lagging member
         would consider junk.
         """
-        judge = judge_of(self._charters.founding.genesis.version)
+        judge = signature_rule_of(self._charters.founding.genesis.version)
         return list(refusals(transactions, judge, self._proofs_in(self._charters.newest.rules)))
 
     def _proofs_in(self, rules: int) -> ProofsIn:

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 from p2pledger.chain.batch import Batch
-from p2pledger.chain.epoch_config import Charter, Charters
+from p2pledger.chain.epoch_config import EpochConfig, EpochConfigs
 from p2pledger.chain.pruned import prunable
 from p2pledger.chain.transaction import Body, Transaction
 from p2pledger.engine.ports import LedgerStore
@@ -13,10 +13,10 @@ from p2pledger.primitives.errors import UnusableStore
 from p2pledger.primitives.ids import AccountKey, Height, TransactionId
 
 
-class LedgerPast:
-    """The `Past` of a ledger, including the last executed block, which may not have been appended yet."""
+class SignerLookup:
+    """The `LedgerHistory` of a ledger, including the last executed block, which may not have been appended yet."""
 
-    def __init__(self, charters: Charters, ledger: LedgerStore) -> None:
+    def __init__(self, charters: EpochConfigs, ledger: LedgerStore) -> None:
         self._charters = charters
         self._ledger = ledger
         self._bodies: Sequence[tuple[Batch, Sequence[Transaction]]] = ()
@@ -28,7 +28,7 @@ class LedgerPast:
         self._executed, self._bodies = height, bodies
 
     @property
-    def charter(self) -> Charter:
+    def charter(self) -> EpochConfig:
         """The epoch configuration of the next block."""
         return self._charters.at(Height(self._executed + 1))
 

@@ -11,7 +11,7 @@ from p2pledger.engine.ports import LedgerStore
 from p2pledger.primitives.ids import Height
 
 
-class BareStretches:
+class UncertifiedRanges:
     """The ranges without certificates that have been found so far in one ledger."""
 
     def __init__(self, ledger: LedgerStore) -> None:

@@ -39,7 +39,7 @@ class _Seat:
 
 
 @dataclass(slots=True)
-class Following:
+class ViewFollower:
     """Tracks how long each validator has been waiting in the view after ours."""
 
     replica: Replica

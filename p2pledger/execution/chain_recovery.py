@@ -7,10 +7,10 @@ validators' outstanding duties start afresh.
 from collections.abc import Iterable
 
 from p2pledger.chain.continuation import Continuation
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.execution import epoch_configs, keys, validator_set
 from p2pledger.execution.contract import Application
-from p2pledger.execution.epoch_configs import Sat
+from p2pledger.execution.epoch_configs import ValidatorTenure
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Epoch, ValidatorId
 from p2pledger.state.overlay import Overlay
@@ -20,7 +20,7 @@ _ENDED = (keys.ORIGIN, keys.SPEAKER, keys.SEAT, keys.ADOPTED, keys.BOARD, keys.P
 
 
 def take_over(
-    application: Application, founding: Founding, continued: Continuation, rows: Iterable[tuple[bytes, bytes]]
+    application: Application, founding: VerifiedGenesis, continued: Continuation, rows: Iterable[tuple[bytes, bytes]]
 ) -> dict[bytes, bytes]:
     """Return the new chain's initial state, given every row of the old chain's last state.
 
@@ -35,7 +35,7 @@ def take_over(
     for validator in founding.validators.members:
         state.apply(
             {
-                **validator_set.speaker_writes(validator, state),
+                **validator_set.node_account_writes(validator, state),
                 keys.seat(validator.id): encode(validator_set.Seat(Epoch(0))),
             }
         )
@@ -43,11 +43,11 @@ def take_over(
     return {key: value for key, value in state.freeze().items() if value is not None}
 
 
-def _charter_writes(founding: Founding, state: StateView) -> Writes:
+def _charter_writes(founding: VerifiedGenesis, state: StateView) -> Writes:
     """Write the first epoch configuration. A consensus key that is retired with the old chain stays unusable."""
     writes: dict[bytes, bytes | None] = {}
     for key, _ in state.scan(keys.SAT):
         known = epoch_configs.sat(ValidatorId(key[len(keys.SAT) :]), state)
         assert known is not None, "it has just been found"
-        writes[key] = encode(Sat(known.organisation, Epoch(0), Epoch(0)))
+        writes[key] = encode(ValidatorTenure(known.organisation, Epoch(0), Epoch(0)))
     return {**writes, **epoch_configs.founding_writes(founding)}

@@ -8,14 +8,15 @@ from collections.abc import Set as AbstractSet
 from dataclasses import dataclass
 from typing import Any, Protocol, TypeAlias
 
-from p2pledger.chain.epoch_config import Charter, NextCharter
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.epoch_config import EpochConfig, NextEpochConfig
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.transaction import Transaction
+from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Value, decode
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import AccountKey, ChainId, Height, Millis, TransactionId
-from p2pledger.primitives.signatures import Check, Judge, exact
+from p2pledger.primitives.signatures import Check, SignatureRule, exact
 from p2pledger.state.view import StateView, Writes
 
 
@@ -33,7 +34,7 @@ class Call(Value, frozen=True):
     transaction: TransactionId
     author: AccountKey
     cosigners: tuple[AccountKey, ...]
-    judge: Judge = exact
+    judge: SignatureRule = exact
     """The signature verification rule of the block's protocol version."""
     proofs: AbstractSet[Check] = frozenset()
     """The signatures inside the operations that were already verified, off the engine's thread."""
@@ -85,11 +86,11 @@ def _kinds(operations: bytes) -> set[int]:
     return {operation[0] for operation in found if operation and isinstance(operation[0], int)}
 
 
-class Past(Protocol):
+class LedgerHistory(Protocol):
     """Facts about the chain that the ledger knows but the state does not hold."""
 
     @property
-    def charter(self) -> Charter:
+    def charter(self) -> EpochConfig:
         """The current epoch's configuration."""
 
     def signers(self, height: Height, transaction: TransactionId) -> Sequence[AccountKey]:
@@ -99,18 +100,18 @@ class Past(Protocol):
 class Application(Protocol):
     """The contracts of one ledger. They must be deterministic and handle every possible input."""
 
-    def genesis_writes(self, founding: Founding) -> Writes:
+    def genesis_writes(self, founding: VerifiedGenesis) -> Writes:
         """Return the application's state at height 0. `validator_set.genesis_writes` adds the ledger's own."""
 
     def opening_writes(self, state: StateView) -> Writes:
         """Return the state migration for a chain that adopts this protocol version. Its first block applies it."""
         return {}
 
-    def continuing_writes(self, founding: Founding, state: StateView) -> Writes:
+    def continuing_writes(self, founding: VerifiedGenesis, state: StateView) -> Writes:
         """Return the changes to an old chain's state when a new chain continues from it, or raise InvalidInput."""
         return {}
 
-    def epoch_writes(self, charter: Charter, state: StateView) -> Writes:
+    def epoch_writes(self, charter: EpochConfig, state: StateView) -> Writes:
         """Return the changes that an epoch's first block makes, once `state` has the new validator set."""
         return {}
 
@@ -153,7 +154,7 @@ class Application(Protocol):
         """
         return frozenset()
 
-    def next_charter(self, state: StateView, past: Past) -> NextCharter | None:
+    def next_charter(self, state: StateView, past: LedgerHistory) -> NextEpochConfig | None:
         """Return the epoch configuration that the members adopted most recently, or None if they never adopted one.
 
         A configuration adopted at height x takes effect at x + 2W + 1, so every validator that votes at that height has
@@ -169,3 +170,6 @@ class Application(Protocol):
 
 Rulebook: TypeAlias = Mapping[int, Application]
 """The application for each protocol version that this release supports."""
+
+
+__getattr__ = names_of(__name__)

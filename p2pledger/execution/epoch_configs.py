@@ -5,8 +5,8 @@ A configuration adopted at height x takes effect at x + 2W + 1 (P17). Nothing el
 
 from collections.abc import Mapping
 
-from p2pledger.chain.epoch_config import Charter, NextCharter, first_charter
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.epoch_config import EpochConfig, NextEpochConfig, first_epoch_config
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.validators import Validator
 from p2pledger.execution import keys
 from p2pledger.primitives import limits
@@ -16,7 +16,7 @@ from p2pledger.state.memory import remembered
 from p2pledger.state.view import StateView, Writes
 
 
-class Sat(Record, frozen=True, tag=1):
+class ValidatorTenure(Record, frozen=True, tag=1):
     """The epochs in which a consensus key was a validator. A key is never reused, because old copies may be
     anywhere.
     """
@@ -27,45 +27,45 @@ class Sat(Record, frozen=True, tag=1):
     """The first epoch in which the key was no longer a validator, or None if it still is one."""
 
 
-def founding_writes(founding: Founding) -> Writes:
+def founding_writes(founding: VerifiedGenesis) -> Writes:
     """Return the writes that store the configuration of epoch 0."""
-    return introduced(first_charter(founding), {})
+    return introduced(first_epoch_config(founding), {})
 
 
-def is_news(charter: Charter, state: StateView) -> bool:
+def is_news(charter: EpochConfig, state: StateView) -> bool:
     """Tell whether a configuration is missing from the state because it was not adopted through these contracts."""
     last = adopted(state)
     return last is None or last.epoch != charter.epoch
 
 
-def introduced(charter: Charter, since: Mapping[ValidatorId, Epoch]) -> Writes:
+def introduced(charter: EpochConfig, since: Mapping[ValidatorId, Epoch]) -> Writes:
     """Return the writes that store such a configuration. `since` gives the first epoch of continuing validators."""
     first = Height(charter.boundary.height + 1)
-    present = NextCharter(charter.rules, charter.epoch, first, charter.validators.members, charter.parameters)
+    present = NextEpochConfig(charter.rules, charter.epoch, first, charter.validators.members, charter.parameters)
     sat = {
-        keys.sat(seat.id): encode(Sat(seat.organisation, since.get(seat.id, charter.epoch)))
+        keys.sat(seat.id): encode(ValidatorTenure(seat.organisation, since.get(seat.id, charter.epoch)))
         for seat in present.validators
     }
     return {keys.CHARTER: encode(present), **sat}
 
 
 @remembered
-def _charter(key: bytes, state: StateView) -> NextCharter | None:
+def _charter(key: bytes, state: StateView) -> NextEpochConfig | None:
     data = state.get(key)
     return None if data is None else decode_charter(data)
 
 
-def decode_charter(data: bytes) -> NextCharter:
+def decode_charter(data: bytes) -> NextEpochConfig:
     """Decode the state value at `keys.CHARTER` or `keys.ADOPTED`."""
-    return decode(NextCharter, data, limits.STATE_VALUE_BYTES_MAX)
+    return decode(NextEpochConfig, data, limits.STATE_VALUE_BYTES_MAX)
 
 
-def adopted(state: StateView) -> NextCharter | None:
+def adopted(state: StateView) -> NextEpochConfig | None:
     """Return the configuration that the members adopted most recently, if any."""
     return _charter(keys.ADOPTED, state)
 
 
-def present(height: Height, state: StateView) -> NextCharter:
+def present(height: Height, state: StateView) -> NextEpochConfig:
     """Return the configuration that applies to the block at this height."""
     last = adopted(state)
     if last is not None and last.first <= height:
@@ -75,7 +75,7 @@ def present(height: Height, state: StateView) -> NextCharter:
     return charter
 
 
-def adoption_writes(charter: NextCharter, before: NextCharter, state: StateView) -> dict[bytes, bytes | None]:
+def adoption_writes(charter: NextEpochConfig, before: NextEpochConfig, state: StateView) -> dict[bytes, bytes | None]:
     """Return the writes that make `charter` the successor of the current configuration, `before`."""
     writes: dict[bytes, bytes | None] = {keys.CHARTER: encode(before), keys.ADOPTED: encode(charter)}
     stays, was = set(charter.validators), set(before.validators)
@@ -83,25 +83,25 @@ def adoption_writes(charter: NextCharter, before: NextCharter, state: StateView)
         if seat not in stays:
             known = sat(seat.id, state)
             assert known is not None, "every current validator has a tenure record"
-            writes[keys.sat(seat.id)] = encode(Sat(known.organisation, known.since, charter.epoch))
+            writes[keys.sat(seat.id)] = encode(ValidatorTenure(known.organisation, known.since, charter.epoch))
     for seat in charter.validators:
         if seat not in was:
-            writes[keys.sat(seat.id)] = encode(Sat(seat.organisation, charter.epoch))
+            writes[keys.sat(seat.id)] = encode(ValidatorTenure(seat.organisation, charter.epoch))
     return writes
 
 
-def sat(validator: ValidatorId, state: StateView) -> Sat | None:
+def sat(validator: ValidatorId, state: StateView) -> ValidatorTenure | None:
     """Return the epochs in which a consensus key was a validator, or None if it never was."""
     data = state.get(keys.sat(validator))
-    return None if data is None else decode(Sat, data, 64)
+    return None if data is None else decode(ValidatorTenure, data, 64)
 
 
 def came(organisation: Bytes16, epoch: Epoch, state: StateView) -> list[ValidatorId]:
     """Return an organisation's consensus keys that became validators in this epoch, in ascending order."""
-    found = ((key, decode(Sat, data, 64)) for key, data in state.scan(keys.SAT))
+    found = ((key, decode(ValidatorTenure, data, 64)) for key, data in state.scan(keys.SAT))
     return [ValidatorId(key[1:]) for key, sat in found if (sat.organisation, sat.since) == (organisation, epoch)]
 
 
-def seat_in(validator: ValidatorId, charter: NextCharter) -> Validator | None:
+def seat_in(validator: ValidatorId, charter: NextEpochConfig) -> Validator | None:
     """Return a validator's entry in a configuration, or None if it has none."""
     return next((seat for seat in charter.validators if seat.id == validator), None)

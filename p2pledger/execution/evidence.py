@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from p2pledger.chain.statement import Statement, StatementKind, contradict, place_of, signing_bytes
 from p2pledger.execution import keys, validator_set
 from p2pledger.execution.contract import Call, Duty, Outcome
+from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import verify
@@ -46,7 +47,7 @@ class EquivocationRecorded(Record, frozen=True, tag=EVIDENCE_TAG):
     """The height that the statements are about, or 0 for statements about a view."""
 
 
-class Caught(Record, frozen=True):
+class RecordedEvidence(Record, frozen=True):
     """The state value for an equivocator. It holds the full evidence, so a state proof also proves the equivocation."""
 
     height: Height
@@ -85,20 +86,23 @@ def record(operation: ValidatorEvidence, call: Call, state: StateView) -> Outcom
         raise Refused(fault)
     kind, epoch, view, height = place_of(operation.first)
     event = EquivocationRecorded(operation.validator, kind, Epoch(epoch), View(view), Height(height))
-    return Outcome({key: encode(Caught(call.height, NodeId(call.author), operation))}, [encode(event)])
+    return Outcome({key: encode(RecordedEvidence(call.height, NodeId(call.author), operation))}, [encode(event)])
 
 
-def caught(validator: ValidatorId, state: StateView) -> Caught | None:
+def caught(validator: ValidatorId, state: StateView) -> RecordedEvidence | None:
     """Return the recorded evidence against a validator, if any."""
     data = state.get(keys.caught(validator))
     return None if data is None else decode_caught(data)
 
 
-def all_caught(state: StateView) -> Iterator[Caught]:
+def all_caught(state: StateView) -> Iterator[RecordedEvidence]:
     """Yield all recorded evidence, in order of validator."""
     return (decode_caught(data) for _, data in state.scan(keys.CAUGHT))
 
 
-def decode_caught(data: bytes) -> Caught:
-    """Decode a `Caught` state value. Raise InvalidInput if it is malformed."""
-    return decode(Caught, data, limits.STATE_VALUE_BYTES_MAX)
+def decode_caught(data: bytes) -> RecordedEvidence:
+    """Decode a `RecordedEvidence` state value. Raise InvalidInput if it is malformed."""
+    return decode(RecordedEvidence, data, limits.STATE_VALUE_BYTES_MAX)
+
+
+__getattr__ = names_of(__name__)

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from p2pledger.chain.batch import Batch
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Opening
+from p2pledger.chain.epoch_config import EpochStart
 from p2pledger.chain.receipt import Executed, all_executed, effects_leaves, effects_root
 from p2pledger.chain.transaction import Transaction
 from p2pledger.execution import evidence, keys, validator_set
@@ -21,8 +21,8 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.errors import Code, Refused, Rejected
 from p2pledger.primitives.ids import ChainId, TransactionId
-from p2pledger.primitives.signatures import Judge, judge_of
-from p2pledger.state.memory import Memory
+from p2pledger.primitives.signatures import SignatureRule, signature_rule_of
+from p2pledger.state.memory import StateCache
 from p2pledger.state.overlay import BlockDraft
 from p2pledger.state.view import StateView, Writes
 
@@ -45,7 +45,7 @@ class BlockEffects:
     root: bytes
     alarms: list[str]
     """Unexpected errors raised by contracts. They go to the log and a metric, never onto the chain."""
-    memory: Memory | None = field(default=None, compare=False)
+    memory: StateCache | None = field(default=None, compare=False)
     """The read cache, which returns to the overlay together with the writes (`Overlay.apply`)."""
 
 
@@ -55,14 +55,14 @@ def execute_block(
     header: Header,
     batches: Sequence[tuple[Batch, Sequence[Transaction]]],
     state: StateView,
-    opening: Opening | None = None,
+    opening: EpochStart | None = None,
 ) -> BlockEffects:
     """Execute a block and return its effects, leaving `state` unchanged. Pass `opening` for an epoch's first block.
 
     MemoryError, RecursionError and OSError from a contract propagate. They can differ between machines, so the node
     must stop rather than record a result that other nodes do not have.
     """
-    run = _Run(application, chain, header, BlockDraft(state), judge_of(header.version))
+    run = _Run(application, chain, header, BlockDraft(state), signature_rule_of(header.version))
     if opening is not None:
         run.state.apply(validator_set.opening_writes(opening.charter, run.state))
         if opening.has_new_rules:
@@ -81,7 +81,7 @@ class _Run:
     chain: ChainId
     header: Header
     state: BlockDraft
-    judge: Judge
+    judge: SignatureRule
     outcomes: list[tuple[TransactionId, int, tuple[bytes, ...]]] = field(default_factory=list)
     receipt_keys: list[tuple[int, int]] = field(default_factory=list)
     alarms: list[str] = field(default_factory=list)

@@ -12,12 +12,13 @@ from typing import Protocol, TypeAlias
 
 from msgspec.structs import replace
 
-from p2pledger.chain.epoch_config import NextCharter
-from p2pledger.chain.new_member import Newcomer
+from p2pledger.chain.epoch_config import NextEpochConfig
+from p2pledger.chain.new_member import CandidateValidator
 from p2pledger.chain.validators import ValidatorSet, quorum
 from p2pledger.execution import epoch_configs, keys, proposals, validator_set
 from p2pledger.execution.contract import Call, Contracts, Duty, Outcome
 from p2pledger.execution.proposals import Change, Proposal, ProposalBoard, SeatsChange
+from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.errors import Code, InvalidInput, Refused
@@ -90,7 +91,7 @@ class Electorate(Protocol):
     def may_vote(self, organisation: Bytes16, state: StateView) -> bool:
         """Tell whether an organisation may vote. A suspended one may not, but its validators still count towards n."""
 
-    def admitted(self, newcomer: Newcomer, call: Call, state: StateView) -> Writes:
+    def admitted(self, newcomer: CandidateValidator, call: Call, state: StateView) -> Writes:
         """Return the writes that register a new organisation and its account, or none if it is registered already.
 
         Raise Refused if its details conflict with an existing organisation or key.
@@ -109,14 +110,14 @@ class Periods:
     ready_ms: int = limits.PROPOSAL_READY_MS
     own_ms: int = limits.OWN_SEAT_CHANGE_MS
 
-    def due_ms(self, proposal: Proposal, present: NextCharter) -> Millis | None:
+    def due_ms(self, proposal: Proposal, present: NextEpochConfig) -> Millis | None:
         """Return the time from which nodes may report ready, or None if the proposal lacks votes."""
         if proposal.agreed_ms is None:
             return None
-        notice_ms = self.notice_ms if proposals.is_noticed(proposal, present) else 0
+        notice_ms = self.notice_ms if proposals.needs_notice(proposal, present) else 0
         return Millis(proposal.agreed_ms + notice_ms)
 
-    def until_ms(self, proposal: Proposal, present: NextCharter) -> Millis:
+    def until_ms(self, proposal: Proposal, present: NextEpochConfig) -> Millis:
         """Return the last block time at which a proposal is open."""
         due_ms = self.due_ms(proposal, present)
         return Millis(proposal.time_ms + self.vote_ms if due_ms is None else due_ms + self.ready_ms)
@@ -214,7 +215,7 @@ class Governance:
         return self._adopted(noted, charter, present, call, state)
 
     def _adopted(
-        self, proposal: Proposal, charter: NextCharter, present: NextCharter, call: Call, state: StateView
+        self, proposal: Proposal, charter: NextEpochConfig, present: NextEpochConfig, call: Call, state: StateView
     ) -> Outcome:
         changed = Overlay(state)
         changed.apply(self._admissions(proposal.change, call, state))
@@ -224,13 +225,13 @@ class Governance:
 
     # Checks on senders and changes
 
-    def _voter(self, call: Call, present: NextCharter, state: StateView) -> Bytes16:
+    def _voter(self, call: Call, present: NextEpochConfig, state: StateView) -> Bytes16:
         organisation = self.electorate.organisation_of(call.author, state)
         if organisation is None or not proposals.seats_held([organisation], present):
             raise Refused(Code.E_ROLE)
         return organisation
 
-    def _open(self, number: int, present: NextCharter, call: Call, state: StateView) -> Proposal:
+    def _open(self, number: int, present: NextEpochConfig, call: Call, state: StateView) -> Proposal:
         proposal = proposals.proposal_of(number, state)
         if proposal is None:
             was_made = 0 < number <= proposals.board_of(state).newest
@@ -240,7 +241,7 @@ class Governance:
         return proposals.pursued(proposal, state)
 
     def _check(
-        self, change: Change, present: NextCharter, others: list[Proposal], call: Call, state: StateView
+        self, change: Change, present: NextEpochConfig, others: list[Proposal], call: Call, state: StateView
     ) -> None:
         """Refuse a change that is impossible before anybody votes. Some checks are repeated when it is due."""
         if isinstance(change, SeatsChange):
@@ -260,7 +261,7 @@ class Governance:
         except InvalidInput as error:
             raise Refused(Code.E_FORMAT) from error
 
-    def _following(self, change: Change, present: NextCharter, call: Call) -> NextCharter:
+    def _following(self, change: Change, present: NextEpochConfig, call: Call) -> NextEpochConfig:
         first = Height(call.height + 2 * present.parameters.window + 1)
         try:
             return proposals.following(change, present, first)
@@ -283,7 +284,7 @@ class Governance:
 
     # Counting
 
-    def _counted(self, proposal: Proposal, present: NextCharter, call: Call, state: StateView) -> Proposal:
+    def _counted(self, proposal: Proposal, present: NextEpochConfig, call: Call, state: StateView) -> Proposal:
         """Recount the votes against the current validator set.
 
         The validators of a suspended member, or of one that the proposal removes, count towards n but not as votes.
@@ -306,11 +307,11 @@ class Governance:
         if proposal.agreed_ms is not None and isinstance(proposal.change, SeatsChange):
             for newcomer in proposal.change.coming:
                 if validator_set.validator_of(AccountKey(newcomer.node), changed) is None:
-                    changed.apply(validator_set.speaker_writes(newcomer.seat, changed))
+                    changed.apply(validator_set.node_account_writes(newcomer.seat, changed))
                     changed.apply({keys.node_pass(newcomer.node): encode(newcomer.pass_)})
         return changed.freeze()
 
-    def _lapsed(self, present: NextCharter, call: Call, state: StateView) -> Writes:
+    def _lapsed(self, present: NextEpochConfig, call: Call, state: StateView) -> Writes:
         """Return the writes that remove expired proposals."""
         changed = Overlay(state)
         for proposal in proposals.open_proposals(state):
@@ -329,7 +330,7 @@ class Governance:
         return writes
 
 
-def candidates_in_vain(height: Height, time_ms: int, state: StateView, periods: Periods) -> frozenset[NodeId]:
+def lapsed_candidates(height: Height, time_ms: int, state: StateView, periods: Periods) -> frozenset[NodeId]:
     """Return the candidate nodes of lapsed proposals, which stay in the state until the next proposal is made."""
     found = set[NodeId]()
     for proposal in proposals.open_proposals(state):
@@ -339,12 +340,12 @@ def candidates_in_vain(height: Height, time_ms: int, state: StateView, periods: 
     return frozenset(found)
 
 
-def _is_candidate(newcomer: Newcomer, state: StateView) -> bool:
+def _is_candidate(newcomer: CandidateValidator, state: StateView) -> bool:
     is_seated = validator_set.seat_of(newcomer.validator, state) is not None
     return not is_seated and validator_set.validator_of(AccountKey(newcomer.node), state) == newcomer.validator
 
 
-def _with_vote(proposal: Proposal, organisation: Bytes16, agrees: bool, present: NextCharter) -> Proposal:
+def _with_vote(proposal: Proposal, organisation: Bytes16, agrees: bool, present: NextEpochConfig) -> Proposal:
     """Return the proposal with an organisation's latest vote, dropping the votes of former members."""
     others = {seat.organisation for seat in present.validators} - {organisation}
     own = {organisation}
@@ -364,7 +365,7 @@ def _new_keys(change: Change) -> set[bytes]:
     return {key for newcomer in coming for key in (newcomer.validator, newcomer.node)}
 
 
-def _check_newcomer(newcomer: Newcomer, change: SeatsChange, wanted: set[bytes], state: StateView) -> None:
+def _check_newcomer(newcomer: CandidateValidator, change: SeatsChange, wanted: set[bytes], state: StateView) -> None:
     """Refuse a candidate unless its keys are its own and unused. A node whose validator is replaced may
     keep its key.
     """
@@ -381,15 +382,18 @@ def _check_newcomer(newcomer: Newcomer, change: SeatsChange, wanted: set[bytes],
         raise Refused(Code.E_DUP)
 
 
-def _speaks_for(node: NodeId, charter: NextCharter) -> ValidatorId:
+def _speaks_for(node: NodeId, charter: NextEpochConfig) -> ValidatorId:
     found = ValidatorSet(charter.validators).of_node(node)
     if found is None:
         raise Refused(Code.E_ROLE)
     return found
 
 
-def _is_ready(proposal: Proposal, charter: NextCharter) -> bool:
+def _is_ready(proposal: Proposal, charter: NextEpochConfig) -> bool:
     """Tell whether a quorum of the next validator set is ready, including every new validator."""
     change = proposal.change
     coming = {newcomer.validator for newcomer in change.coming} if isinstance(change, SeatsChange) else set()
     return len(proposal.ready) >= quorum(len(charter.validators)) and coming.issubset(proposal.ready)
+
+
+__getattr__ = names_of(__name__)

@@ -9,8 +9,8 @@
 | 0x05   | node id (32)            | the validator that this node runs        |
 | 0x06   | validator (32)          | Seat: since which epoch it votes         |
 | 0x07   | validator (32)          | Caught: evidence of equivocation (P14)   |
-| 0x08   | –                       | NextCharter: the one before 0x09's       |
-| 0x09   | –                       | NextCharter: the one adopted last        |
+| 0x08   | –                       | NextEpochConfig: the one before 0x09's       |
+| 0x09   | –                       | NextEpochConfig: the one adopted last        |
 | 0x0A   | validator (32)          | Sat: the epochs in which it has voted    |
 | 0x0B   | –                       | ProposalBoard: the open proposals        |
 | 0x0C   | number (8, BE)          | Proposal                                 |
@@ -25,7 +25,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from p2pledger.execution.windows import EMPTY, UsedNumbers
-from p2pledger.primitives.codec import Shape, decode_again, encode
+from p2pledger.primitives.codec import Shape, decode_cached, encode
 from p2pledger.primitives.ids import AccountKey, NodeId, ValidatorId
 from p2pledger.state.view import StateView, Values
 
@@ -124,5 +124,5 @@ def open_account(key: AccountKey, state: StateView) -> dict[bytes, bytes | None]
 
 
 def _number(data: bytes) -> int:
-    number: int = decode_again(_ACCOUNT_NUMBER, data, 5)
+    number: int = decode_cached(_ACCOUNT_NUMBER, data, 5)
     return number

@@ -9,11 +9,12 @@ from typing import Annotated, TypeAlias
 from msgspec import Meta
 from msgspec.structs import replace
 
-from p2pledger.chain.epoch_config import NextCharter
+from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.chain.genesis import Parameters
-from p2pledger.chain.new_member import Newcomer
+from p2pledger.chain.new_member import CandidateValidator
 from p2pledger.chain.validators import ValidatorSet
 from p2pledger.execution import epoch_configs, keys
+from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode
 from p2pledger.primitives.errors import InvalidInput
@@ -26,7 +27,7 @@ class SeatsChange(Record, frozen=True, tag=1):
 
     leaving: Annotated[tuple[ValidatorId, ...], Meta(max_length=limits.VALIDATORS_MAX)]
     """The validators to remove, in ascending order."""
-    coming: Annotated[tuple[Newcomer, ...], Meta(max_length=limits.SEATS_COMING_MAX)]
+    coming: Annotated[tuple[CandidateValidator, ...], Meta(max_length=limits.SEATS_COMING_MAX)]
     gives_up_records: bool = False
     """Whether the change may go ahead even if it leaves too few key shares to decrypt some records."""
 
@@ -106,7 +107,7 @@ def open_proposals(state: StateView) -> Iterator[Proposal]:
         yield proposal
 
 
-def following(change: Change, present: NextCharter, first: Height) -> NextCharter:
+def following(change: Change, present: NextEpochConfig, first: Height) -> NextEpochConfig:
     """Apply a change to the current configuration and return the next one. Raise InvalidInput if it is impossible."""
     rules, validators, parameters = present.rules, present.validators, present.parameters
     match change:
@@ -128,10 +129,10 @@ def following(change: Change, present: NextCharter, first: Height) -> NextCharte
                     f"protocol version {change.rules} does not directly follow the current version {rules}"
                 )
             rules = change.rules
-    return NextCharter(rules, Epoch(present.epoch + 1), first, validators, parameters)
+    return NextEpochConfig(rules, Epoch(present.epoch + 1), first, validators, parameters)
 
 
-def is_present(change: Change, present: NextCharter) -> bool:
+def is_present(change: Change, present: NextEpochConfig) -> bool:
     """Tell whether a change is already in effect."""
     match change:
         case SeatsChange():
@@ -142,14 +143,14 @@ def is_present(change: Change, present: NextCharter) -> bool:
             return change.rules <= present.rules
 
 
-def subjects(change: Change, present: NextCharter) -> frozenset[Bytes16]:
+def subjects(change: Change, present: NextEpochConfig) -> frozenset[Bytes16]:
     """Return the organisations that lose a validator through a change."""
     if not isinstance(change, SeatsChange):
         return frozenset()
     return frozenset(seat.organisation for seat in present.validators if seat.id in change.leaving)
 
 
-def is_own(change: Change, organisation: Bytes16, present: NextCharter) -> bool:
+def is_own(change: Change, organisation: Bytes16, present: NextEpochConfig) -> bool:
     """Tell whether a change only removes or replaces the organisation's own validators."""
     if not isinstance(change, SeatsChange) or len(change.coming) > len(change.leaving):
         return False
@@ -157,7 +158,7 @@ def is_own(change: Change, organisation: Bytes16, present: NextCharter) -> bool:
     return concerned == {organisation}
 
 
-def is_noticed(proposal: Proposal, present: NextCharter) -> bool:
+def needs_notice(proposal: Proposal, present: NextEpochConfig) -> bool:
     """Tell whether a proposal needs a notice period. Removals and changes of one's own validators do not."""
     change = proposal.change
     if not isinstance(change, SeatsChange):
@@ -188,7 +189,10 @@ def _present_key(validator: ValidatorId, taken: set[ValidatorId], author: Bytes1
     return validator
 
 
-def seats_held(organisations: Iterable[Bytes16], present: NextCharter) -> int:
+def seats_held(organisations: Iterable[Bytes16], present: NextEpochConfig) -> int:
     """Count the validators that these organisations own."""
     holders = set(organisations)
     return sum(seat.organisation in holders for seat in present.validators)
+
+
+__getattr__ = names_of(__name__)

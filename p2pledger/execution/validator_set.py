@@ -5,9 +5,9 @@ account that may send duties, both the ledger's and the application's, and nothi
 accounts, not the application.
 """
 
-from p2pledger.chain.epoch_config import Charter
-from p2pledger.chain.genesis import Founding
-from p2pledger.chain.new_member import Pass
+from p2pledger.chain.epoch_config import EpochConfig
+from p2pledger.chain.genesis import VerifiedGenesis
+from p2pledger.chain.new_member import NodeCredentials
 from p2pledger.chain.validators import Validator
 from p2pledger.execution import epoch_configs, keys
 from p2pledger.execution.contract import Application
@@ -28,7 +28,7 @@ class Seat(Record, frozen=True):
     """The first epoch in which the validator votes."""
 
 
-def genesis_writes(application: Application, founding: Founding) -> Writes:
+def genesis_writes(application: Application, founding: VerifiedGenesis) -> Writes:
     """Return the state at height 0: the application's data, the validators, and accounts for their nodes.
 
     The application numbers its accounts from 1. The nodes' accounts follow, in the order of the validator set.
@@ -41,14 +41,14 @@ def genesis_writes(application: Application, founding: Founding) -> Writes:
     return state.freeze()
 
 
-def speaker_writes(seat: Validator, state: StateView) -> Writes:
+def node_account_writes(seat: Validator, state: StateView) -> Writes:
     """Return the writes that let a node send a validator's duties. An existing account keeps its nonces."""
     node = AccountKey(seat.node)
     opened = {} if keys.account_number(node, state) is not None else keys.open_account(node, state)
     return {**opened, keys.speaker(seat.node): seat.id}
 
 
-def opening_writes(charter: Charter, state: StateView) -> Writes:
+def opening_writes(charter: EpochConfig, state: StateView) -> Writes:
     """Return the writes that update the validators, and the nodes that may send duties, when an epoch starts."""
     changed, before = Overlay(state), set(members(state))
     if epoch_configs.is_news(charter, state):
@@ -58,7 +58,7 @@ def opening_writes(charter: Charter, state: StateView) -> Writes:
     changed.apply({key: None for key, validator in state.scan(keys.SPEAKER) if validator in left})
     for member in charter.validators.members:
         if member.id not in before:
-            changed.apply({**speaker_writes(member, changed), keys.seat(member.id): encode(Seat(charter.epoch))})
+            changed.apply({**node_account_writes(member, changed), keys.seat(member.id): encode(Seat(charter.epoch))})
     return changed.freeze()
 
 
@@ -88,10 +88,10 @@ def speakers(state: StateView) -> frozenset[NodeId]:
     return frozenset(NodeId(key[len(keys.SPEAKER) :]) for key, _ in _rows(keys.SPEAKER, state))
 
 
-def passes(state: StateView) -> dict[NodeId, Pass]:
+def passes(state: StateView) -> dict[NodeId, NodeCredentials]:
     """Return the certificate data of every node that joined after the genesis, including those that have left."""
     return {
-        NodeId(key[len(keys.PASS) :]): decode(Pass, data, limits.STATE_VALUE_BYTES_MAX)
+        NodeId(key[len(keys.PASS) :]): decode(NodeCredentials, data, limits.STATE_VALUE_BYTES_MAX)
         for key, data in _rows(keys.PASS, state)
     }
 

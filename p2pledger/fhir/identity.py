@@ -8,7 +8,8 @@ import re
 from collections.abc import Collection, Iterator
 
 from p2pledger.fhir.resources import local_id, server_of
-from p2pledger.fhir.spans import Extracted, Resource
+from p2pledger.fhir.spans import ExtractedResource, Resource
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput
 
 _ORIGIN = "from "
@@ -16,7 +17,7 @@ _ORIGIN = "from "
 _TEMPORARY = ("old", "temp")
 
 
-def name_of(item: Extracted) -> str | None:
+def name_of(item: ExtractedResource) -> str | None:
     """Return the resource's id, or else `system|value` of its first permanent identifier, or else None."""
     own, address = item.resource.get("id"), item.full_url or ""
     if isinstance(own, str):
@@ -26,7 +27,7 @@ def name_of(item: Extracted) -> str | None:
     return next(_identifiers(item.resource), None)
 
 
-def is_own(name: str) -> bool:
+def is_server_id(name: str) -> bool:
     """Return whether the name is a FHIR id, and therefore unique on its server."""
     return "|" not in name and not name.startswith(BY_BYTES)
 
@@ -42,7 +43,7 @@ def server_named(text: str) -> str:
     return text
 
 
-def source_of(item: Extracted, stated: str = "") -> str:
+def source_of(item: ExtractedResource, stated: str = "") -> str:
     """Return the server that assigned the resource's id, or an empty string if it is unknown.
 
     The first of these is used: the server in its `fullUrl`, its Bundle's server, `stated`, and its `meta.source`. The
@@ -62,22 +63,22 @@ def clearer(source: str, other: str) -> str:
     return source if source and not source.startswith(_ORIGIN) else other or source
 
 
-def may_be_one(source: str, other: str) -> bool:
+def may_be_same_source(source: str, other: str) -> bool:
     """Return whether two source descriptions could refer to the same server."""
     return source == other or not (source and other) or source.startswith(_ORIGIN) != other.startswith(_ORIGIN)
 
 
 def is_another(server: str, sources: Collection[str]) -> bool:
     """Return whether a server is certainly different from all of these sources."""
-    return not any(may_be_one(_plain(server), source) for source in sources)
+    return not any(may_be_same_source(_plain(server), source) for source in sources)
 
 
 def are_several(sources: Collection[str]) -> bool:
     """Return whether at least two of the sources are certainly different."""
-    return any(not may_be_one(one, other) for one in sources for other in sources)
+    return any(not may_be_same_source(one, other) for one in sources for other in sources)
 
 
-def _base(item: Extracted) -> str:
+def _base(item: ExtractedResource) -> str:
     """Return the server from the Bundle's `self` link, which may be the URL of a search or an operation."""
     links = item.around.get("link")
     found = (one for one in (links if isinstance(links, list) else ()) if isinstance(one, dict))
@@ -102,3 +103,6 @@ def _identifiers(resource: Resource) -> Iterator[str]:
             system, value = one.get("system"), one.get("value")
             if isinstance(system, str) and isinstance(value, str) and system and value:
                 yield f"{system}|{value}"
+
+
+__getattr__ = names_of(__name__)

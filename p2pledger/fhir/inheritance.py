@@ -18,7 +18,8 @@ from urllib.parse import parse_qs
 
 from p2pledger.fhir.resources import local_id, server_of
 from p2pledger.fhir.sensitivity import Label
-from p2pledger.fhir.spans import Extracted, Resource
+from p2pledger.fhir.spans import ExtractedResource, Resource
+from p2pledger.moved import names_of
 
 _PASS_NOTHING = frozenset(
     {"Patient", "RelatedPerson", "Person", "Group", "Practitioner", "PractitionerRole", "Organization", "Location"}
@@ -57,17 +58,17 @@ _PEOPLE_AND_PLACES = frozenset(
 )
 """R4 elements that never refer to a clinical record. Their identifiers are ignored, even if one matches."""
 
-Known = tuple[str, str, tuple[Label, ...]]
+EarlierRecord = tuple[str, str, tuple[Label, ...]]
 """The type, the id or identifier, and the labels of a record that was ingested earlier."""
 
 
-def nothing() -> Iterable[Known]:
+def nothing() -> Iterable[EarlierRecord]:
     """Return no earlier records, as for a new chart."""
     return ()
 
 
 @dataclass(frozen=True, slots=True)
-class Related:
+class RecordLinks:
     """A record's type, names and references: all that is needed to find out which labels it inherits."""
 
     kind: str
@@ -76,17 +77,17 @@ class Related:
     references: tuple[tuple[str | None, str], ...]
 
     @staticmethod
-    def of(item: Extracted) -> "Related":
+    def of(item: ExtractedResource) -> "RecordLinks":
         """Collect the type, names and references of an extracted resource."""
         resource = item.resource
         names = {resource.get("id"), local_id(item.full_url or ""), *identifiers_of(resource)}
         known = frozenset(name for name in names if isinstance(name, str) and name)
-        return Related(item.resource_type, known, tuple(dict.fromkeys(_references(resource))))
+        return RecordLinks(item.resource_type, known, tuple(dict.fromkeys(_references(resource))))
 
 
-def sources(item: Extracted) -> frozenset[tuple[str | None, str]]:
+def sources(item: ExtractedResource) -> frozenset[tuple[str | None, str]]:
     """Return the references from which a record can inherit labels, as (type if given, id or identifier)."""
-    record = Related.of(item)
+    record = RecordLinks.of(item)
     return frozenset((kind, name) for kind, name in record.references if _passes(kind or "", record.kind))
 
 
@@ -104,7 +105,7 @@ class Link:
     """The base URL of an absolute reference."""
 
 
-def links(item: Extracted) -> list[Link]:
+def links(item: ExtractedResource) -> list[Link]:
     """Return the references from which a record can inherit labels, for a caller that has to fetch their targets."""
     found = (link for value, element in _objects(item.resource) for link in _links_in(value, element))
     return [link for link in dict.fromkeys(found) if _passes(link.kind or "", item.resource_type)]
@@ -132,10 +133,10 @@ def _links_in(value: Mapping[str, Any], element: str) -> Iterator[Link]:
 
 
 def inherited(
-    records: Sequence[Related],
+    records: Sequence[RecordLinks],
     own: Sequence[set[Label]],
-    earlier: Callable[[], Iterable[Known]] = nothing,
-    identified: Callable[[], Iterable[Known]] = nothing,
+    earlier: Callable[[], Iterable[EarlierRecord]] = nothing,
+    identified: Callable[[], Iterable[EarlierRecord]] = nothing,
 ) -> list[set[Label]]:
     """Return each record's `own` labels, plus those inherited from the others and from records ingested earlier.
 
@@ -164,7 +165,7 @@ def inherited(
     return labels
 
 
-def _spread_here(labels: list[set[Label]], records: Sequence[Related], places: Mapping[str, list[int]]) -> set[int]:
+def _spread_here(labels: list[set[Label]], records: Sequence[RecordLinks], places: Mapping[str, list[int]]) -> set[int]:
     """Propagate labels among these records, and return the indices of those that are part of another."""
     heirs: dict[int, list[int]] = defaultdict(list)
     contents: dict[int, list[int]] = defaultdict(list)
@@ -205,7 +206,7 @@ def _spread(labels: list[set[Label]], heirs: Mapping[int, Sequence[int]]) -> Non
                 waiting.append(heir)
 
 
-def _by_name(earlier: Iterable[Known]) -> Mapping[str, list[tuple[str, tuple[Label, ...]]]]:
+def _by_name(earlier: Iterable[EarlierRecord]) -> Mapping[str, list[tuple[str, tuple[Label, ...]]]]:
     known: dict[str, list[tuple[str, tuple[Label, ...]]]] = defaultdict(list)
     for kind, name, labels in earlier:
         known[name].append((kind, labels))
@@ -265,3 +266,6 @@ def identifiers_of(resource: Resource) -> Iterator[str]:
 def _identifier(value: Any) -> str | None:
     is_one = isinstance(value, dict) and isinstance(value.get("value"), str)
     return f"{value.get('system') or ''}|{value['value']}" if is_one else None
+
+
+__getattr__ = names_of(__name__)

@@ -11,7 +11,8 @@ from typing import Any
 from urllib.parse import parse_qs
 
 from p2pledger.fhir.resources import local_id
-from p2pledger.fhir.spans import Extracted, Resource
+from p2pledger.fhir.spans import ExtractedResource, Resource
+from p2pledger.moved import names_of
 
 UNKNOWN = "?"
 """An author or encounter that exists but cannot be identified. Also used for a record with several encounters."""
@@ -39,7 +40,7 @@ _INDEXED_TYPES |= {"Location", "OrganizationAffiliation", "Person", "Practitione
 """Who makes records, and in what they come about; of all others a large chart would have too many names."""
 
 
-class Origins:
+class OriginResolver:
     """An index that resolves the author and encounter references in a set of files."""
 
     def __init__(self) -> None:
@@ -50,9 +51,9 @@ class Origins:
         """Maps each encounter to its `partOf` reference."""
 
     @staticmethod
-    def of(items: Iterable[Extracted]) -> "Origins":
+    def of(items: Iterable[ExtractedResource]) -> "OriginResolver":
         """Index all of these resources."""
-        origins = Origins()
+        origins = OriginResolver()
         for item in items:
             origins.add(item.resource, item.full_url)
         return origins
@@ -219,3 +220,6 @@ def _identifiers(value: Any) -> Iterator[str]:
     for one in value if isinstance(value, list) else (value,):
         if isinstance(one, dict) and isinstance(one.get("value"), str):
             yield f"{one.get('system') or ''}|{one['value']}"
+
+
+__getattr__ = names_of(__name__)

@@ -3,10 +3,10 @@
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from p2pledger.fhir.spans import End
+from p2pledger.fhir.spans import BundleEnd
 
 
-def missing_pages(bundles: Sequence[tuple[str, End]]) -> Iterator[str]:
+def missing_pages(bundles: Sequence[tuple[str, BundleEnd]]) -> Iterator[str]:
     """Yield a message for each Bundle whose links or total show that another page is missing.
 
     Each Bundle comes with the name of its file. The Bundle's type is ignored, because servers page histories and the
@@ -26,7 +26,7 @@ def missing_pages(bundles: Sequence[tuple[str, End]]) -> Iterator[str]:
             yield f"{name} is one page of a search, and the previous page is not among these files"
 
 
-def _matches_by_total(bundles: Sequence[End]) -> Counter[int | None]:
+def _matches_by_total(bundles: Sequence[BundleEnd]) -> Counter[int | None]:
     """Add up the matches of pages that state the same total. A page that was saved twice counts once."""
     distinct = {_link(end, "self") or number: end for number, end in enumerate(bundles)}
     matches: Counter[int | None] = Counter()
@@ -35,12 +35,12 @@ def _matches_by_total(bundles: Sequence[End]) -> Counter[int | None]:
     return matches
 
 
-def _link(end: End, relation: str) -> str | None:
+def _link(end: BundleEnd, relation: str) -> str | None:
     url = end.link(relation)
     return url if isinstance(url, str) and url else None
 
 
-def _total(end: End) -> int | None:
+def _total(end: BundleEnd) -> int | None:
     """Return the stated number of results. Some tools write it as a string."""
     total = str(end.head.get("total"))
     return int(total) if total.isdecimal() and len(total) < 20 else None

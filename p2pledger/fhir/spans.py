@@ -15,9 +15,10 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, NoReturn, TypeAlias
 
+from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
-from p2pledger.primitives.json_text import HALF_CHARACTER, is_unicode, members_once, no_constant
+from p2pledger.primitives.json_text import SURROGATE_ESCAPE, is_unicode, no_constant, unique_members
 from p2pledger.primitives.text import text_of
 
 Resource: TypeAlias = Mapping[str, Any]
@@ -36,11 +37,11 @@ _AHEAD = 256
 _RESPONSE_BUNDLES = frozenset({"searchset", "history", "batch-response", "transaction-response"})
 """Bundle types that merely carry resources. Any other nested Bundle, such as a document, is itself one record."""
 _STORING_METHODS = frozenset({"POST", "PUT", None})
-_DECODER = json.JSONDecoder(object_pairs_hook=members_once, parse_float=str, parse_constant=no_constant)
+_DECODER = json.JSONDecoder(object_pairs_hook=unique_members, parse_float=str, parse_constant=no_constant)
 
 
 @dataclass(frozen=True, slots=True)
-class Extracted:
+class ExtractedResource:
     """One resource: its position in the file, its exact bytes, and its parsed content."""
 
     index: int
@@ -72,7 +73,7 @@ class LeftOut:
 
 
 @dataclass(frozen=True, slots=True)
-class End:
+class BundleEnd:
     """Marks the end of a Bundle, and carries its metadata, such as the total and the paging links."""
 
     place: str
@@ -88,10 +89,10 @@ class End:
         return next((one.get("url") for one in found if one.get("relation") == relation), None)
 
 
-Seen: TypeAlias = Extracted | LeftOut | End
+FileItem: TypeAlias = ExtractedResource | LeftOut | BundleEnd
 
 
-def extract_bundle(data: bytes) -> list[Extracted]:
+def extract_bundle(data: bytes) -> list[ExtractedResource]:
     """Return the resources of a FHIR Bundle in order, skipping OperationOutcomes.
 
     Raises Rejected(E_FHIR_INVALID), naming the line, the entry and the problem: not text, not JSON, a duplicate key,
@@ -100,30 +101,30 @@ def extract_bundle(data: bytes) -> list[Extracted]:
     return bundle_resources(read_whole(data, "bundle"))
 
 
-def bundle_resources(seen: list[Seen]) -> list[Extracted]:
+def bundle_resources(seen: list[FileItem]) -> list[ExtractedResource]:
     """Return the resources of a file that `read_whole` has read, or refuse the file as `extract_bundle` does."""
     end = seen[-1] if seen else None
-    if not isinstance(end, End) or any("entry" not in one.place for one in seen[:-1]):
-        kind = f"a {end.resource_type}" if isinstance(end, Extracted) and len(seen) == 1 else "several things"
+    if not isinstance(end, BundleEnd) or any("entry" not in one.place for one in seen[:-1]):
+        kind = f"a {end.resource_type}" if isinstance(end, ExtractedResource) and len(seen) == 1 else "several things"
         _refuse("bundle", f"the file is {kind}, not a Bundle")
     for one in seen:
         if isinstance(one, LeftOut) and one.reason != REMARK:
             _refuse(one.place, f"it has no resource, but {one.reason}")
-    found = [replace(one, around=end.head) for one in seen if isinstance(one, Extracted)]
+    found = [replace(one, around=end.head) for one in seen if isinstance(one, ExtractedResource)]
     if not found:
         _refuse("bundle", "it has no entry with a resource")
     return found
 
 
-def extract_ndjson(data: bytes) -> list[Extracted]:
+def extract_ndjson(data: bytes) -> list[ExtractedResource]:
     """Return the resources of an NDJSON file in order, skipping OperationOutcomes.
 
     Raises Rejected(E_FHIR_INVALID), naming the line and the problem.
     """
-    return [one for one in read_whole(data, "file") if isinstance(one, Extracted)]
+    return [one for one in read_whole(data, "file") if isinstance(one, ExtractedResource)]
 
 
-def read_whole(data: bytes, what: str) -> list[Seen]:
+def read_whole(data: bytes, what: str) -> list[FileItem]:
     """Return everything in a file that is held in memory. `what` names the file in errors."""
     if len(data) > limits.FHIR_FILE_BYTES_MAX:
         _refuse(what, f"{len(data)} bytes, the limit is {limits.FHIR_FILE_BYTES_MAX}")
@@ -137,10 +138,10 @@ def read_whole(data: bytes, what: str) -> list[Seen]:
     return seen
 
 
-def read(pieces: Iterable[str]) -> Iterator[Seen]:
+def read(pieces: Iterable[str]) -> Iterator[FileItem]:
     """Yield everything in a file whose text arrives in `pieces`.
 
-    `Extracted.around` is not filled in; the `End` that follows a Bundle's entries has that data. Raises
+    `ExtractedResource.around` is not filled in; the `BundleEnd` that follows a Bundle's entries has that data. Raises
     Rejected(E_FHIR_INVALID), naming the line, the entry in a Bundle (counted from 0) and the problem.
     """
     text = _Text(iter(pieces))
@@ -158,7 +159,7 @@ def read(pieces: Iterable[str]) -> Iterator[Seen]:
             place = text.place
             seen = iter([_extracted(place, *text.value(place))])
         for one in seen:
-            yield replace(one, index=number) if isinstance(one, Extracted) else one
+            yield replace(one, index=number) if isinstance(one, ExtractedResource) else one
             number += 1
 
 
@@ -173,7 +174,7 @@ def _is_bundle(text: "_Text") -> bool:
     return value is None or value.get("resourceType") == "Bundle"
 
 
-def _extracted(place: str, value: Any, exact: str, full_url: str | None = None) -> Extracted | LeftOut:
+def _extracted(place: str, value: Any, exact: str, full_url: str | None = None) -> ExtractedResource | LeftOut:
     if not isinstance(value, dict):
         _refuse(place, "its resource is not an object")
     kind = value.get("resourceType")
@@ -186,7 +187,7 @@ def _extracted(place: str, value: Any, exact: str, full_url: str | None = None) 
     data = exact.encode()
     if len(data) > limits.FHIR_RESOURCE_BYTES_MAX:
         _refuse(place, f"resource of {len(data)} bytes, the limit is {limits.FHIR_RESOURCE_BYTES_MAX}")
-    return Extracted(0, data, value, full_url, place=place)
+    return ExtractedResource(0, data, value, full_url, place=place)
 
 
 class _Bundle:
@@ -199,7 +200,7 @@ class _Bundle:
         self._marks: list[Any] = []
         self._entries = self._matches = 0
 
-    def read(self) -> Iterator[Seen]:
+    def read(self) -> Iterator[FileItem]:
         for key in self._text.members(self._start):
             if key == "entry":
                 for _ in self._text.items(self._start):
@@ -213,9 +214,9 @@ class _Bundle:
                 f"resourceType is {_shown(self._members.get('resourceType'))}, and only a Bundle may be this large",
             )
         marks = {"meta": {"security": [*_security(self._members), *self._marks]}} if self._marks else {}
-        yield End(self._start, self._members | marks, self._matches)
+        yield BundleEnd(self._start, self._members | marks, self._matches)
 
-    def _entry(self) -> Iterator[Seen]:
+    def _entry(self) -> Iterator[FileItem]:
         place = f"{self._text.place}, entry {self._entries}"
         spans = {key: self._text.value(place) for key in self._text.members(place)}
         parts = {key: value for key, (value, _) in spans.items()}
@@ -230,7 +231,7 @@ class _Bundle:
         value, exact = spans["resource"]
         if isinstance(value, dict) and value.get("resourceType") == "Bundle" and value.get("type") in _RESPONSE_BUNDLES:
             for inner in read([exact]):
-                if isinstance(inner, End):
+                if isinstance(inner, BundleEnd):
                     self._marks += _security(inner.head)
                 yield replace(inner, place=f"{place}, {inner.place.rpartition(', ')[2]}")
             return
@@ -316,7 +317,7 @@ class _Text:
         exact = self._buffer[self._at : end]
         if exact.count("{") + exact.count("[") > limits.FHIR_DEPTH_MAX:
             _check_depth(exact, where)
-        if HALF_CHARACTER.search(exact) and not is_unicode(value):
+        if SURROGATE_ESCAPE.search(exact) and not is_unicode(value):
             _refuse(where, "a string contains half a character (an unpaired surrogate escape)")
         self._pass(end)
         return value, exact
@@ -415,3 +416,6 @@ def _shown(value: object) -> str:
 
 def _refuse(where: str, rule: str) -> NoReturn:
     raise Rejected(Code.E_FHIR_INVALID, f"{where}: {rule}")
+
+
+__getattr__ = names_of(__name__)

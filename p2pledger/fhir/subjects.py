@@ -13,6 +13,7 @@ from urllib.parse import parse_qs
 
 from p2pledger.fhir.resources import local_id, server_of, without_version
 from p2pledger.fhir.spans import Resource
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import Code, Rejected
 
 ABOUT: Mapping[str, tuple[str, ...]] = {
@@ -76,7 +77,7 @@ _MIXED = frozenset(
 
 @dataclass(frozen=True, slots=True)
 class Subjects:
-    """The names that one record uses for its subjects. `People` resolves them to patients."""
+    """The names that one record uses for its subjects. `PatientResolver` resolves them to patients."""
 
     names: frozenset[str] = frozenset()
     """Each is an id, `https://server/Patient/id` if the server is known, `system|value`, or `?` if unidentified.
@@ -112,7 +113,7 @@ def subjects_inside(resource: Resource, full_url: str | None = None) -> Iterator
             yield found
 
 
-class People:
+class PatientResolver:
     """An index of the patients in a set of files, which resolves the names that records use for them."""
 
     def __init__(self) -> None:
@@ -280,3 +281,6 @@ def _identifiers(resource: Resource) -> list[str]:
 
 def _joined(names: Sequence[str]) -> str:
     return "\n".join(names) or UNKNOWN
+
+
+__getattr__ = names_of(__name__)

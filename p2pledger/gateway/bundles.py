@@ -10,7 +10,7 @@ import msgspec
 from nacl.exceptions import CryptoError
 from nacl.secret import SecretBox
 
-from p2pledger.fhir.spans import Extracted
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.http.errors import Ended, Fault
 
 PAGE, PAGE_MAX = 50, 200
@@ -82,7 +82,7 @@ class Writer:
     upstream: str | None
     """What stands in the resources instead."""
 
-    def resource(self, item: Extracted) -> bytes:
+    def resource(self, item: ExtractedResource) -> bytes:
         """The bytes as they came, but with addresses of the server behind leading here."""
         data = item.data
         if self.upstream is None:
@@ -96,7 +96,12 @@ class Writer:
         return "/".join((self.base, *(quote(part, safe="$") for part in path))) + query
 
     def searchset(
-        self, items: Sequence[Extracted], total: int, own: str, following: str | None, beside: Sequence[Extracted] = ()
+        self,
+        items: Sequence[ExtractedResource],
+        total: int,
+        own: str,
+        following: str | None,
+        beside: Sequence[ExtractedResource] = (),
     ) -> bytes:
         """What a search has found, of which `total` may be seen; `beside` was not searched for."""
         links = [{"relation": "self", "url": own}] + ([{"relation": "next", "url": following}] if following else [])
@@ -107,7 +112,7 @@ class Writer:
             entries.append(self._entry(item, {"search": {"mode": mode}}))
         return self._bundle(head, entries)
 
-    def history(self, items: Sequence[Extracted], own: str) -> bytes:
+    def history(self, items: Sequence[ExtractedResource], own: str) -> bytes:
         """The versions of one resource, the newest first as they came."""
         entries = []
         for item in items:
@@ -116,7 +121,7 @@ class Writer:
         head = {"type": "history", "total": len(items), "link": [{"relation": "self", "url": own}]}
         return self._bundle(head, entries)
 
-    def _entry(self, item: Extracted, beside: dict[str, object]) -> bytes:
+    def _entry(self, item: ExtractedResource, beside: dict[str, object]) -> bytes:
         address = self.url((item.resource_type, str(item.resource.get("id"))))
         rest = json.dumps(beside).encode()
         return b'{"fullUrl":' + json.dumps(address).encode() + b',"resource":' + self.resource(item) + b"," + rest[1:]

@@ -23,7 +23,7 @@ from starlette.routing import Mount
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.client.links import Node
-from p2pledger.custodian.client import HouseOffice
+from p2pledger.custodian.client import CustodianClient
 from p2pledger.gateway.access.decisions import Decisions
 from p2pledger.gateway.access.journal import Journal
 from p2pledger.gateway.access.ledgers import Ledgers
@@ -45,7 +45,7 @@ from p2pledger.gateway.routes.read import Fhir
 from p2pledger.gateway.routes.write import ReadOnly
 from p2pledger.health.consent.evaluator import Reader
 from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.links import VaultLinks
+from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.wallet.keyring import Persona
 
 _TOKEN_S = 3600.0
@@ -111,7 +111,7 @@ class OwnToken:
 class OwnDesk:
     """Knows one person at one custodian."""
 
-    office: HouseOffice
+    office: CustodianClient
     ledger: LedgerClient
     persona: Persona
     patient: str
@@ -164,8 +164,8 @@ async def _at(own: OwnGateway, custodian: OwnCustodian, base: str, task_status: 
         open_ledger(founding, own.nodes, persona.signing, now_s=own.now_s, epochs=own.epochs) as ledger,
         trio.open_nursery() as nursery,
     ):
-        office = HouseOffice(
-            VaultLinks(nursery, founding.chain, persona.signing), custodian.office, persona.organisation
+        office = CustodianClient(
+            VaultConnectionPool(nursery, founding.chain, persona.signing), custodian.office, persona.organisation
         )
         desk = OwnDesk(office, ledger, persona, await _name_of(office, persona))
         ledgers, folder = Ledgers(ledger), own.folder / persona.organisation.hex()
@@ -190,7 +190,7 @@ async def _at(own: OwnGateway, custodian: OwnCustodian, base: str, task_status: 
         await trio.sleep_forever()
 
 
-async def _name_of(office: HouseOffice, persona: Persona) -> str:
+async def _name_of(office: CustodianClient, persona: Persona) -> str:
     """By which id the custodian's records call the owner; where they do not say it, the one on the ledger."""
     parts = await office.allowed(persona, persona.did, "PATRQT")
     names = (one.resource_id for part in parts for one in part.records if one.resource_type == "Patient")

@@ -14,7 +14,7 @@ import httpx2
 import trio
 
 from p2pledger.fhir.code_tables import codings
-from p2pledger.fhir.spans import End, Extracted, LeftOut, read
+from p2pledger.fhir.spans import BundleEnd, ExtractedResource, LeftOut, read
 from p2pledger.fhir.subjects import UNKNOWN, subjects_inside, subjects_of
 from p2pledger.gateway.http.client import get_with_headers
 from p2pledger.gateway.http.errors import FHIR_JSON, NO_UPSTREAM, NOT_FOUND, TOO_MANY, Ended, Fault
@@ -66,15 +66,15 @@ _EPIC_INCOMPLETE = frozenset({"4119", "59204"})
 class UpstreamResult:
     """The records that a search found."""
 
-    items: list[Extracted]
+    items: list[ExtractedResource]
     warnings: tuple[str, ...] = ()
     """Why records may be missing, in the gateway's own words."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Page:
-    items: list[Extracted]
-    end: End | None
+    items: list[ExtractedResource]
+    end: BundleEnd | None
     """None if the response is not a Bundle."""
     is_incomplete: bool
 
@@ -113,14 +113,14 @@ class Upstream:
             raise Ended(NO_UPSTREAM)
         return stated.known
 
-    async def read(self, *path: str) -> Extracted:
+    async def read(self, *path: str) -> ExtractedResource:
         """Return a resource, or one version of it. Raises NOT_FOUND if it does not exist or was deleted."""
         page = await _parsed(await self._get(self._address(path)))
         if len(page.items) != 1:
             raise Ended(NO_UPSTREAM)
         return page.items[0]
 
-    async def search(self, path: Sequence[str], parameters: Sequence[tuple[str, str]] = ()) -> list[Extracted]:
+    async def search(self, path: Sequence[str], parameters: Sequence[tuple[str, str]] = ()) -> list[ExtractedResource]:
         """Return all results of a search that a decision depends on. Raises NO_UPSTREAM if they are incomplete."""
         found = await self.find(path, parameters)
         if found.warnings:
@@ -132,7 +132,7 @@ class Upstream:
 
         Raises NOT_FOUND only for the first page, where it means that the server does not have this type.
         """
-        found, seen, size, is_incomplete = dict[object, Extracted](), set[str](), 0, False
+        found, seen, size, is_incomplete = dict[object, ExtractedResource](), set[str](), 0, False
         url: str | None = f"{self._address(path)}?{urlencode([*parameters, ('_count', str(_PAGE))])}"
         while url is not None:
             if url in seen:
@@ -165,7 +165,7 @@ class Upstream:
 
     async def chart(
         self, resource_types: Sequence[str], patient: str, parameters: Sequence[tuple[str, str]] = ()
-    ) -> list[Extracted]:
+    ) -> list[ExtractedResource]:
         """Return a patient's records in the order of their types. Raises Ended if the server refuses any type."""
         return (await self._each_type(resource_types, patient, parameters, ())).items
 
@@ -199,7 +199,7 @@ class Upstream:
         items = [item for one in results for item in one.items]
         return UpstreamResult(items, tuple(warning for one in results for warning in one.warnings))
 
-    def owners(self, item: Extracted) -> frozenset[str]:
+    def owners(self, item: ExtractedResource) -> frozenset[str]:
         """Return the ids of the patients that a record, or anything contained in it, is about.
 
         A patient who is not named by an id of this server keeps the name that the record uses. A contained resource
@@ -217,7 +217,7 @@ class Upstream:
     def _address(self, path: Sequence[str]) -> str:
         return "/".join((self.base, *(quote(part, safe="$") for part in path)))
 
-    def _next_page(self, url: str, end: End) -> str | None:
+    def _next_page(self, url: str, end: BundleEnd) -> str | None:
         """Return the URL of the next page, always at the configured host.
 
         A server behind a proxy often writes links with another host name. Credentials must not follow such a link.
@@ -279,8 +279,10 @@ def _read(data: bytes) -> _Page:
         seen = list(read([text_of(data, "answer", _BYTES_MAX)]))
     except InvalidInput as error:
         raise Ended(NO_UPSTREAM) from error
-    end = next((one for one in seen if isinstance(one, End)), None)
-    found = [one if end is None else replace(one, around=end.head) for one in seen if isinstance(one, Extracted)]
+    end = next((one for one in seen if isinstance(one, BundleEnd)), None)
+    found = [
+        one if end is None else replace(one, around=end.head) for one in seen if isinstance(one, ExtractedResource)
+    ]
     issues = (issue for one in seen if isinstance(one, LeftOut) for issue in _issues(one))
     return _Page(found, end, any(map(_means_incomplete, issues)))
 

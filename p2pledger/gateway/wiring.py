@@ -13,14 +13,14 @@ import structlog
 import trio
 from prometheus_client import CollectorRegistry
 
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.client.links import Node, named
 from p2pledger.client.organisations import KeyedMember
-from p2pledger.client.timeouts import Patience
-from p2pledger.custodian.client import HouseOffice
-from p2pledger.custodian.ingest.labelling import Judges
+from p2pledger.client.timeouts import ClientTimeouts
+from p2pledger.custodian.client import CustodianClient
+from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.gateway.access.cached_directory import SteadyOffice
 from p2pledger.gateway.access.chart_labels import Labeller
 from p2pledger.gateway.access.coalescing import SharedAccesses
@@ -62,7 +62,7 @@ from p2pledger.gateway.upstream import Upstream
 from p2pledger.node.home.home import load_seed
 from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.links import VaultLinks
+from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.wallet.consents import ConsentCard
 
 _SIGNED_FOR_S = 23 * 3600.0
@@ -86,7 +86,7 @@ class GatewaySetup:
 
     folder: Path
     config: GatewayConfig
-    founding: Founding
+    founding: VerifiedGenesis
     card: KeyedMember
     """The member's; from the directory where it joined later."""
     nodes: Sequence[Node]
@@ -104,9 +104,9 @@ class GatewaySetup:
         """Raises ConfigError."""
         return StaffKeys(load_seed(self.folder / STAFF), self.card.organisation)
 
-    def judges(self) -> Judges:
+    def judges(self) -> LabellingPolicy:
         """Raises InvalidInput for a table of labels that is none."""
-        return Judges.of_folder(self.folder / LABELS)
+        return LabellingPolicy.of_folder(self.folder / LABELS)
 
     @asynccontextmanager
     async def upstream(self, http: httpx2.AsyncClient) -> AsyncIterator[Upstream | None]:
@@ -143,7 +143,7 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
     staff_keys, judges, journal = house.staff_keys(), house.judges(), Journal(house.folder / "journal")
     own = staff_keys.persona("", GATEWAY)
     epochs = Epochs(house.founding, house.folder / "passages")
-    hasty = Patience(silence_s=limits.decision_s, total_s=limits.decision_s, expiry_s=_SIGNED_FOR_S)
+    hasty = ClientTimeouts(silence_s=limits.decision_s, total_s=limits.decision_s, expiry_s=_SIGNED_FOR_S)
     async with (
         open_ledger(house.founding, house.nodes, own.signing, hasty, house.now_s, epochs=epochs) as ledger,
         client(limits.upstream_s) as http,
@@ -206,12 +206,12 @@ async def opened(house: GatewaySetup) -> AsyncIterator[Running]:
         nursery.cancel_scope.cancel()
 
 
-def _custodians(house: GatewaySetup, links: FailoverLinks, own: HouseOffice) -> Iterator[VaultHouse]:
+def _custodians(house: GatewaySetup, links: FailoverLinks, own: CustodianClient) -> Iterator[VaultHouse]:
     """Ours first. Stand-ins become known to the links; a request has time left for them, and for the other houses."""
     request_s = house.config.limits.request_s
     found = [VaultHouse(own, house.card.name, house.config.vault.people)]
     for other in house.custodians:
-        office = HouseOffice(links, other.office, other.organisation)
+        office = CustodianClient(links, other.office, other.organisation)
         found.append(VaultHouse(office, other.name, other.people, patience_s=0.7 * request_s))
     for one in found:
         whose, address = one.office.organisation, one.office.address
@@ -237,12 +237,12 @@ def _elsewhere(fhir: Fhir, other: OtherHouse, records: OtherHouseReading) -> Els
 
 
 @asynccontextmanager
-async def office_of(house: GatewaySetup) -> AsyncIterator[HouseOffice]:
+async def office_of(house: GatewaySetup) -> AsyncIterator[CustodianClient]:
     """The house's office, asked in the gateway's name."""
     own = house.staff_keys().persona("", GATEWAY)
     async with trio.open_nursery() as nursery:
-        links = VaultLinks(nursery, house.founding.chain, own.signing)
-        yield HouseOffice(links, house.office, house.card.organisation)
+        links = VaultConnectionPool(nursery, house.founding.chain, own.signing)
+        yield CustodianClient(links, house.office, house.card.organisation)
         nursery.cancel_scope.cancel()
 
 

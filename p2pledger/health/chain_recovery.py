@@ -6,7 +6,7 @@ of their holders are left, and the capsules encrypted to them are bound to the o
 
 from dataclasses import dataclass
 
-from p2pledger.chain.genesis import Card, Founding
+from p2pledger.chain.genesis import Card, VerifiedGenesis
 from p2pledger.execution import keys as ledger_keys
 from p2pledger.health import parameters, state_keys
 from p2pledger.health.identity import directory
@@ -34,7 +34,7 @@ _ENDED = (
 
 
 @dataclass(frozen=True, slots=True)
-class Shut:
+class UnreadableRecords:
     """Counts of what readers cannot decrypt on the new chain until the custodians have re-encrypted it."""
 
     records: int
@@ -42,7 +42,7 @@ class Shut:
     joint_keys: int
 
 
-def shut_by_refounding(state: StateView) -> Shut:
+def unreadable_after_recovery(state: StateView) -> UnreadableRecords:
     """Count, from the old chain's state, the records that chain recovery makes unreadable.
 
     If there is a threshold key, all records count, because the chain does not know which ones are encrypted to it.
@@ -50,10 +50,10 @@ def shut_by_refounding(state: StateView) -> Shut:
     joint_keys = len(threshold_key_contracts.active_keys(state))
     prefix = state_keys.BATCH if joint_keys else state_keys.DEPOSITED
     batches = [batch_of(identifier, state) for identifier in {key[1:17] for key, _ in state.scan(prefix)}]
-    return Shut(sum(batch.terms.n for batch in batches if batch is not None), len(batches), joint_keys)
+    return UnreadableRecords(sum(batch.terms.n for batch in batches if batch is not None), len(batches), joint_keys)
 
 
-def continuing_writes(founding: Founding, state: StateView) -> Writes:
+def continuing_writes(founding: VerifiedGenesis, state: StateView) -> Writes:
     """Return the writes that add new members, set the new genesis parameters, and delete all shared keys."""
     changed = Overlay(state)
     for card in founding.genesis.cards:

@@ -10,7 +10,7 @@ from p2pledger.state.memory import remembered
 from p2pledger.state.view import StateView
 
 
-class Rules(Record, frozen=True):
+class HealthParameters(Record, frozen=True):
     """The health application's subset of `chain.genesis.Parameters`. All durations are measured in block time."""
 
     default_policy: Literal["deny", "basic-normal", "all-normal", "break-glass-only"]
@@ -60,7 +60,7 @@ class Rules(Record, frozen=True):
 
 def genesis_writes(parameters: Parameters) -> dict[bytes, bytes | None]:
     """Return the write that stores the health parameters."""
-    rules = Rules(
+    rules = HealthParameters(
         parameters.default_policy,
         parameters.break_glass_review_ms,
         parameters.break_glass_window_ms,
@@ -76,13 +76,13 @@ def genesis_writes(parameters: Parameters) -> dict[bytes, bytes | None]:
     return {state_keys.RULES: encode(rules)}
 
 
-def of(state: StateView) -> Rules:
+def of(state: StateView) -> HealthParameters:
     """Return the health parameters in force in this state."""
     return _rules(state_keys.RULES, state)
 
 
 @remembered
-def _rules(key: bytes, state: StateView) -> Rules:
+def _rules(key: bytes, state: StateView) -> HealthParameters:
     data = state.get(key)
     assert data is not None, "the genesis wrote the rules"
-    return decode(Rules, data, 256)
+    return decode(HealthParameters, data, 256)

@@ -163,7 +163,7 @@ AnyEvent: TypeAlias = Event | EquivocationRecorded | governance.Event
 """Every event that a receipt can contain: the health application's and the ledger's own."""
 
 
-class Kinds:
+class OperationDecoder:
     """A decoder for transactions that may contain only the given kinds of operation."""
 
     def __init__(self, kinds: Iterable[type[Record]]) -> None:
@@ -201,13 +201,13 @@ def _check_together(operations: tuple[AnyOperation, ...]) -> None:
         )
 
 
-_ALL = Kinds(get_args(AnyOperation))
+_ALL = OperationDecoder(get_args(AnyOperation))
 
 
 def decode_operations(data: bytes) -> tuple[AnyOperation, ...]:
     """Decode a transaction's operations, whichever protocol version they belong to.
 
-    This is for programs that read transactions without executing them. Raises like `Kinds.decode`.
+    This is for programs that read transactions without executing them. Raises like `OperationDecoder.decode`.
     """
     return _ALL.decode(data)
 

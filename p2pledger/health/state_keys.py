@@ -23,7 +23,7 @@ Each kind has its own prefix byte, from 0x10 up; lower prefixes belong to the le
 | 0x34   | did (16) ‖ pid (16)               | empty: index of the patients of a proxy           |
 | 0x35   | pid (16)                          | Deceased                                          |
 | 0x40   | access (16)                       | Access: the request with its decision             |
-| 0x41   | access (16)                       | BrokenGlass: an emergency access and its review   |
+| 0x41   | access (16)                       | EmergencyAccess: an emergency access and its review   |
 | 0x42   | due (8, BE) ‖ access (16)         | empty: index of open reviews                      |
 | 0x43   | organisation (16)                 | Rate: allowed accesses in a window                |
 | 0x44   | did (16)                          | Rate                                              |
@@ -37,7 +37,7 @@ Each kind has its own prefix byte, from 0x10 up; lower prefixes belong to the le
 | 0x70   | key epoch (8) ‖ share epoch (8)   | Ceremony: the newest attempt at this sharing      |
 | 0x71   | the same ‖ dealer (1)             | Deal                                              |
 | 0x72   | the same ‖ dealer ‖ receiver      | the sub-share that the dealer revealed            |
-| 0x73   | the same                          | JointKey: the result of the ceremony              |
+| 0x73   | the same                          | ThresholdKey: the result of the ceremony              |
 | 0x74   | key epoch (8)                     | ActiveKey: the newest sharing of a threshold key  |
 | 0x75   | –                                 | the newest key epoch                              |
 | 0x76   | access (16) ‖ validator (32)      | Reported: how many shares it has released         |

@@ -8,10 +8,10 @@ carried the marker, and the ledger knows who signed that transaction.
 
 from functools import lru_cache
 
-from p2pledger.chain.epoch_config import NextCharter
-from p2pledger.execution.contract import Past
+from p2pledger.chain.epoch_config import NextEpochConfig
+from p2pledger.execution.contract import LedgerHistory
 from p2pledger.health import pruning
-from p2pledger.health.pruning import Approved, Prune
+from p2pledger.health.pruning import ApprovedPruning, Prune
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.ids import ChainId, Epoch, Height, NodeId
 from p2pledger.state.memory import remembered
@@ -31,7 +31,7 @@ def marker(chain: ChainId, rules: int) -> Prune:
 
 
 @remembered
-def _approvals(wanted: Prune, state: StateView) -> tuple[Approved, ...]:
+def _approvals(wanted: Prune, state: StateView) -> tuple[ApprovedPruning, ...]:
     """Return all approved prunings that match this marker, in order."""
     found = (pruning.approved(number, state) for number in range(1, pruning.count(state) + 1))
     return tuple(
@@ -47,7 +47,7 @@ def quoted(state: StateView) -> frozenset[Height]:
     return frozenset(one.height for one in found if one is not None and one.kinds == (_NO_OPERATION,))
 
 
-def next_charter(state: StateView, past: Past) -> NextCharter | None:
+def next_charter(state: StateView, past: LedgerHistory) -> NextEpochConfig | None:
     """Return the epoch configuration for the next protocol version, or None if too few nodes have signed.
 
     It takes effect just over two windows after the approval with which the signing nodes reached a quorum of
@@ -60,5 +60,5 @@ def next_charter(state: StateView, past: Past) -> NextCharter | None:
         signers.update(map(NodeId, past.signers(approved.height, approved.transaction)))
         if sum(seat.node in signers for seat in validators.members) >= validators.q:
             first = Height(approved.height + 2 * present.parameters.window + 1)
-            return NextCharter(rules, Epoch(present.epoch + 1), first, validators.members, present.parameters)
+            return NextEpochConfig(rules, Epoch(present.epoch + 1), first, validators.members, present.parameters)
     return None

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from p2pledger.execution.contract import Call, Contracts, Outcome
 from p2pledger.health import state_keys
 from p2pledger.health.identity import directory
+from p2pledger.moved import names_of
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import Domain, tagged_hash
 from p2pledger.primitives.errors import Code, Refused
@@ -18,7 +19,7 @@ from p2pledger.state.view import StateView
 
 AHEAD_MS_MAX = 120_000
 """How far a gateway's clock may be ahead of block time."""
-SPEAKERS = frozenset({"device", "service"})
+SENDER_KINDS = frozenset({"device", "service"})
 """The kinds of identity that may send anchors for their organisation."""
 
 
@@ -113,7 +114,7 @@ def _organisation_of_sender(call: Call, state: StateView) -> Bytes16:
     if organisation is not None and organisation.is_active:
         return organisation.id
     identity = directory.identity_by_key(call.author, state)
-    if identity is None or identity.kind not in SPEAKERS or directory.is_stopped(identity, state):
+    if identity is None or identity.kind not in SENDER_KINDS or directory.is_stopped(identity, state):
         raise Refused(Code.E_ROLE)
     return identity.organisation
 
@@ -121,3 +122,6 @@ def _organisation_of_sender(call: Call, state: StateView) -> Bytes16:
 CONTRACTS: Contracts = {
     VitalsAnchor: anchor,
 }
+
+
+__getattr__ = names_of(__name__)

@@ -48,7 +48,7 @@ def may_read(account: AccountKey, key: bytes, state: StateView) -> bool:
     """Extend `queries.may_read_state`: patients may also read the reviews of emergency accesses to their records."""
     if queries.may_read_state(account, key, state):
         return True
-    used = break_glass.broken_glass_of(key[1:], state) if key[:1] == state_keys.BROKEN_GLASS else None
+    used = break_glass.emergency_access_of(key[1:], state) if key[:1] == state_keys.BROKEN_GLASS else None
     return used is not None and queries.pid_owner(used.pid, state) == account
 
 

@@ -38,7 +38,7 @@ from p2pledger.medicines.epcis.events import (
     TransformationEvent,
     named_in,
 )
-from p2pledger.medicines.epcis.gs1 import SERIAL, Printed, expiry_ms
+from p2pledger.medicines.epcis.gs1 import SERIAL, Gs1Code, expiry_ms
 from p2pledger.medicines.epcis.identifiers import check_digit, place, printed_in
 from p2pledger.medicines.history import known_as
 from p2pledger.medicines.meaning import EventMeaning, meaning_of
@@ -53,7 +53,7 @@ _KEEP_ONLY = "To store it without changing the ledger, capture it with --keep-on
 
 
 @dataclass(frozen=True, slots=True)
-class Unsaid:
+class CaptureOptions:
     """The options of a capture: what the ledger needs to know but documents may leave out."""
 
     pack: str | None = None
@@ -154,7 +154,7 @@ class EventPlan:
     """Why the ledger does not follow the event, or a part of it."""
     may_repeat: bool = False
     """Whether it is normal for us to have done this before, as with a second dose from an opened package."""
-    labels: tuple[Printed, ...] = ()
+    labels: tuple[Gs1Code, ...] = ()
     """The packages to dispense whose identifiers also state a lot or expiry date, which the ledger must confirm."""
     is_on_ledger: bool = False
     """Whether the ledger already has the event's effect, from the event that this one corrects."""
@@ -178,14 +178,18 @@ class CaptureHistory:
 
 
 def orders(
-    events: Sequence[Event], are_known: Sequence[bool], names: PackageNames, unsaid: Unsaid
+    events: Sequence[Event], are_known: Sequence[bool], names: PackageNames, unsaid: CaptureOptions
 ) -> list[tuple[Order, ...]]:
     """Return the orders of each event of a document by itself; see `plan_capture`."""
     return [plan.orders for plan in plan_capture(events, are_known, names, unsaid, CaptureHistory())]
 
 
 def plan_capture(
-    events: Sequence[Event], are_known: Sequence[bool], names: PackageNames, unsaid: Unsaid, history: CaptureHistory
+    events: Sequence[Event],
+    are_known: Sequence[bool],
+    names: PackageNames,
+    unsaid: CaptureOptions,
+    history: CaptureHistory,
 ) -> list[EventPlan]:
     """Return a plan for each event, which is empty for those that were captured before.
 
@@ -272,7 +276,7 @@ class _Objects:
 
     names: PackageNames
     packs: tuple[str, ...]
-    packages: tuple[Printed, ...]
+    packages: tuple[Gs1Code, ...]
 
     @cached_property
     def units(self) -> tuple[Handle, ...]:
@@ -282,7 +286,7 @@ class _Objects:
 @dataclass(slots=True)
 class _Planner:
     names: PackageNames
-    unsaid: Unsaid
+    unsaid: CaptureOptions
     packs: set[str]
     """The names of the SGTINs that are cases."""
     cases: dict[str, str] = field(default_factory=dict)
@@ -460,7 +464,7 @@ class _Planner:
         prefixes, recalls = prefixes_of(event.context), list[Order]()
         for one in quantities:
             is_recall = meaning.fate is Fate.HELD_BACK and "recalled" in meaning.dispositions and one.quantity is None
-            lot = printed_in(expanded(one.epc_class, prefixes)) if is_recall else Printed()
+            lot = printed_in(expanded(one.epc_class, prefixes)) if is_recall else Gs1Code()
             if lot.gtin is None or lot.lot is None:
                 raise InvalidInput(
                     f"the ledger cannot tell which packages of {one.epc_class[:100]} are meant. List their serial "
@@ -540,7 +544,7 @@ def _quantities(event: Event) -> Sequence[EventQuantity]:
     return event.output_quantity_list if isinstance(event, TransformationEvent) else event.child_quantity_list
 
 
-def _printed(event: Event, uris: Iterable[str]) -> list[Printed]:
+def _printed(event: Event, uris: Iterable[str]) -> list[Gs1Code]:
     prefixes, found = prefixes_of(event.context), []
     for uri in uris:
         found.append(printed_in(expanded(uri, prefixes)))
@@ -555,7 +559,7 @@ def _is_serialised(event: Event, uri: str) -> bool:
     return known_as(printed_in(expanded(uri, prefixes_of(event.context)))) is not None
 
 
-def _name(printed: Printed) -> str:
+def _name(printed: Gs1Code) -> str:
     name = known_as(printed)
     assert name is not None, "`_printed` has checked it"
     return name

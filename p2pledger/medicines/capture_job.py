@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from p2pledger.health.medicines.contracts import UnitsCommission
 from p2pledger.medicines.capture import (
     CaptureHistory,
+    CaptureOptions,
     EventPlan,
-    Unsaid,
     event_label,
     lot_number,
     plan_capture,
@@ -18,7 +18,7 @@ from p2pledger.medicines.capture import (
 from p2pledger.medicines.epcis.documents import demand_writable
 from p2pledger.medicines.epcis.events import Event, when
 from p2pledger.medicines.epcis.identifiers import place
-from p2pledger.medicines.event_store import Begun, CapturedEvents, HashedEvent
+from p2pledger.medicines.event_store import CapturedEvents, EventProgress, HashedEvent
 from p2pledger.medicines.order_execution import OrderExecutor, OrderRefused
 from p2pledger.primitives.errors import Code, InvalidInput, Refused
 from p2pledger.primitives.ids import U64
@@ -41,7 +41,7 @@ class CaptureJob:
         self,
         events: Sequence[Event],
         store: CapturedEvents,
-        ledger: tuple[OrderExecutor, Unsaid] | None,
+        ledger: tuple[OrderExecutor, CaptureOptions] | None,
         now: Callable[[], str],
     ) -> None:
         """Raise InvalidInput if an event could not be stored."""
@@ -88,7 +88,7 @@ class CaptureJob:
         if plan.orders:
             self._carry_out(hashed.row, plan)
         if plan.orders or plan.is_on_ledger:
-            self._store.note(hashed.row, Begun(U64(max(1, len(plan.orders))), False))
+            self._store.note(hashed.row, EventProgress(U64(max(1, len(plan.orders))), False))
         self._store.keep(HashedEvent(replace(hashed.event, record_time=self._now()), hashed.id))
         for original in plan.retracts:
             self._store.note_undone(original)
@@ -102,7 +102,7 @@ class CaptureJob:
         def on_send() -> None:
             nonlocal sent
             if not sent:
-                self._store.note(row, Begun(before.orders, True))
+                self._store.note(row, EventProgress(before.orders, True))
             sent += 1
 
         try:

@@ -28,7 +28,7 @@ from p2pledger.health.medicines.trade_keys import (
     sign_terms,
 )
 from p2pledger.health.vocabulary import Handle
-from p2pledger.medicines.epcis.gs1 import Printed
+from p2pledger.medicines.epcis.gs1 import Gs1Code
 from p2pledger.network.medicine_api import HOLDERS_MAX, GetHolders, HoldersReply, LotHolder
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
@@ -153,7 +153,7 @@ async def active_members(ledger: LedgerClient) -> list[Organisation]:
     return [one for one in found if one.is_active]
 
 
-def opening(
+def new_trade_key(
     trader: Trader, members: Iterable[Organisation], chain: ChainId, period: int, number: int
 ) -> tuple[SigningKey, TradeKeyOpen]:
     """Return a new trade key and the operation that opens it, signed as one of up to sixteen members.
@@ -227,7 +227,7 @@ class PackageCheck:
 
 
 async def check(
-    ledger: LedgerClient, names: PackageNames, printed: Printed, trader: Trader, time_ms: int
+    ledger: LedgerClient, names: PackageNames, printed: Gs1Code, trader: Trader, time_ms: int
 ) -> PackageCheck:
     """Check a scanned package against the current state, as reported by one node."""
     if printed.gtin is None or printed.serial is None:
@@ -238,7 +238,7 @@ async def check(
     data = await ledger.current(keys.lot(unit.lot))
     if data is None:
         raise Unavailable("the node returned a package but not its lot; try another node")
-    lot, whole = stock.decode_lot(data), await whole_pack(ledger, unit.pack)
+    lot, whole = stock.decode_lot(data), await outermost_pack(ledger, unit.pack)
     verdict, detail = _verdict(names, printed, unit, lot, whole, trader, time_ms)
     return PackageCheck(verdict, detail, lot)
 
@@ -248,7 +248,7 @@ async def is_with_us(ledger: LedgerClient, unit: Handle, trader: Trader, time_ms
     found = await unit_of(ledger, unit)
     if found is None or found.fate > Fate.HELD_BACK:
         return False
-    whole = await whole_pack(ledger, found.pack)
+    whole = await outermost_pack(ledger, found.pack)
     return any(one is not None and trader.key_of(one, time_ms) is not None for one in (whole.owner, whole.to))
 
 
@@ -258,7 +258,7 @@ async def unit_of(ledger: LedgerClient, unit: Handle) -> Unit | None:
     return None if data is None else stock.decode_unit(data)
 
 
-async def whole_pack(ledger: LedgerClient, pack: ShortHandle) -> Pack:
+async def outermost_pack(ledger: LedgerClient, pack: ShortHandle) -> Pack:
     """Return the outermost pack around a pack, which is the one that has a holder. Raises Refused(E_NOT_FOUND)."""
     inside: ShortHandle | None = pack
     while inside is not None:
@@ -271,7 +271,7 @@ async def whole_pack(ledger: LedgerClient, pack: ShortHandle) -> Pack:
 
 
 def _verdict(
-    names: PackageNames, printed: Printed, unit: Unit, lot: Lot, whole: Pack, trader: Trader, time_ms: int
+    names: PackageNames, printed: Gs1Code, unit: Unit, lot: Lot, whole: Pack, trader: Trader, time_ms: int
 ) -> tuple[Code, str]:
     assert printed.gtin is not None
     if lot.product != names.product(printed.gtin):

@@ -33,7 +33,7 @@ class CapturedEvent(Record, frozen=True):
     document: bytes
 
 
-class Begun(Record, frozen=True):
+class EventProgress(Record, frozen=True):
     """How far an event was carried out."""
 
     orders: U64
@@ -92,18 +92,18 @@ class CapturedEvents:
 
     # Progress
 
-    def begun(self, row: bytes) -> Begun:
+    def begun(self, row: bytes) -> EventProgress:
         """Return how far the event of this row was carried out."""
         data = self._tables.get(BEGUN, row)
-        return Begun(U64(0), False) if data is None else decode(Begun, data, 16)
+        return EventProgress(U64(0), False) if data is None else decode(EventProgress, data, 16)
 
-    def note(self, row: bytes, progress: Begun) -> None:
+    def note(self, row: bytes, progress: EventProgress) -> None:
         """Record how far an event was carried out, so that the next attempt can resume."""
         self._tables.put(BEGUN, {row: encode(progress)})
 
     def note_undone(self, hash_id: str) -> None:
         """Record that the ledger no longer has an event that was declared an error."""
-        self.note(_row(hash_id), Begun(U64(0), False))
+        self.note(_row(hash_id), EventProgress(U64(0), False))
 
     # Error declarations
 

@@ -6,7 +6,7 @@ from functools import cache
 
 from p2pledger.medicines.epcis.event_hash import event_id
 from p2pledger.medicines.epcis.events import AggregationEvent, Event, when
-from p2pledger.medicines.epcis.gs1 import Printed
+from p2pledger.medicines.epcis.gs1 import Gs1Code
 from p2pledger.medicines.epcis.identifiers import thing
 from p2pledger.medicines.meaning import ends_tracking
 from p2pledger.primitives.errors import InvalidInput
@@ -14,7 +14,7 @@ from p2pledger.primitives.errors import InvalidInput
 _EARLIEST, _LATEST = datetime.min.replace(tzinfo=UTC), datetime.max.replace(tzinfo=UTC)
 
 
-def known_as(printed: Printed) -> str | None:
+def known_as(printed: Gs1Code) -> str | None:
     """Return the name of a package or pack: its SSCC, or its GTIN and serial number. Return None if it has neither."""
     if printed.sscc is not None:
         return printed.sscc
@@ -29,7 +29,7 @@ def named_as(uri: str) -> str | None:
         return None
 
 
-def way_of(name: str, about: Callable[[str], Iterable[Event]]) -> list[Event]:
+def package_history(name: str, about: Callable[[str], Iterable[Event]]) -> list[Event]:
     """Return the history of a package or pack in time order. `about` returns the events that mention a name.
 
     Events that were declared errors are listed with their declarations, but they do not put anything into a pack.

@@ -50,8 +50,8 @@ from p2pledger.medicines.capture import (
     Unpacking,
     fate_operations,
 )
-from p2pledger.medicines.client import PackageNames, Trader, batches, commission, unit_of, whole_pack
-from p2pledger.medicines.epcis.gs1 import Printed
+from p2pledger.medicines.client import PackageNames, Trader, batches, commission, outermost_pack, unit_of
+from p2pledger.medicines.epcis.gs1 import Gs1Code
 from p2pledger.network.medicine_api import CONTENTS_PACKS_MAX, GetPackContents, PackContentsReply
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, encode
@@ -220,7 +220,7 @@ class _Resolver:
             if outer.isdisjoint(await self._around(place)):
                 raise OrderRefused(Code.E_STATE, f"on the ledger, {what} is not inside {' or '.join(claim.outer[:3])}")
 
-    async def confirm_labels(self, labels: Iterable[Printed]) -> None:
+    async def confirm_labels(self, labels: Iterable[Gs1Code]) -> None:
         for one in labels:
             unit = await self._unit(self._names.unit(one.gtin or "", one.serial or ""))
             data = None if one.expires_ms is None else await self._ledger.current(state_keys.lot(unit.lot))
@@ -501,6 +501,6 @@ async def is_carried_out(ledger: LedgerClient, order: Order, trader: Trader, tim
             units = [await unit_of(ledger, handle) for handle in order.units]
             packs = {unit.pack for unit in units if unit is not None and unit.fate == fate}
             are_gone = all(unit is not None and unit.fate == fate for unit in units)
-            return are_gone and all([is_ours(await whole_pack(ledger, pack)) for pack in packs])
+            return are_gone and all([is_ours(await outermost_pack(ledger, pack)) for pack in packs])
         case _:
             return False

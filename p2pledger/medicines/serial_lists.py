@@ -8,7 +8,7 @@ import csv
 import re
 from collections.abc import Iterator, Sequence
 
-from p2pledger.medicines.epcis.gs1 import SERIAL, Printed, expiry_ms
+from p2pledger.medicines.epcis.gs1 import SERIAL, Gs1Code, expiry_ms
 from p2pledger.primitives.errors import InvalidInput
 
 _SEPARATORS = ",;\t"
@@ -34,7 +34,7 @@ _ADD_HEADING = "put the heading 'serial' above the serial numbers"
 _Line = tuple[int, str]
 
 
-def read_serials(text: str, source: str, expected: Printed | None = None) -> list[str]:
+def read_serials(text: str, source: str, expected: Gs1Code | None = None) -> list[str]:
     """Return the serial numbers of a file that has one on each line, or in the column headed `serial`.
 
     Columns for the GTIN, lot, expiry date and SSCC must agree with `expected`. Raises InvalidInput with the line.
@@ -42,7 +42,7 @@ def read_serials(text: str, source: str, expected: Printed | None = None) -> lis
     numbered = enumerate(re.split(r"\r\n|\r|\n", text), start=1)
     lines = [(number, line) for number, line in numbered if not _is_filler(line)]
     heading = _heading(lines[:_TITLE_LINES_MAX])
-    serials = _plain_list(lines, source) if heading is None else _table(lines, *heading, source, expected or Printed())
+    serials = _plain_list(lines, source) if heading is None else _table(lines, *heading, source, expected or Gs1Code())
     found: dict[str, int] = {}
     for number, serial in serials:
         if problem := _problem(serial):
@@ -91,7 +91,7 @@ def _heading(lines: Sequence[_Line]) -> tuple[int, str] | None:
     return None
 
 
-def _table(lines: Sequence[_Line], at: int, separator: str, source: str, expected: Printed) -> Iterator[_Line]:
+def _table(lines: Sequence[_Line], at: int, separator: str, source: str, expected: Gs1Code) -> Iterator[_Line]:
     for number, line in lines[:at]:
         if SERIAL.fullmatch(text := line.strip(f' "{_SEPARATORS}')) and re.search("[0-9]", text):
             raise InvalidInput(f"{source}, line {number}: this looks like a serial number, but is above the heading")
@@ -134,7 +134,7 @@ def _without_formula(cell: str) -> str:
     return found[1] if (found := _TEXT_FORMULA.fullmatch(cell)) else cell
 
 
-def _agrees(column: str | None, value: str, expected: Printed) -> bool:
+def _agrees(column: str | None, value: str, expected: Gs1Code) -> bool:
     match column:
         case "gtin":
             return value.zfill(14) == expected.gtin

@@ -6,6 +6,7 @@ Rate limits apply to the session as a whole, so nobody gains capacity by using m
 
 from collections.abc import Callable
 
+from p2pledger.moved import names_of
 from p2pledger.network.api import Challenge, Hello
 from p2pledger.network.authentication import account_of
 from p2pledger.network.port import Session
@@ -17,7 +18,7 @@ STRANGERS_ACCOUNTS_MAX = 16
 """The same limit for the session of an unregistered key."""
 
 
-class Accounts:
+class SessionAccounts:
     """The accounts that have made requests over one session."""
 
     def __init__(
@@ -45,3 +46,6 @@ class Accounts:
                 del self._known[next(iter(self._known))]
         self._known[hello] = session
         return session
+
+
+__getattr__ = names_of(__name__)

@@ -5,6 +5,8 @@ How often a peer may ask for blocks is limited separately, in `engine/rate_limit
 
 from dataclasses import dataclass
 
+from p2pledger.moved import names_of
+
 
 @dataclass(frozen=True, slots=True)
 class Rates:
@@ -15,7 +17,7 @@ class Rates:
     burst_s: float = 2.0
 
 
-class Budget:
+class TokenBucket:
     """One connection's token bucket. It may go negative, and the reader then pauses until it has refilled."""
 
     __slots__ = ("_bytes", "_frames", "_now", "_rates")
@@ -33,3 +35,6 @@ class Budget:
         self._bytes = min(self._bytes + passed * rates.bytes_per_s, rates.bytes_per_s * rates.burst_s) - size
         self._frames = min(self._frames + passed * rates.frames_per_s, rates.frames_per_s * rates.burst_s) - frames
         return max(0.0, -self._bytes / rates.bytes_per_s, -self._frames / rates.frames_per_s)
+
+
+__getattr__ = names_of(__name__)

@@ -15,7 +15,7 @@ from typing import Any
 import structlog
 import trio
 
-from p2pledger.network.accounts import ACCOUNTS_MAX, STRANGERS_ACCOUNTS_MAX, Accounts
+from p2pledger.network.accounts import ACCOUNTS_MAX, STRANGERS_ACCOUNTS_MAX, SessionAccounts
 from p2pledger.network.api import (
     DETAIL_CHARS_MAX,
     Challenge,
@@ -29,15 +29,15 @@ from p2pledger.network.api import (
     Welcome,
 )
 from p2pledger.network.authentication import check_hello
-from p2pledger.network.budget import Budget
+from p2pledger.network.budget import TokenBucket
 from p2pledger.network.connection import ClientConnection, connect
-from p2pledger.network.deadline import Alarm
+from p2pledger.network.deadline import MovableDeadline
 from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
 from p2pledger.network.frame import FrameDecoder, Tag, encode_frame
 from p2pledger.network.outbox import Outbox
-from p2pledger.network.pending_connections import Lobby, MeteredStream, accept_forever, receive_first
+from p2pledger.network.pending_connections import MeteredStream, PendingConnections, accept_forever, receive_first
 from p2pledger.network.port import STRANGER, ClientCounters, ClientSettings, Dialect, Session
-from p2pledger.network.readers import Readers
+from p2pledger.network.readers import OutboxGroup
 from p2pledger.network.tls import tls_reason
 from p2pledger.network.transport import TLS_OVER_TCP, Secured, Transport
 from p2pledger.primitives import limits
@@ -93,15 +93,15 @@ Feeder = Callable[[Session, Subscribe, Cursor], Awaitable[FeedReply]]
 class _Connection:
     """The state of one open session."""
 
-    accounts: Accounts
+    accounts: SessionAccounts
     is_stranger: bool
     stream: trio.abc.Stream
     outbox: Outbox
-    budget: Budget
+    budget: TokenBucket
     slots: trio.Semaphore
     unread_max: int
     feeds: int = 0
-    silence: Alarm = field(default_factory=Alarm)
+    silence: MovableDeadline = field(default_factory=MovableDeadline)
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
 
 
@@ -145,11 +145,11 @@ class ClientServer:
         self._transport = transport
         self._dialect = dialect
         self._secured = transport.client_port(key, certificate)
-        self._lobby = Lobby(self.settings.pre_auth_max)
-        self.readers = Readers(self.settings.all_unread_max)
+        self._lobby = PendingConnections(self.settings.pre_auth_max)
+        self.readers = OutboxGroup(self.settings.all_unread_max)
         """The unread replies of all registered clients. Those of unregistered clients are counted in `strangers`."""
-        self.strangers = Readers(self.settings.strangers_unread_max)
-        self._strangers_budget = Budget(self.settings.strangers_rates, 0.0)
+        self.strangers = OutboxGroup(self.settings.strangers_unread_max)
+        self._strangers_budget = TokenBucket(self.settings.strangers_rates, 0.0)
 
     async def serve(
         self, host: str, port: int, *, task_status: trio.TaskStatus[int] = trio.TASK_STATUS_IGNORED
@@ -193,14 +193,14 @@ class ClientServer:
         finally:
             await trio.aclose_forcefully(stream)
 
-    async def _authenticate(self, secured: Secured[None], address: str) -> Accounts:
+    async def _authenticate(self, secured: Secured[None], address: str) -> SessionAccounts:
         await secured.handshake()
         challenge = Challenge(self._chain, self._transport.random_bytes(32))
         await secured.stream.send_all(encode_frame(encode(challenge), Tag.HELLO))
         account = check_hello(await receive_first(secured.stream, Tag.HELLO), challenge, self.node)
         session = Session(account, self._role_of(account), address)
         most = STRANGERS_ACCOUNTS_MAX if session.role == self._dialect.stranger else ACCOUNTS_MAX
-        return Accounts(session, challenge, self.node, self._role_of, most)
+        return SessionAccounts(session, challenge, self.node, self._role_of, most)
 
     @contextmanager
     def _seat(self, session: Session) -> Iterator[None]:
@@ -248,7 +248,7 @@ class ClientServer:
 
     # A session
 
-    async def _run(self, stream: trio.abc.Stream, accounts: Accounts) -> None:
+    async def _run(self, stream: trio.abc.Stream, accounts: SessionAccounts) -> None:
         settings = self.settings
         is_stranger = accounts.own.role == self._dialect.stranger
         scope = trio.CancelScope()
@@ -262,7 +262,7 @@ class ClientServer:
             is_stranger,
             stream,
             Outbox(settings.out_bytes_max, self.strangers if is_stranger else self.readers, end),
-            Budget(settings.stranger_rates if is_stranger else settings.member_rates, trio.current_time()),
+            TokenBucket(settings.stranger_rates if is_stranger else settings.member_rates, trio.current_time()),
             trio.Semaphore(min(settings.in_flight_max, settings.stranger_in_flight_max if is_stranger else 2**31)),
             settings.stranger_unread_max if is_stranger else settings.unread_max,
             scope=scope,
@@ -325,7 +325,7 @@ class ClientServer:
             if scope.cancelled_caught:
                 connection.outbox.give_up()
 
-    async def _pause(self, budget: Budget, size: int, frames: int) -> float:
+    async def _pause(self, budget: TokenBucket, size: int, frames: int) -> float:
         """Charge the budget for what was read, sleep if it is exceeded, and return the seconds slept."""
         pause_s = budget.spend(size, frames, trio.current_time())
         if pause_s:
@@ -468,7 +468,7 @@ def _halves(reply: Outcomes) -> tuple[Outcomes, Outcomes]:
     )
 
 
-def _decode_request(dialect: Dialect, accounts: Accounts, body: bytes, bytes_max: int) -> tuple[Session, Any]:
+def _decode_request(dialect: Dialect, accounts: SessionAccounts, body: bytes, bytes_max: int) -> tuple[Session, Any]:
     """Decode a request and return (session, request). Raises InvalidInput, also for an invalid hello in InNameOf."""
     request = _parse(dialect.requests, body, bytes_max)
     if not isinstance(request, InNameOf):

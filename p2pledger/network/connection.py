@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 import msgspec
 import trio
 
+from p2pledger.moved import names_of
 from p2pledger.network.accounts import ACCOUNTS_MAX
 from p2pledger.network.api import Challenge, Failure, Hello, InNameOf, Question, Reply, SubmitMany, Welcome
 from p2pledger.network.authentication import make_hello
@@ -65,7 +66,7 @@ async def connect(
 class ClientConnection:
     """An open connection to one node. Create it with `connect`."""
 
-    def __init__(self, server: NodeId, role: str, speaker: "Speaker | None" = None) -> None:
+    def __init__(self, server: NodeId, role: str, speaker: "AccountMultiplexer | None" = None) -> None:
         self.server = server
         self.role = role
         """The role that the node has found for our account."""
@@ -191,7 +192,7 @@ class _Call:
 
 
 @dataclass(slots=True)
-class Speaker:
+class AccountMultiplexer:
     """Wraps requests so that one session can make them on behalf of other accounts whose keys we hold."""
 
     server: NodeId
@@ -213,10 +214,10 @@ class Speaker:
 @asynccontextmanager
 async def authenticated(
     where: str, host: str, port: int, server: NodeId, account: SigningKey, chain: ChainId, transport: Transport
-) -> AsyncIterator[tuple[trio.abc.Stream, str, Speaker]]:
+) -> AsyncIterator[tuple[trio.abc.Stream, str, AccountMultiplexer]]:
     """Connect to a client port and authenticate. Raises as `connect` does.
 
-    Yields the stream, the role that the server reports for `account`, and a `Speaker` for further accounts.
+    Yields the stream, the role that the server reports for `account`, and a `AccountMultiplexer` for further accounts.
     """
     with _translating_errors(server, where), trio.fail_after(CONNECT_S_MAX):
         metered = MeteredStream(await transport.connect(host, port))
@@ -227,7 +228,7 @@ async def authenticated(
             nonce = transport.random_bytes(32)
             role, challenge = await _authenticate(where, secured.stream, server, account, chain, nonce)
         metered.trust()
-        yield secured.stream, role, Speaker(server, challenge, nonce)
+        yield secured.stream, role, AccountMultiplexer(server, challenge, nonce)
     finally:
         await trio.aclose_forcefully(secured.stream)
 
@@ -271,3 +272,6 @@ def refusal(where: str, number: int, detail: str) -> Rejected | Unavailable:
     if code in (Code.E_BUSY, Code.E_UNAVAILABLE):
         return Unavailable(f"{where}: {detail}")
     return Rejected(code, detail)
+
+
+__getattr__ = names_of(__name__)

@@ -5,7 +5,7 @@ import math
 import trio
 
 
-class Alarm:
+class MovableDeadline:
     """A deadline that one task waits for and others move. Postponing it costs only an assignment."""
 
     def __init__(self, at: float = math.inf) -> None:

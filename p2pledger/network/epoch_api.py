@@ -1,6 +1,6 @@
 """Client protocol: fetch the epoch change proofs, which show who the later validators are. See `api`."""
 
-from p2pledger.consensus.epoch_change import Passage
+from p2pledger.consensus.epoch_change import EpochChangeProof
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, Epoch
 
@@ -22,4 +22,4 @@ class PassagesReply(Record, frozen=True, tag=41):
     """Epoch change proofs in order, as many as fit. There are none if the requested epoch has not ended."""
 
     id: U64
-    passages: tuple[Passage, ...]
+    passages: tuple[EpochChangeProof, ...]

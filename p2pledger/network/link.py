@@ -10,8 +10,8 @@ from typing import Protocol
 import trio
 
 from p2pledger.chain.block import PROTOCOL_VERSION
-from p2pledger.network.budget import Budget, Rates
-from p2pledger.network.deadline import Alarm
+from p2pledger.network.budget import Rates, TokenBucket
+from p2pledger.network.deadline import MovableDeadline
 from p2pledger.network.frame import FrameDecoder, Tag, encode_frame
 from p2pledger.network.outbox import Outbox
 from p2pledger.network.pending_connections import receive_first
@@ -177,7 +177,7 @@ class Link:
         self._counters = counters
         self._outbox = Outbox(settings.out_bytes_max)
         self._scope = trio.CancelScope()
-        self._silence = Alarm()
+        self._silence = MovableDeadline()
         self._reason = "closed by the other side"
         self.is_up = True
         """Whether the link has not been dropped yet."""
@@ -247,7 +247,7 @@ class Link:
 
     async def _read_until_end(self, events: LinkEvents) -> None:
         decoder = FrameDecoder(limits.FRAME_BYTES_MAX)
-        budget = Budget(self._settings.rates, trio.current_time())
+        budget = TokenBucket(self._settings.rates, trio.current_time())
         counters, silence = self._counters, self._silence
         unpaid = 0
         silence.set(trio.current_time() + self._settings.silence_s)

@@ -18,7 +18,7 @@ from p2pledger.network.authentication import account_of, make_hello
 from p2pledger.network.budget import Rates
 from p2pledger.network.frame import Tag, encode_frame
 from p2pledger.network.link import Connected, Disconnected, Link, LinkCounters, LinkEvent, LinkSettings
-from p2pledger.network.pending_connections import Lobby, MeteredStream, accept_forever, receive_first
+from p2pledger.network.pending_connections import MeteredStream, PendingConnections, accept_forever, receive_first
 from p2pledger.network.transport import TLS_TO_OBSERVERS, Secured, Transport
 from p2pledger.observers import ObserverPass, Reception
 from p2pledger.primitives import limits
@@ -80,7 +80,7 @@ class ObserverLinks:
         self._leave = leave
         self._transport = transport
         self._certificate = certificate
-        self._lobby = Lobby(TO_OBSERVERS.pre_auth_max)
+        self._lobby = PendingConnections(TO_OBSERVERS.pre_auth_max)
         self._links: dict[NodeId, Link] = {}
         self._sources, self.from_sources = trio.open_memory_channel[LinkEvent](TO_SOURCES.inbox_batches)
         self._observers, self.from_observers = trio.open_memory_channel[LinkEvent](TO_OBSERVERS.inbox_batches)

@@ -8,8 +8,8 @@ from collections.abc import Callable
 import trio
 
 from p2pledger.network.frame import PING
-from p2pledger.network.readers import Readers
-from p2pledger.network.streams import TlsOver
+from p2pledger.network.readers import OutboxGroup
+from p2pledger.network.streams import FastTlsStream
 
 WRITE_BYTES_MAX = 64 * 1024
 """The largest single write. TLS copies its input, and only a completed write shows that the peer is reading."""
@@ -22,20 +22,22 @@ class Outbox:
     connection.
     """
 
-    def __init__(self, bytes_max: int, among: Readers | None = None, end: Callable[[], None] = lambda: None) -> None:
+    def __init__(
+        self, bytes_max: int, among: OutboxGroup | None = None, end: Callable[[], None] = lambda: None
+    ) -> None:
         self.bytes_max = bytes_max
         self.size = 0
         """Bytes waiting or being written."""
         self.moved = 0
         """The `among.turn` at which it last wrote something, or last went from empty to non-empty."""
-        self._among = among or Readers(sys.maxsize)  # no shared limit
+        self._among = among or OutboxGroup(sys.maxsize)  # no shared limit
         self._end = end
         self._frames: deque[bytes | memoryview] = deque()
         self._wake = trio.Event()
         self._is_closing = False
         self._is_closed = False
         self._written = trio.lowlevel.ParkingLot()
-        self._idle: TlsOver | None = None
+        self._idle: FastTlsStream | None = None
         """The stream, while the writer task is idle."""
         self._sent_at = 0.0
         self._among.enter(self)
@@ -111,7 +113,7 @@ class Outbox:
     async def _rest(self, stream: trio.abc.SendStream, ping_s: float) -> None:
         """Wait for a frame to be pushed, or push a ping when one is due."""
         self._wake = trio.Event()
-        self._idle = stream if isinstance(stream, TlsOver) else None
+        self._idle = stream if isinstance(stream, FastTlsStream) else None
         try:
             if ping_s == math.inf:  # avoid a cancel scope, which costs as much as a frame
                 await self._wake.wait()

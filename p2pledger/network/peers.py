@@ -32,7 +32,7 @@ from p2pledger.network.link import (
     PeerHello,
     exchange_hellos,
 )
-from p2pledger.network.pending_connections import Lobby, MeteredStream, accept_forever
+from p2pledger.network.pending_connections import MeteredStream, PendingConnections, accept_forever
 from p2pledger.network.tls import tls_reason
 from p2pledger.network.transport import TLS_OVER_TCP, Transport, jitter
 from p2pledger.primitives import limits
@@ -115,7 +115,7 @@ class PeerLinks:
         self._hello = PeerHello(WIRE_VERSION, chain, self.node)
         sent, self.events = trio.open_memory_channel[LinkEvent](self.settings.inbox_batches)
         self._send_events: LinkEvents = sent
-        self._lobby = Lobby(self.settings.pre_auth_max)
+        self._lobby = PendingConnections(self.settings.pre_auth_max)
         self._links: dict[NodeId, Link] = {}
         self._quarantined: dict[NodeId, float] = {}
         self._dialers: set[tuple[NodeId, Address]] = set()

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 import trio
 
 from p2pledger.network.frame import HEAD_BYTES, Tag, check_length
-from p2pledger.network.streams import Prompt
+from p2pledger.network.streams import ImmediateSender
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 
@@ -27,7 +27,7 @@ class MeteredStream(trio.abc.Stream):
 
     def __init__(self, transport: trio.abc.Stream, bytes_max: int = limits.HANDSHAKE_BYTES_MAX) -> None:
         self._transport = transport
-        self._prompt = transport if isinstance(transport, Prompt) else None
+        self._prompt = transport if isinstance(transport, ImmediateSender) else None
         self._bytes_max = bytes_max
         self._left: int | None = bytes_max
 
@@ -84,7 +84,7 @@ class _Handshake:
     scope: trio.CancelScope
 
 
-class Lobby:
+class PendingConnections:
     """The handshakes in progress: at most `visitors_max` at a time, each for at most `seconds`."""
 
     def __init__(self, visitors_max: int, seconds: float = limits.HANDSHAKE_S_MAX) -> None:

@@ -2,9 +2,11 @@
 
 from typing import Protocol
 
+from p2pledger.moved import names_of
+
 
 class ReaderOutbox(Protocol):
-    """One client's outbox, as `Readers` sees it."""
+    """One client's outbox, as `OutboxGroup` sees it."""
 
     size: int
     """The bytes that are queued."""
@@ -15,7 +17,7 @@ class ReaderOutbox(Protocol):
         """Discard the queue and end the connection."""
 
 
-class Readers:
+class OutboxGroup:
     """A group of outboxes with a shared size limit.
 
     If they exceed `bytes_max` together, the client that has not read for the longest time is disconnected. Each `sweep`
@@ -67,3 +69,6 @@ class Readers:
     def _give_up(self, reader: ReaderOutbox) -> None:
         self.given_up += 1
         reader.give_up()
+
+
+__getattr__ = names_of(__name__)

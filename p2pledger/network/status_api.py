@@ -1,7 +1,7 @@
 """Client protocol: ask a node for its status and health, or for another member's. See `api`."""
 
 from p2pledger.chain.statement import StatementKind
-from p2pledger.engine.diagnosis import Problem, Seen
+from p2pledger.engine.diagnosis import Problem, ValidatorHealth
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, Bytes32, ChainId, Height
 
@@ -107,7 +107,7 @@ class ConditionReply(Record, frozen=True, tag=61):
     """A node's health. The node is ready as long as none of `troubles` fails a readiness check."""
 
     id: U64
-    validators: tuple[Seen, ...]
+    validators: tuple[ValidatorHealth, ...]
     troubles: tuple[Problem, ...]
     machine: MachineFacts | None = None
     observing: ObservingFacts | None = None

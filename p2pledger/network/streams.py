@@ -12,6 +12,8 @@ from typing import Protocol, runtime_checkable
 
 import trio
 
+from p2pledger.moved import names_of
+
 Data = bytes | bytearray | memoryview
 RECEIVE_BYTES = 64 * 1024
 """The size of one read from a socket."""
@@ -20,7 +22,7 @@ _RECORD_BYTES = 16 * 1024
 
 
 @runtime_checkable
-class Prompt(Protocol):
+class ImmediateSender(Protocol):
     """A stream that can be written to synchronously."""
 
     def send_now(self, data: Data) -> int:
@@ -81,7 +83,7 @@ class TcpListener(trio.abc.Listener[trio.abc.Stream]):
         await self._listener.aclose()
 
 
-class TlsOver(trio.abc.Stream):
+class FastTlsStream(trio.abc.Stream):
     """TLS 1.3 over a stream, for one reader and one writer. Call `do_handshake` first.
 
     It closes without a close_notify alert and accepts the same from the peer, because framing reveals any truncation. A
@@ -90,7 +92,7 @@ class TlsOver(trio.abc.Stream):
 
     def __init__(self, transport: trio.abc.Stream, context: ssl.SSLContext, *, server_side: bool = False) -> None:
         self._transport = transport
-        self._prompt = transport if isinstance(transport, Prompt) else None
+        self._prompt = transport if isinstance(transport, ImmediateSender) else None
         self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, server_side=server_side)
         self._unsent = b""
@@ -220,3 +222,6 @@ class TlsOver(trio.abc.Stream):
     async def aclose(self) -> None:
         self._is_closed, self._is_usable = True, False
         await self._transport.aclose()
+
+
+__getattr__ = names_of(__name__)

@@ -18,7 +18,7 @@ from contextlib import contextmanager
 import trio
 
 from p2pledger.network.certificates import certificate_pem, key_pem, node_id_of
-from p2pledger.network.streams import TlsOver
+from p2pledger.network.streams import FastTlsStream
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import ConfigError, InvalidInput, PeerFault
 from p2pledger.primitives.ids import NodeId
@@ -32,7 +32,7 @@ ALPN_OBSERVER = "p2pledger-observer/1"
 _OPEN_FILES = ("/dev/fd", "/proc/self/fd")
 """Where a process can find its own file descriptors. A chroot may lack either."""
 
-TlsStream = TlsOver | trio.SSLStream[trio.abc.Stream]
+TlsStream = FastTlsStream | trio.SSLStream[trio.abc.Stream]
 
 
 def peer_contexts(

@@ -17,7 +17,7 @@ from typing import Generic, NamedTuple, Protocol, TypeVar
 import structlog
 import trio
 
-from p2pledger.network.streams import TcpListener, TcpStream, TlsOver
+from p2pledger.network.streams import FastTlsStream, TcpListener, TcpStream
 from p2pledger.network.tls import (
     ALPN_CLIENT,
     ALPN_OBSERVER,
@@ -124,7 +124,7 @@ class TlsOverTcp:
         context, protocol = client_port_context(key, certificate, self._protocol), self._protocol
 
         def secured(stream: trio.abc.Stream) -> Secured[None]:
-            tls = TlsOver(stream, context, server_side=True)
+            tls = FastTlsStream(stream, context, server_side=True)
 
             async def shake() -> None:
                 await tls.do_handshake()
@@ -137,7 +137,7 @@ class TlsOverTcp:
 
     def to_client_port(self, stream: trio.abc.Stream, server: NodeId) -> Secured[NodeId]:
         protocol = self._protocol
-        tls = TlsOver(stream, pinning_client_context(protocol))
+        tls = FastTlsStream(stream, pinning_client_context(protocol))
         return Secured(tls, lambda: handshake(tls, lambda proven: proven == server, protocol))
 
     def random_bytes(self, size: int) -> bytes:
@@ -227,13 +227,13 @@ class _MutualTls:
         self._accepting, self._dialing = peer_contexts(self._key, self._certificate, members)
 
     def accept(self, stream: trio.abc.Stream, is_expected: IsExpected) -> Secured[NodeId]:
-        return _peer_end(TlsOver(stream, self._accepting, server_side=True), is_expected)
+        return _peer_end(FastTlsStream(stream, self._accepting, server_side=True), is_expected)
 
     def dial(self, stream: trio.abc.Stream, is_expected: IsExpected) -> Secured[NodeId]:
-        return _peer_end(TlsOver(stream, self._dialing), is_expected)
+        return _peer_end(FastTlsStream(stream, self._dialing), is_expected)
 
 
-def _peer_end(tls: TlsOver, is_expected: IsExpected) -> Secured[NodeId]:
+def _peer_end(tls: FastTlsStream, is_expected: IsExpected) -> Secured[NodeId]:
     return Secured(tls, lambda: handshake(tls, is_expected, ALPN_PEER))
 
 

@@ -11,7 +11,7 @@ _CLIENT_HANDSHAKES_MAX = 256
 """Connections to the client port that have not authenticated yet."""
 
 
-def seats_that_fit(home: Home) -> float:
+def connection_fraction(home: Home) -> float:
     """Return the fraction of the configured incoming connections that fits within the limit on open files."""
     wanted = home.config.client.connections_max + _CLIENT_HANDSHAKES_MAX + home.config.p2p.handshakes_max
     links = 2 * home.founding.validators.n  # two per peer, while a new link replaces an old one
@@ -19,7 +19,7 @@ def seats_that_fit(home: Home) -> float:
 
 
 def link_settings(config: Config, seats: float) -> LinkSettings:
-    """Return the settings for new peer links. `seats` is the fraction from `seats_that_fit`."""
+    """Return the settings for new peer links. `seats` is the fraction from `connection_fraction`."""
     p2p = config.p2p
     return LinkSettings(
         rates=Rates(p2p.bytes_per_s_max, p2p.messages_per_s_max),
@@ -32,7 +32,7 @@ def link_settings(config: Config, seats: float) -> LinkSettings:
 
 
 def client_settings(config: Config, seats: float) -> ClientSettings:
-    """Return the settings for new client sessions. `seats` is the fraction from `seats_that_fit`."""
+    """Return the settings for new client sessions. `seats` is the fraction from `connection_fraction`."""
     client = config.client
     sessions_max = max(1, int(client.connections_max * seats))
     return ClientSettings(

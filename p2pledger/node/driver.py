@@ -49,12 +49,12 @@ from p2pledger.engine.events import (
     Write,
     goes_ahead,
 )
-from p2pledger.engine.ports import AppendBlock, LedgerStore, LedgerWrite, Shelf, StateStore
+from p2pledger.engine.ports import AppendBlock, LedgerStore, LedgerWrite, StagingStore, StateStore
 from p2pledger.network import link as link_event
-from p2pledger.network.deadline import Alarm
+from p2pledger.network.deadline import MovableDeadline
 from p2pledger.network.observers import ObserverLinks
 from p2pledger.network.peers import PeerLinks
-from p2pledger.node.environment import Surroundings
+from p2pledger.node.environment import NodeEnvironment
 from p2pledger.node.monitoring.metrics import Metrics
 from p2pledger.node.verifier import Submission, Verifier
 from p2pledger.primitives.crypto import Ed25519Signer
@@ -121,12 +121,12 @@ class Driver:
     metrics: Metrics
     verify_threads: int
     on_executed: Callable[[BlockExecuted], None]
-    surroundings: Surroundings = field(default_factory=Surroundings)
+    surroundings: NodeEnvironment = field(default_factory=NodeEnvironment)
     on_handed_over: Callable[[HandOver], None] = lambda _: None
     """Receives peer messages that are for the node rather than the engine, such as status reports."""
     on_archive: Callable[[Archive], None] = lambda _: None
     """Archives old blocks, and then posts Archived."""
-    shelf: Shelf | None = None
+    shelf: StagingStore | None = None
     """The staging store for state sync. None disables state sync."""
     state_writes: trio.Lock = field(default_factory=trio.Lock)
     """Held while writing to the state store, which allows one writer at a time."""
@@ -137,7 +137,7 @@ class Driver:
     """CPU time by phase, for the metrics. It is measured once per group of events and once per write."""
     _inbox: deque[EngineEvent] = field(default_factory=deque)
     _wake: trio.Event = field(default_factory=trio.Event)
-    _alarm: Alarm = field(default_factory=Alarm)
+    _alarm: MovableDeadline = field(default_factory=MovableDeadline)
     _alarm_ms: int | None = None
     """When the engine wants to be called again."""
     _room: trio.Event = field(default_factory=trio.Event)
@@ -195,7 +195,7 @@ class Driver:
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Recover from the stores, then run until cancelled. Raises StoreError or Divergence, which stop the node."""
         await self._perform(self.engine.start())
-        self.engine.executor.learn_tree()
+        self.engine.executor.preload_tree()
         async with trio.open_nursery() as nursery:
             self.links.report_to(_LinkEventSink(self))
             nursery.start_soon(self._ring)

@@ -44,7 +44,7 @@ async def in_a_thread(write: Callable[[], None]) -> None:
 
 
 @dataclass(frozen=True, slots=True)
-class Surroundings:
+class NodeEnvironment:
     """A node's clocks, disk thread and network. The monotonic clock must advance at the same rate as trio's."""
 
     now: Callable[[], Now] = machine_time

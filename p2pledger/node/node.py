@@ -26,32 +26,32 @@ from p2pledger.network.peers import Peer, PeerLinks
 from p2pledger.node.client_port.forwarding import Forwarding
 from p2pledger.node.client_port.receipts import Receipts
 from p2pledger.node.client_port.server import Server
-from p2pledger.node.client_port.submissions import Intake
+from p2pledger.node.client_port.submissions import SubmissionHandler
 from p2pledger.node.config import Address
-from p2pledger.node.connection_limits import client_settings, link_settings, seats_that_fit
+from p2pledger.node.connection_limits import client_settings, connection_fraction, link_settings
 from p2pledger.node.driver import ConsensusSigner, Driver
-from p2pledger.node.environment import Surroundings
+from p2pledger.node.environment import NodeEnvironment
 from p2pledger.node.home.disk_space import scarce_mib
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.stores import Stores, opened_stores
-from p2pledger.node.keys.deposits import Depositing
+from p2pledger.node.keys.deposits import DepositHandler
 from p2pledger.node.keys.key_erasure import erase_ended_key
-from p2pledger.node.keys.share_release import Releasing
-from p2pledger.node.keys.threshold_key import Sharing
-from p2pledger.node.maintenance.archiver import Archiving, retention_of
-from p2pledger.node.monitoring.gauges import Readings
-from p2pledger.node.monitoring.health_check import Watch
+from p2pledger.node.keys.share_release import ShareReleaseHandler
+from p2pledger.node.keys.threshold_key import ThresholdKeyTask
+from p2pledger.node.maintenance.archiver import Archiver, retention_of
+from p2pledger.node.monitoring.gauges import MetricsCollector
+from p2pledger.node.monitoring.health_check import HealthMonitor
 from p2pledger.node.monitoring.logs import Level, set_log_level
 from p2pledger.node.monitoring.metrics import Metrics, make_metrics
-from p2pledger.node.monitoring.ops_server import Board, Facts, OpsServer
-from p2pledger.node.monitoring.peer_reports import OwnReport, Reports
-from p2pledger.node.observers import Observing
-from p2pledger.node.peer_directory import Roster, dialed, founding_peers, seated_peers
+from p2pledger.node.monitoring.ops_server import HealthBoard, HealthFacts, OpsServer
+from p2pledger.node.monitoring.peer_reports import OwnReport, PeerReports
+from p2pledger.node.observers import ObserverTask
+from p2pledger.node.peer_directory import PeerDirectory, dialed, founding_peers, validator_peers
 from p2pledger.node.readiness import ReadyForChange
 from p2pledger.node.reload import Reloaded, read_again
-from p2pledger.node.standby.failover import Voice
-from p2pledger.node.standby.follower import StandingBy, own_pass, role_of
-from p2pledger.node.systemd import keep_telling, tell, tell_loading
+from p2pledger.node.standby.failover import SignerClient
+from p2pledger.node.standby.follower import StandbyTask, own_pass, role_of
+from p2pledger.node.systemd import extend_watchdog, run_watchdog, tell
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import CompactionDue, ConfigError, StateTaken, Superseded, UnknownRules
 from p2pledger.primitives.ids import Bytes16, Height, NodeId
@@ -72,21 +72,21 @@ class MemberNode:
     """One member's node, built on its opened stores."""
 
     def __init__(
-        self, home: Home, stores: Stores, surroundings: Surroundings | None = None, *, seats: float = 1.0
+        self, home: Home, stores: Stores, surroundings: NodeEnvironment | None = None, *, seats: float = 1.0
     ) -> None:
         """Connect the components. `seats` is the fraction of the configured connections that may be open."""
         self.home = home
-        surroundings = surroundings or Surroundings()
+        surroundings = surroundings or NodeEnvironment()
         self.metrics: Metrics = make_metrics()
-        self.board = Board()
+        self.board = HealthBoard()
         self.engine = _engine(home, stores, surroundings)
         self.receipts = Receipts(self.engine, stores.ledger, surroundings.now)
         peers = founding_peers(home)
         self.links = _links(home, peers, link_settings(home.config, seats), surroundings)
         self.links.speak(self.engine.replica.charter.rules)
         promised = 1 + stores.has_promised
-        observing = self.observing = Observing(home, self.engine, surroundings, self.links.counters)
-        self.watch = Watch(
+        observing = self.observing = ObserverTask(home, self.engine, surroundings, self.links.counters)
+        self.watch = HealthMonitor(
             self.engine,
             surroundings.now,
             lambda: scarce_mib(self.home),
@@ -94,18 +94,18 @@ class MemberNode:
             promised,
             unserved=observing.unserved,
         )
-        self.roster = Roster(home, self.engine, self.links)
+        self.roster = PeerDirectory(home, self.engine, self.links)
         own_report = OwnReport(self.engine, stores.ledger, self.watch, home, observing.facts)
-        self.reports = Reports(own_report, self.links)
+        self.reports = PeerReports(own_report, self.links)
         self.voice = _voice(home, stores, self.engine, self.links, surroundings)
         """The link to the remote signer, or None if this node signs its own votes."""
         if self.voice is not None:
             self.watch.unsigned = self.voice.failure
         self._standby_home = home.spared if self.voice is None else None
         """The member's own home, while this node is a standby that follows the chain as an observer."""
-        self._standby = None if self._standby_home is None else StandingBy(self._standby_home)
+        self._standby = None if self._standby_home is None else StandbyTask(self._standby_home)
         self.driver = self._driver(stores, surroundings)
-        self.archiving = Archiving(home.founding, stores.ledger, stores.state, lambda: self.home.archives, self.driver)
+        self.archiving = Archiver(home.founding, stores.ledger, stores.state, lambda: self.home.archives, self.driver)
         self.driver.on_archive = self.archiving.ask
         self.watch.unarchived = lambda: self.archiving.failure
         self.sharing = self._sharing(stores, surroundings)
@@ -122,7 +122,7 @@ class MemberNode:
             settings=client_settings(home.config, seats),
             transport=surroundings.transport,
         )
-        self._readings = Readings(
+        self._readings = MetricsCollector(
             home,
             self.engine,
             self.links,
@@ -136,7 +136,7 @@ class MemberNode:
         self.compaction_due = trio.Event()
         """Set to end this run, so that the next one starts with compacted stores."""
 
-    def _driver(self, stores: Stores, surroundings: Surroundings) -> Driver:
+    def _driver(self, stores: Stores, surroundings: NodeEnvironment) -> Driver:
         own_signer = ConsensusSigner(self.home.keys.consensus, self.home.founding.chain)
         driver = Driver(
             engine=self.engine,
@@ -157,8 +157,8 @@ class MemberNode:
             self.voice.driver = driver
         return driver
 
-    def _sharing(self, stores: Stores, surroundings: Surroundings) -> Sharing:
-        return Sharing(
+    def _sharing(self, stores: Stores, surroundings: NodeEnvironment) -> ThresholdKeyTask:
+        return ThresholdKeyTask(
             self.engine,
             stores.shares,
             stores.releases,
@@ -167,11 +167,11 @@ class MemberNode:
             post=self.driver.post,
             news=self.receipts.news,
             begins=self.home.config.release.begin == "auto",
-            peers=lambda charter: seated_peers(self.home, charter),
+            peers=lambda charter: validator_peers(self.home, charter),
         )
 
-    def _depositing(self, stores: Stores, surroundings: Surroundings) -> Depositing:
-        return Depositing(
+    def _depositing(self, stores: Stores, surroundings: NodeEnvironment) -> DepositHandler:
+        return DepositHandler(
             self.engine,
             stores.deposits,
             surroundings,
@@ -182,8 +182,8 @@ class MemberNode:
             threads=self.driver.verify_threads,
         )
 
-    def _server(self, stores: Stores, surroundings: Surroundings) -> Server:
-        releasing = Releasing(
+    def _server(self, stores: Stores, surroundings: NodeEnvironment) -> Server:
+        releasing = ShareReleaseHandler(
             self.engine,
             holder_of=self.sharing.holder_of,
             one_time_holder_of=self.depositing.holder_of,
@@ -198,7 +198,7 @@ class MemberNode:
         self.forwarding = Forwarding(
             self.engine, lambda node, body: self.observing.links.send_many((node,), body), surroundings.now, self.driver
         )
-        intake = Intake(self.engine, self.receipts, self.metrics, self.driver, self.forwarding.hand_in)
+        intake = SubmissionHandler(self.engine, self.receipts, self.metrics, self.driver, self.forwarding.hand_in)
         return Server(
             self.engine,
             stores.ledger,
@@ -257,7 +257,7 @@ class MemberNode:
         return found
 
     def _apply_settings(self, home: Home) -> None:
-        config, seats = home.config, seats_that_fit(home)
+        config, seats = home.config, connection_fraction(home)
         self.home = self._readings.home = self.reports.own.home = home
         set_log_level(config.node.log_level)
         self.engine.admission.mempool.limit(config.mempool.transactions_max, config.mempool.bytes_max)
@@ -272,7 +272,7 @@ class MemberNode:
         with OpsServer(self.home.config.ops_listen, self.board, self.metrics.registry) as ops:
             async with trio.open_nursery() as nursery:
                 if self.voice is not None:  # tell systemd that we are up even while on standby
-                    nursery.start_soon(keep_telling)
+                    nursery.start_soon(run_watchdog)
                 await nursery.start(self.take_part)
                 self.board.post(self._facts())  # post before publishing the port, so that /readyz has an answer
                 self.ports["ops"] = ops.port
@@ -281,7 +281,7 @@ class MemberNode:
                 nursery.start_soon(_reload_on_signal, self)
                 log.info("node_started", height=self.engine.executor.executed, version=__version__, **self.ports)
                 if self.voice is None:
-                    nursery.start_soon(keep_telling)
+                    nursery.start_soon(run_watchdog)
                 task_status.started(self.ports)
 
     async def take_part(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -338,12 +338,12 @@ class MemberNode:
     def _stands_by(self) -> bool:
         return self._standby_home is not None or (self.voice is not None and not self.voice.is_speaking)
 
-    def _facts(self) -> Facts:
+    def _facts(self) -> HealthFacts:
         if not self._stands_by:
             return self._readings.take()
         failure = "" if self._standby is None else self._standby.failure
         says = [STANDS_BY, f"nobody signs this node's votes: {failure}"] if failure else [STANDS_BY]
-        return Facts({"speaks": False}, {"version": __version__}, says)
+        return HealthFacts({"speaks": False}, {"version": __version__}, says)
 
     async def _keep_posting(self) -> None:
         """Do the periodic work: update the ops port, send our clock to peers, and time out waiting requests."""
@@ -370,7 +370,7 @@ class MemberNode:
             await trio.sleep(POST_EVERY_S)
 
 
-def _engine(home: Home, stores: Stores, surroundings: Surroundings) -> Engine:
+def _engine(home: Home, stores: Stores, surroundings: NodeEnvironment) -> Engine:
     engine = Engine(
         home.founding,
         KNOWN,
@@ -390,15 +390,17 @@ def _engine(home: Home, stores: Stores, surroundings: Surroundings) -> Engine:
     return engine
 
 
-def _voice(home: Home, stores: Stores, engine: Engine, links: PeerLinks, surroundings: Surroundings) -> Voice | None:
+def _voice(
+    home: Home, stores: Stores, engine: Engine, links: PeerLinks, surroundings: NodeEnvironment
+) -> SignerClient | None:
     at = home.config.signer_at
     if at is None:
         return None
     life = Bytes16(surroundings.transport.random_bytes(16))
-    return Voice(at, home.keys.node, engine, stores.ledger, links, life, waits_elsewhere=home.spared is not None)
+    return SignerClient(at, home.keys.node, engine, stores.ledger, links, life, waits_elsewhere=home.spared is not None)
 
 
-def _links(home: Home, peers: dict[NodeId, Peer], settings: LinkSettings, surroundings: Surroundings) -> PeerLinks:
+def _links(home: Home, peers: dict[NodeId, Peer], settings: LinkSettings, surroundings: NodeEnvironment) -> PeerLinks:
     own, chain = home.keys.node, home.founding.chain
     return PeerLinks(
         own,
@@ -461,7 +463,7 @@ def _report(node: MemberNode) -> str:
 def opened(home: Home, accept_resign_risk: bool = False) -> Iterator[MemberNode]:
     """Open the stores under the home's lock and yield the node. Raises ConfigError, StoreError or Divergence."""
     with opened_stores(home, accept_resign_risk) as stores:
-        node = MemberNode(role_of(home), stores, seats=seats_that_fit(home))
+        node = MemberNode(role_of(home), stores, seats=connection_fraction(home))
         try:
             yield node
         finally:
@@ -489,5 +491,5 @@ async def serve(node: MemberNode) -> bool:
                     break
     except* (StateTaken, CompactionDue, Superseded):
         goes_on = True
-        tell_loading()
+        extend_watchdog()
     return goes_on

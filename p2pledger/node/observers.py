@@ -10,6 +10,7 @@ import trio
 
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import FromPeer, LinkDown, LinkUp, ObserverLinked
+from p2pledger.moved import names_of
 from p2pledger.network import link as link_event
 from p2pledger.network.link import LinkCounters
 from p2pledger.network.observers import ENDS_A_CONNECTION, Knock, ObserverLinks
@@ -17,9 +18,9 @@ from p2pledger.network.status_api import LinkedNode, ObservingFacts
 from p2pledger.network.tls import tls_reason
 from p2pledger.node.config import Address
 from p2pledger.node.driver import Driver
-from p2pledger.node.environment import Surroundings
+from p2pledger.node.environment import NodeEnvironment
 from p2pledger.node.home.home import Home
-from p2pledger.observers import Guests, Reception, ServingNode, Sources, is_stale
+from p2pledger.observers import ObserverSources, Reception, ServedObservers, ServingNode, is_stale
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.primitives.ids import Height, NodeId
 
@@ -28,15 +29,15 @@ LOOK_S = 1.0
 log = structlog.get_logger()
 
 
-class Observing:
+class ObserverTask:
     """The observer task. The driver sends through `links`; `run` does everything else."""
 
-    def __init__(self, home: Home, engine: Engine, surroundings: Surroundings, counters: LinkCounters) -> None:
+    def __init__(self, home: Home, engine: Engine, surroundings: NodeEnvironment, counters: LinkCounters) -> None:
         """Create the task. `counters` are shared with the node's other links."""
         self._engine = engine
         self._now = surroundings.now
-        self.guests = Guests(engine.chain, home.keys.node)
-        self.sources = Sources(engine.me, lambda below: _random_below(surroundings, below))
+        self.guests = ServedObservers(engine.chain, home.keys.node)
+        self.sources = ObserverSources(engine.me, lambda below: _random_below(surroundings, below))
         self.links = ObserverLinks(
             home.keys.node,
             home.card.certificate,
@@ -159,5 +160,8 @@ async def _hand_over(frames: link_event.Frames, driver: Driver) -> None:
     await driver.room()
 
 
-def _random_below(surroundings: Surroundings, below: int) -> int:
+def _random_below(surroundings: NodeEnvironment, below: int) -> int:
     return int.from_bytes(surroundings.transport.random_bytes(4), "big") % below
+
+
+__getattr__ = names_of(__name__)

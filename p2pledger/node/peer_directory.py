@@ -3,11 +3,11 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from p2pledger.chain.epoch_config import Charter
+from p2pledger.chain.epoch_config import EpochConfig
 from p2pledger.chain.new_member import certificate_of
 from p2pledger.engine.engine import Engine
 from p2pledger.execution import validator_set
-from p2pledger.execution.governance import candidates_in_vain
+from p2pledger.execution.governance import lapsed_candidates
 from p2pledger.network.peers import Peer, PeerLinks, whom_to_dial
 from p2pledger.node.config import Address
 from p2pledger.node.home.home import Home
@@ -35,7 +35,7 @@ def dialed(home: Home, peers: Mapping[NodeId, Peer]) -> dict[NodeId, tuple[str, 
 
 
 @dataclass
-class Roster:
+class PeerDirectory:
     """Updates the peer links when the chain admits a member or a validator leaves the set."""
 
     home: Home
@@ -55,7 +55,7 @@ class Roster:
         known = validator_set.passes(state)
         validator_nodes = frozenset[NodeId]()
         if known:
-            validator_nodes = validator_set.speakers(state) - candidates_in_vain(
+            validator_nodes = validator_set.speakers(state) - lapsed_candidates(
                 last.height, last.time_ms, state, two.PERIODS
             )
         if validator_nodes == self._validator_nodes:
@@ -76,7 +76,7 @@ class Roster:
         self.links.set_peers(peers, dialed(self.home, peers))
 
 
-def seated_peers(home: Home, charter: Charter) -> frozenset[NodeId]:
+def validator_peers(home: Home, charter: EpochConfig) -> frozenset[NodeId]:
     """Return the nodes of the current validators to which this node wants a direct link."""
     founders = {card.node for card in home.founding.genesis.cards}
     wanted = founding_peers(home).keys()

@@ -14,7 +14,7 @@ from p2pledger.execution.contract import Call
 from p2pledger.execution.governance import Ready
 from p2pledger.node.client_port.receipts import Receipts
 from p2pledger.node.driver import Driver
-from p2pledger.node.home.home import KeyElsewhere
+from p2pledger.node.home.home import RemoteConsensusKey
 from p2pledger.primitives.crypto import Ed25519Signer
 from p2pledger.primitives.ids import AccountKey, Height, Millis, TransactionId
 from p2pledger.rules import KNOWN
@@ -47,7 +47,7 @@ class ReadyForChange:
     def _announce(self) -> None:
         now_ms = self.driver.now.monotonic_ms
         cosigners = () if self.engine.validator in self.engine.replica.validators else (self.consensus,)
-        if any(isinstance(key, KeyElsewhere) for key in cosigners):
+        if any(isinstance(key, RemoteConsensusKey) for key in cosigners):
             return  # a remote signer only signs votes, so a new validator's key must stay local until it has joined
         announcements = {
             announcement.number: announcement

@@ -26,13 +26,13 @@ def tell(*words: str) -> None:
         pass
 
 
-def tell_loading() -> None:
+def extend_watchdog() -> None:
     """Extend the watchdog timeout while the node restarts within this process."""
     if _watchdog_us():
         tell(f"WATCHDOG_USEC={LOADING_S * 1_000_000}")
 
 
-async def keep_telling() -> None:
+async def run_watchdog() -> None:
     """Report that the daemon is ready, then ping the watchdog three times per timeout, if there is one."""
     allowed_us = _watchdog_us()
     tell("READY=1", *([f"WATCHDOG_USEC={allowed_us}"] if allowed_us else []))

@@ -18,7 +18,7 @@ import trio
 from p2pledger.chain.batch import batch_id
 from p2pledger.chain.transaction import Transaction
 from p2pledger.engine.events import BatchVerified, EngineEvent, MessageBad, VerifyBatch, VerifyMessage
-from p2pledger.engine.signature_checks import Checker
+from p2pledger.engine.signature_checks import SignatureChecker
 from p2pledger.primitives.codec import Value
 from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import NodeId
@@ -71,7 +71,7 @@ def groups(transactions: Iterable[Transaction]) -> Iterator[list[Transaction]]:
 class Verifier:
     """The verification queues and their `threads` workers. With 0, everything is verified on the driver's thread."""
 
-    checker: Checker
+    checker: SignatureChecker
     post: Callable[[EngineEvent], None]
     threads: int
     checked: Counter[SignedKind] = field(default_factory=Counter)

@@ -15,7 +15,7 @@ from starlette.routing import BaseRoute, Mount, Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from starlette.websockets import WebSocket
 
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.client.links import Node
 from p2pledger.gateway.http.server import serve_at
 from p2pledger.gateway.http.websocket import BrowserRelay
@@ -63,7 +63,7 @@ class Guarded:
 
 
 def pages_app(
-    founding: Founding,
+    founding: VerifiedGenesis,
     nodes: Sequence[Node],
     names: Sequence[StaffName] = (),
     console: OperatorConsole | None = None,

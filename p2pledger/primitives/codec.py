@@ -12,6 +12,7 @@ from typing import Any, Generic, TypeVar
 
 import msgspec
 
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput
 
 T = TypeVar("T")
@@ -87,14 +88,17 @@ def decode(kind: type[T] | Shape[T], data: bytes, bytes_max: int) -> T:
 
 
 REMEMBERED = 4_096
-"""The cache size of `decode_again`: a few megabytes, enough for the organisations and people active at one time."""
+"""The cache size of `decode_cached`: a few megabytes, enough for the organisations and people active at one time."""
 
 
 @lru_cache(REMEMBERED)
-def decode_again(kind: type[T] | Shape[T], data: bytes, bytes_max: int) -> T:
+def decode_cached(kind: type[T] | Shape[T], data: bytes, bytes_max: int) -> T:
     """Decode like `decode`, with a cache for values that are read repeatedly. Equal bytes give the same object."""
     return decode(kind, data, bytes_max)
 
 
 def _name(kind: Any) -> str:
     return getattr(kind, "__name__", str(kind))
+
+
+__getattr__ = names_of(__name__)

@@ -10,10 +10,11 @@ from typing import Any, NoReturn, TypeVar
 
 import msgspec
 
+from p2pledger.moved import names_of
 from p2pledger.primitives.codec import prepared
 from p2pledger.primitives.errors import InvalidInput
 
-HALF_CHARACTER = re.compile(r"\\u[dD][89a-fA-F]")
+SURROGATE_ESCAPE = re.compile(r"\\u[dD][89a-fA-F]")
 """Matches a surrogate escape, which may be unpaired. `is_unicode` decides whether it is."""
 _ELEMENT = re.compile(r"[a-z][A-Za-z]{0,39}")
 T = TypeVar("T")
@@ -23,11 +24,11 @@ def read_json(text: str, what: str) -> Any:
     """Parse JSON text strictly. `what`, such as "a names file", names the expected document in an InvalidInput."""
     try:
         value = json.loads(
-            text, object_pairs_hook=members_once, parse_constant=no_constant, parse_int=_whole, parse_float=_finite
+            text, object_pairs_hook=unique_members, parse_constant=no_constant, parse_int=_whole, parse_float=_finite
         )
     except (ValueError, RecursionError) as error:
         raise InvalidInput(f"not {what}: {error}") from error
-    if HALF_CHARACTER.search(text) and not is_unicode(value):
+    if SURROGATE_ESCAPE.search(text) and not is_unicode(value):
         raise InvalidInput(f"not {what}: it contains an unpaired Unicode surrogate escape")
     return value
 
@@ -59,7 +60,7 @@ def _finite(digits: str) -> float:
     return number
 
 
-def members_once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+def unique_members(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
     """Build a JSON object from its pairs, and raise ValueError for a duplicate key. Use as `object_pairs_hook`."""
     members = dict(pairs)
     if len(members) != len(pairs):
@@ -85,3 +86,6 @@ def is_unicode(value: Any) -> bool:
     except UnicodeEncodeError:
         return False
     return True
+
+
+__getattr__ = names_of(__name__)

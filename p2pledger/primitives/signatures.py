@@ -26,10 +26,11 @@ from nacl.exceptions import BadSignatureError
 from nacl.exceptions import RuntimeError as NotAPoint
 
 from p2pledger import USES_NATIVE
+from p2pledger.moved import names_of
 
 Check: TypeAlias = tuple[bytes, bytes, bytes]
 """A signature to verify: (public key, message, signature)."""
-Judge: TypeAlias = Callable[[Sequence[Check]], Iterable[bool]]
+SignatureRule: TypeAlias = Callable[[Sequence[Check]], Iterable[bool]]
 """A verification rule. It yields whether each signature is valid, in order, and may do so lazily."""
 
 _P, _L = 2**255 - 19, 2**252 + 27742317777372353535851937790883648493
@@ -104,7 +105,7 @@ def cofactored(checks: Sequence[Check]) -> Iterable[bool]:
     return _judged(checks, _holds_cofactored, is_exact=False)
 
 
-def judge_of(rules: int) -> Judge:
+def signature_rule_of(rules: int) -> SignatureRule:
     """Return the rule that verifies transactions, and the signatures inside them, under a protocol version."""
     return exact if rules == 1 else cofactored
 
@@ -209,3 +210,6 @@ def _times(scalar: int, point: bytes | None) -> bytes:
         else crypto_scalarmult_ed25519_noclamp(data, point)
     )
     return bytes(product)
+
+
+__getattr__ = names_of(__name__)

@@ -33,7 +33,7 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
-class Granted:
+class PreparedConsent:
     """A consent that is ready to submit, with a consent card for each reader that it names."""
 
     operation: ConsentGrant
@@ -62,7 +62,7 @@ def grant_of_document(
     *,
     is_guardian: bool = False,
     secret: bytes | None = None,
-) -> Granted:
+) -> PreparedConsent:
     """Build the grant that is equivalent to a FHIR Consent. The consent's performer sends it.
 
     If the author passes a `secret`, `consent_replacement.versions_of` can find this grant when a new version arrives.
@@ -102,7 +102,7 @@ def grant_of_document(
     cards = tuple(
         _card(operation, patient.custodian, opening, salt, document) for opening in openings.values() or [None]
     )
-    return Granted(operation, cards, read.name, tuple(unopened(read, names.handles)))
+    return PreparedConsent(operation, cards, read.name, tuple(unopened(read, names.handles)))
 
 
 def _card(

@@ -30,7 +30,7 @@ from p2pledger.health.records.commitments import record_handle
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.json_text import read_json
 from p2pledger.records.manifest import LASTING, Manifest, ManifestEntry, copies_of, encounter_name, label_handle
-from p2pledger.records.multi_month import Lasting
+from p2pledger.records.multi_month import MultiMonthRecord
 from p2pledger.records.version_history import Lineage
 from p2pledger.wallet.keyring import Custodian
 
@@ -52,7 +52,7 @@ class Names:
     """The handle for each `kind/name`. The kinds are label, class, record, author and encounter."""
     others: Mapping[str, tuple[bytes, ...]] = field(default_factory=dict)
     """Additional handles of a name, for example of a record that was ingested several times."""
-    lasting: tuple[Lasting, ...] = ()
+    lasting: tuple[MultiMonthRecord, ...] = ()
     """The records that span more than one month."""
 
     def actor(self, named: NamedReference) -> bytes:
@@ -108,7 +108,7 @@ class Names:
             {name: found[0] for name, found in actors.items()},
             {name: found[0] for name, found in handles.items()},
             {name: found[1:] for name, found in handles.items() if len(found) > 1},
-            tuple(map(Lasting.read, lasting if isinstance(lasting, list) else [lasting])),
+            tuple(map(MultiMonthRecord.read, lasting if isinstance(lasting, list) else [lasting])),
         )
 
 
@@ -116,7 +116,7 @@ def names_of(
     custodian: Custodian,
     pid: bytes,
     manifests: Sequence[Manifest],
-    lasting: Iterable[Lasting] = (),
+    lasting: Iterable[MultiMonthRecord] = (),
     *,
     tells_reasons: bool = False,
 ) -> Names:

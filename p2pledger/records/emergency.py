@@ -130,7 +130,7 @@ class PreparedOpening:
 
 
 @dataclass(frozen=True, slots=True)
-class Shown:
+class OpenedSummary:
     """A decrypted summary, with the journal entry that records its opening."""
 
     content: bytes
@@ -138,7 +138,7 @@ class Shown:
     entry: OfflineOpening
 
 
-class EmergencyShelf:
+class EmergencyStore:
     """An organisation's emergency summaries and its journal of openings, in a private directory.
 
     capsules/<pid>         each patient's newest capsule
@@ -186,7 +186,7 @@ class EmergencyShelf:
 
     # Opening
 
-    def open(self, pid: bytes, reader: Persona, reason: str, now_ms: int | None = None) -> Shown:
+    def open(self, pid: bytes, reader: Persona, reason: str, now_ms: int | None = None) -> OpenedSummary:
         """Durably journal an opening, and then decrypt the patient's summary.
 
         Raises Rejected(E_NOT_FOUND) if there is no capsule, Rejected(E_OFFLINE_UNANCHORED) if an entry is overdue for
@@ -216,7 +216,7 @@ class EmergencyShelf:
         )
         return PreparedOpening(opening, salt, reason)
 
-    def open_signed(self, prepared: PreparedOpening, signature: Signature) -> Shown:
+    def open_signed(self, prepared: PreparedOpening, signature: Signature) -> OpenedSummary:
         """Journal a signed entry, then decrypt. Raises InvalidInput if it is out of sequence or wrongly signed."""
         opening, entries = prepared.opening, self._entries()
         capsule, previous = self._capsule(opening.pid), entries[-1].opening.hash if entries else bytes(32)
@@ -225,7 +225,7 @@ class EmergencyShelf:
             raise InvalidInput(f"opening {opening.number} is not signed by its reader, or does not follow the last one")
         entry = _Entry(opening, signature, Bytes32(prepared.salt), prepared.reason)
         create_private(self._opening(opening.number), encode(entry))  # fails if another opening took this number
-        return Shown(self._content(capsule), capsule.made_ms, opening)
+        return OpenedSummary(self._content(capsule), capsule.made_ms, opening)
 
     def content(self, pid: bytes) -> bytes:
         """Decrypt a summary without journalling, for an access that the chain allowed. Raises Rejected(E_NOT_FOUND)."""

@@ -32,7 +32,7 @@ Held = tuple[RecordRef, RecordProof]
 
 
 @dataclass(frozen=True, slots=True)
-class Compared:
+class VersionComparison:
     """The comparison of two versions of a record."""
 
     earlier: RecordRef
@@ -76,7 +76,7 @@ def _bytes(text: str) -> bytes:
     return bytes.fromhex(text)
 
 
-async def compare(ledger: LedgerClient, held: Sequence[Held]) -> list[Compared]:
+async def compare(ledger: LedgerClient, held: Sequence[Held]) -> list[VersionComparison]:
     """Compare each pair of successive versions among these records. Only the patient and members may ask.
 
     Raises ProofError if a record is not in its batch, and Rejected(E_NOT_FOUND) if the chain does not have the batch.
@@ -96,7 +96,9 @@ async def compare(ledger: LedgerClient, held: Sequence[Held]) -> list[Compared]:
         ordered = [one for _, one in sorted(history.items())]
         for (earlier, before), (later, after) in pairwise(ordered):
             lost = frozenset(before.leaf.labels) - frozenset(after.leaf.labels)
-            found.append(Compared(earlier, later, lost, lost - await chain.said(earlier, later) if lost else lost))
+            found.append(
+                VersionComparison(earlier, later, lost, lost - await chain.said(earlier, later) if lost else lost)
+            )
     return found
 
 

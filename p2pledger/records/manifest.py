@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from p2pledger.client.encryption import Algorithm, decrypt, encrypt, new_key, seal_to
 from p2pledger.client.plurals import counted
-from p2pledger.fhir.identity import is_own
+from p2pledger.fhir.identity import is_server_id
 from p2pledger.health.consent.record_versions import explained
 from p2pledger.health.records.commitments import RecordLeaf, RecordProof, RecordRef
 from p2pledger.health.records.versions import Change
@@ -62,7 +62,7 @@ class ManifestEntry(Record, frozen=True):
     @property
     def fhir_id(self) -> str | None:
         """The resource's FHIR id, or None if it has none."""
-        return self.resource_id if self.resource_id is not None and is_own(self.resource_id) else None
+        return self.resource_id if self.resource_id is not None and is_server_id(self.resource_id) else None
 
 
 class SealedRecord(Record, frozen=True):

@@ -26,7 +26,7 @@ _MARKS_MAX = 12
 
 
 @dataclass(frozen=True, slots=True)
-class Lasting:
+class MultiMonthRecord:
     """A record that spans several months, described by the handles in its leaf."""
 
     months: Months
@@ -40,9 +40,9 @@ class Lasting:
     """The first months of the periods that it has a mark for. 0 means every period."""
 
     @staticmethod
-    def of(months: Months, record: bytes, leaf: RecordLeaf, marked: Collection[int]) -> "Lasting":
+    def of(months: Months, record: bytes, leaf: RecordLeaf, marked: Collection[int]) -> "MultiMonthRecord":
         """Describe a record from its leaf."""
-        return Lasting(
+        return MultiMonthRecord(
             months, record, leaf.resource_class, leaf.labels, leaf.authors, leaf.encounter, tuple(sorted(marked))
         )
 
@@ -59,11 +59,11 @@ class Lasting:
         }
 
     @staticmethod
-    def read(parts: Any) -> "Lasting":
+    def read(parts: Any) -> "MultiMonthRecord":
         """Parse the JSON form. Raises InvalidInput."""
         try:
             (first, last), (labels, authors) = map(_number, parts["months"]), (parts["labels"], parts["authors"])
-            return Lasting(
+            return MultiMonthRecord(
                 (first, last),
                 _handle(parts["record"]),
                 parts["class"] and _handle(parts["class"]),
@@ -105,7 +105,7 @@ def _handle(text: str) -> bytes:
     return found
 
 
-def lasting(vault: Vault, manifests: Sequence[Manifest], progress: Progress = silent) -> Iterator[Lasting]:
+def lasting(vault: Vault, manifests: Sequence[Manifest], progress: Progress = silent) -> Iterator[MultiMonthRecord]:
     """Yield the latest version of each record in a chart that spans several months.
 
     This decrypts every record, because only the content says when it ended. Raises like `Vault.open_entry`.
@@ -120,7 +120,7 @@ def lasting(vault: Vault, manifests: Sequence[Manifest], progress: Progress = si
             first = lineage.first(manifest.ref(entry.index))  # consents name all versions by the first
             record = record_handle(first.batch_id, first.index)
             leaf, marked = leaves[manifest.batch_id][entry.index], marks[manifest.batch_id].get(entry.index, ())
-            yield Lasting.of((entry.month, last), record, leaf, marked)
+            yield MultiMonthRecord.of((entry.month, last), record, leaf, marked)
 
 
 def last_month(entry: ManifestEntry, read: Callable[[], bytes]) -> int:

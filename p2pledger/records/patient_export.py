@@ -24,7 +24,7 @@ import trio
 
 from p2pledger.client.export import read_export
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.consensus.epoch_change import Passage
+from p2pledger.consensus.epoch_change import EpochChangeProof
 from p2pledger.health import state_keys
 from p2pledger.health.records.batches import RecordedBatch
 from p2pledger.network.api import StateReply
@@ -173,7 +173,7 @@ class _Content:
             }
         )
 
-    def proofs(self, genesis: bytes, passages: tuple[Passage, ...]) -> dict[str, Any]:
+    def proofs(self, genesis: bytes, passages: tuple[EpochChangeProof, ...]) -> dict[str, Any]:
         return {
             "format": self._form,
             "chain": self._chain.hex(),

@@ -20,7 +20,7 @@ import trio
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.plurals import counted
-from p2pledger.client.shares import Heard
+from p2pledger.client.shares import ShareReplies
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.key_release.policy import ReleaseRequest, label_of
@@ -38,7 +38,7 @@ from p2pledger.records.request_scope import DECLARED, RECORDS, declaration, mont
 from p2pledger.records.tickets import Ticket
 from p2pledger.records.vault import Progress, Vault, silent
 from p2pledger.threshold.key_release import TooFewShares
-from p2pledger.vault.objects import Spoiled
+from p2pledger.vault.objects import CorruptObject
 from p2pledger.wallet.consents import ConsentCard, request_access
 from p2pledger.wallet.keyring import Persona
 
@@ -69,9 +69,9 @@ class OwnVault:
     def _sealed(self, wanted: Sequence[RecordRef]) -> tuple[SealedRecord, ...]:
         try:
             return self._vault.sealed_records(wanted)
-        except Spoiled as error:
+        except CorruptObject as error:
             ref = self._vault.ref_of(error.name, wanted)
-            raise Changed(ref, error.name, error.found, "the vault's copy") from error
+            raise RecordMismatch(ref, error.name, error.found, "the vault's copy") from error
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,7 +88,7 @@ class OpenedRecord:
 
 
 @dataclass(frozen=True, slots=True)
-class Blame:
+class ValidatorFailure:
     """A validator that failed to provide valid shares: its organisation's name, and the reason."""
 
     organisation: str
@@ -99,14 +99,14 @@ class Blame:
 
 
 @dataclass(frozen=True, slots=True)
-class Reading:
+class ReadResult:
     """The decrypted records, and the validators that sent invalid shares."""
 
     records: tuple[OpenedRecord, ...]
-    blamed: tuple[Blame, ...]
+    blamed: tuple[ValidatorFailure, ...]
 
 
-class Changed(Rejected):
+class RecordMismatch(Rejected):
     """A record does not match its commitment (E_COMMIT_MISMATCH). Report it with `tell`."""
 
     def __init__(self, ref: RecordRef, expected: bytes, found: bytes, what: str) -> None:
@@ -117,7 +117,7 @@ class Changed(Rejected):
         self.ref, self.expected, self.found = ref, expected, found
 
 
-async def tell(ledger: LedgerClient, ticket: Ticket, changed: Changed) -> None:
+async def tell(ledger: LedgerClient, ticket: Ticket, changed: RecordMismatch) -> None:
     """Submit an integrity alert about an altered record, as the reader of the access.
 
     A duplicate alert is not an error. Raises the other errors of `LedgerClient.submit`.
@@ -195,7 +195,7 @@ async def read_records(
     ticket: Ticket,
     wanted: Sequence[RecordRef] | None = None,
     progress: Progress = silent,
-) -> Reading:
+) -> ReadResult:
     """Fetch, decrypt and verify the `wanted` records of an allowed access, by default its whole scope.
 
     Raises Changed if a record does not match its commitment, Rejected if more than f validators refuse with the same
@@ -203,7 +203,7 @@ async def read_records(
     """
     refs = tuple(ticket.scope if wanted is None else wanted)
     opened: list[OpenedRecord] = []
-    blamed: dict[Blame, None] = {}
+    blamed: dict[ValidatorFailure, None] = {}
     for start in range(0, len(refs), limits.RELEASE_RECORDS_MAX):
         part = refs[start : start + limits.RELEASE_RECORDS_MAX]
         sealed = await source.fetch(ticket.access_id, ticket.salt, ticket.scope, part)
@@ -216,7 +216,7 @@ async def read_records(
             opened += await trio.to_thread.run_sync(_decrypted, job, content_keys)
     order = {(ref.batch_id, ref.index): place for place, ref in enumerate(refs)}
     opened.sort(key=lambda record: order[record.ref.batch_id, record.ref.index])
-    return Reading(tuple(opened), tuple(blamed))
+    return ReadResult(tuple(opened), tuple(blamed))
 
 
 def _report_progress(progress: Progress, before: int, total: int, done: int) -> None:
@@ -234,9 +234,9 @@ def _check_answer(wanted: Sequence[RecordRef], sealed: Sequence[SealedRecord]) -
         if leaf.index != one.ref.index:
             raise InvalidInput(f"record {one.ref}: the vault answered with the leaf of record {leaf.index}")
         if sha256(one.object) != leaf.ciphertext:
-            raise Changed(one.ref, leaf.ciphertext, sha256(one.object), "the encrypted object")
+            raise RecordMismatch(one.ref, leaf.ciphertext, sha256(one.object), "the encrypted object")
         if sha256(one.capsule) != leaf.capsule:
-            raise Changed(one.ref, leaf.capsule or bytes(32), sha256(one.capsule), "the capsule")
+            raise RecordMismatch(one.ref, leaf.capsule or bytes(32), sha256(one.capsule), "the capsule")
 
 
 @dataclass(frozen=True, slots=True)
@@ -254,7 +254,7 @@ class _Job:
         return ReleaseRequest(ticket.access_id, ticket.salt, ticket.scope, openings)
 
 
-async def _keys_of(ledger: LedgerClient, job: _Job) -> tuple[list[bytes], list[Blame]]:
+async def _keys_of(ledger: LedgerClient, job: _Job) -> tuple[list[bytes], list[ValidatorFailure]]:
     """Recover the content keys from the first t replies, or from all validators' replies if those are not enough."""
     secret = secret_of(opening_of(job.sealed[0]))
     holders = await holders_of(ledger, secret)
@@ -357,20 +357,20 @@ class _Opening:
         """Whether any validator sent an invalid or unexpected share."""
         return bool(self._wrong or self._unexpected)
 
-    def blamed(self, epochs: Epochs) -> Iterator[Blame]:
+    def blamed(self, epochs: Epochs) -> Iterator[ValidatorFailure]:
         """Yield the validators that sent invalid or unexpected shares."""
         names = epochs.names
         for index, reason in sorted(self._wrong.items()):
             validator = self._holders.validators[index - 1]
-            yield Blame(names.get(validator, validator.hex()), reason)
+            yield ValidatorFailure(names.get(validator, validator.hex()), reason)
         for validator, reason in sorted(self._unexpected.items()):
-            yield Blame(names.get(validator, validator.hex()), reason)
+            yield ValidatorFailure(names.get(validator, validator.hex()), reason)
 
 
-def _too_few(heard: Heard, opening: _Opening, blamed: Sequence[Blame], epochs: Epochs) -> Exception:
+def _too_few(heard: ShareReplies, opening: _Opening, blamed: Sequence[ValidatorFailure], epochs: Epochs) -> Exception:
     """Return the error for too few shares: a refusal that more than f nodes agree on, or else each node's failure."""
     names = epochs.names
-    missing = [Blame(names.get(node.key, str(node)), _reason(error)) for node, error in heard.failures]
+    missing = [ValidatorFailure(names.get(node.key, str(node)), _reason(error)) for node, error in heard.failures]
     said = "; ".join(map(str, (*missing, *_unasked(heard, epochs), *blamed)))
     refusals = Counter(error.code for _, error in heard.failures if isinstance(error, Rejected))
     for code, count in refusals.most_common():
@@ -382,13 +382,15 @@ def _too_few(heard: Heard, opening: _Opening, blamed: Sequence[Blame], epochs: E
     )
 
 
-def _unasked(heard: Heard, epochs: Epochs) -> Iterator[Blame]:
+def _unasked(heard: ShareReplies, epochs: Epochs) -> Iterator[ValidatorFailure]:
     """Yield the validators that were not asked because the reader has no address for them."""
     known = {node.key for node, _ in heard.failures} | {reply.validator for reply in heard.replies}
     names = epochs.names
     for seat in epochs.charters.newest.validators.members:
         if known.isdisjoint((seat.node, seat.id)):
-            yield Blame(names.get(seat.id, seat.id.hex()), "not asked, because the address of its node was not given")
+            yield ValidatorFailure(
+                names.get(seat.id, seat.id.hex()), "not asked, because the address of its node was not given"
+            )
 
 
 def _reason(error: Exception) -> str:
@@ -412,7 +414,7 @@ def _as_committed(sealed: SealedRecord, decrypt: Callable[[], bytes]) -> OpenedR
         data = decrypt()
         found = commit(sealed.salt, sealed.media_type, data)
     except InvalidInput as error:
-        raise Changed(sealed.ref, expected, bytes(32), "its content, which cannot be decrypted,") from error
+        raise RecordMismatch(sealed.ref, expected, bytes(32), "its content, which cannot be decrypted,") from error
     if found != expected:
-        raise Changed(sealed.ref, expected, found, "its content")
+        raise RecordMismatch(sealed.ref, expected, found, "its content")
     return OpenedRecord(sealed.ref, sealed.media_type, data, sealed.proof, sealed.salt)

@@ -13,14 +13,14 @@ from p2pledger.primitives.errors import InvalidInput, Rejected
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
 from p2pledger.wallet.consents import EVERYTHING, ConsentCard, Scope
 
-Said: TypeAlias = Literal["classes", "months", "authors", "encounters", "records"]
-DECLARED: frozenset[Said] = frozenset({"classes", "months", "authors", "encounters"})
-RECORDS: frozenset[Said] = frozenset({"records"})
+DeclaredAttribute: TypeAlias = Literal["classes", "months", "authors", "encounters", "records"]
+DECLARED: frozenset[DeclaredAttribute] = frozenset({"classes", "months", "authors", "encounters"})
+RECORDS: frozenset[DeclaredAttribute] = frozenset({"records"})
 _NAMED_MAX, _RECORDS_MAX = 64, 256
 """How many authors or encounters, and how many records, one request can name."""
 
 
-def needed(card: ConsentCard | None, index: ChartIndex) -> frozenset[Said]:
+def needed(card: ConsentCard | None, index: ChartIndex) -> frozenset[DeclaredAttribute]:
     """Return the attributes by which a card's FHIR Consent is limited. Empty if the card has no such document.
 
     Attributes with too many values for one request are left out. Their provisions may concern other readers or
@@ -29,10 +29,10 @@ def needed(card: ConsentCard | None, index: ChartIndex) -> frozenset[Said]:
     document = None if card is None or card.document is None else _read(card.document)
     if document is None:
         return frozenset()
-    found = set[Said]()
+    found = set[DeclaredAttribute]()
     for part in (document.whole, *document.exceptions):
-        limits: dict[Said, object] = {"classes": part.classes, "months": part.months}
-        kinds: dict[str, Said] = {"record": "records", "author": "authors", "encounter": "encounters"}
+        limits: dict[DeclaredAttribute, object] = {"classes": part.classes, "months": part.months}
+        kinds: dict[str, DeclaredAttribute] = {"record": "records", "author": "authors", "encounter": "encounters"}
         found |= {said for said, limit in limits.items() if limit is not None}
         found |= {said for kind, said in kinds.items() if any(datum.kind == kind for datum in part.data)}
     if _may_last(document, index.entries):
@@ -40,7 +40,7 @@ def needed(card: ConsentCard | None, index: ChartIndex) -> frozenset[Said]:
     return frozenset(one for one in found if _has_room(one, index.entries))
 
 
-def _has_room(said: Said, entries: tuple[IndexEntry, ...]) -> bool:
+def _has_room(said: DeclaredAttribute, entries: tuple[IndexEntry, ...]) -> bool:
     match said:
         case "records":
             return len(entries) <= _RECORDS_MAX
@@ -71,7 +71,7 @@ def months_of(index: ChartIndex) -> Months:
     return min(months), max(months)
 
 
-def declaration(index: ChartIndex, said: frozenset[Said]) -> Scope:
+def declaration(index: ChartIndex, said: frozenset[DeclaredAttribute]) -> Scope:
     """Return the handles to declare for the attributes in `said`. Raises InvalidInput if there are too many."""
     entries = index.entries
     authors = {author for entry in entries for author in entry.authors} if "authors" in said else set[bytes]()

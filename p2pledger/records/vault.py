@@ -22,7 +22,7 @@ from p2pledger.records.manifest import (
     open_manifest,
     open_record,
 )
-from p2pledger.vault.objects import DirectoryStore, ObjectStore, Spoiled
+from p2pledger.vault.objects import CorruptObject, DirectoryStore, ObjectStore
 
 Progress = Callable[[int, int], None]
 """A callback that receives (done, total)."""
@@ -270,8 +270,8 @@ class Vault:
         """Read an object or capsule, adding the record's name to any Rejected."""
         try:
             return self.store.get(name)
-        except Spoiled as error:
-            raise Spoiled(error.name, error.found, f"{what}: {error.detail}") from error
+        except CorruptObject as error:
+            raise CorruptObject(error.name, error.found, f"{what}: {error.detail}") from error
         except Rejected as error:
             raise Rejected(error.code, f"{what}: {error.detail}") from error
 

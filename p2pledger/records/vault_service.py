@@ -22,15 +22,15 @@ from p2pledger.records.manifest import Manifest, SealedRecord
 from p2pledger.records.openings import opening_of, portions
 from p2pledger.records.vault import Vault, names_of
 from p2pledger.vault.connection import VaultAddress, open_vault
-from p2pledger.vault.links import VaultLinks
-from p2pledger.vault.objects import MemoryStore, Spoiled
+from p2pledger.vault.links import VaultConnectionPool
+from p2pledger.vault.objects import CorruptObject, MemoryStore
 from p2pledger.vault.replicas import Replicas
 from p2pledger.vault.wire import MEMBER_FRAME_BYTES_MAX, FetchRecords, RecordsReply
 
 Judge = Callable[[ReleaseRequest, AccountKey], Awaitable[Code]]
 """A function that asks the custodian's own node whether it would release shares to this reader now."""
 Gather = Callable[[Sequence[RecordRef]], Awaitable[Sequence[SealedRecord]]]
-Alarm = Callable[[RecordRef, Spoiled], None]
+Alarm = Callable[[RecordRef, CorruptObject], None]
 """A callback for a corrupt object in our own store. It is called from a worker thread, once per request."""
 
 REPLY_BYTES_MAX = MEMBER_FRAME_BYTES_MAX - 4096
@@ -60,7 +60,7 @@ class RecordService:
         try:
             return await trio.to_thread.run_sync(self._vault.sealed_records, refs)
         except (Rejected, StoreError) as error:
-            if isinstance(error, Spoiled):
+            if isinstance(error, CorruptObject):
                 await trio.to_thread.run_sync(self._tell, refs, error)
             if isinstance(error, Rejected) and error.code not in (Code.E_NOT_FOUND, Code.E_COMMIT_MISMATCH):
                 raise
@@ -68,7 +68,7 @@ class RecordService:
                 raise
             return await self._from_copies(refs)
 
-    def _tell(self, refs: Sequence[RecordRef], spoiled: Spoiled) -> None:
+    def _tell(self, refs: Sequence[RecordRef], spoiled: CorruptObject) -> None:
         self._alarm(self._vault.ref_of(spoiled.name, refs), spoiled)
 
     async def _from_copies(self, refs: Sequence[RecordRef]) -> tuple[SealedRecord, ...]:
@@ -118,7 +118,7 @@ class VaultSource:
     address: VaultAddress
     reader: SigningKey
     chain: ChainId
-    links: VaultLinks | None = None
+    links: VaultConnectionPool | None = None
     """An optional connection pool. Without it, each fetch opens its own connection."""
 
     async def fetch(

@@ -5,8 +5,8 @@ This version is closed. It consists of the `CONTRACTS` tables of the modules lis
 
 from collections.abc import Set as AbstractSet
 
-from p2pledger.chain.epoch_config import NextCharter
-from p2pledger.execution.contract import Contracts, Past
+from p2pledger.chain.epoch_config import NextEpochConfig
+from p2pledger.execution.contract import Contracts, LedgerHistory
 from p2pledger.health import pruning, upgrade
 from p2pledger.health.access import break_glass, emergency
 from p2pledger.health.access import contracts as access_contracts
@@ -50,7 +50,7 @@ class FirstApplication(HealthApplication):
         """Return the heights at which organisations and nodes have signed for an upgrade."""
         return upgrade.quoted(state)
 
-    def next_charter(self, state: StateView, past: Past) -> NextCharter | None:
+    def next_charter(self, state: StateView, past: LedgerHistory) -> NextEpochConfig | None:
         """Return the epoch configuration for protocol version 2, once the members have adopted it."""
         return upgrade.next_charter(state, past)
 

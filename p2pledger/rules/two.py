@@ -2,10 +2,10 @@
 
 from collections.abc import Sequence
 
-from p2pledger.chain.epoch_config import Charter, NextCharter
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.epoch_config import EpochConfig, NextEpochConfig
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.execution import epoch_configs
-from p2pledger.execution.contract import Call, Contracts, Past
+from p2pledger.execution.contract import Call, Contracts, LedgerHistory
 from p2pledger.execution.governance import Governance, Periods
 from p2pledger.health import chain_recovery, parameters, trials, vitals
 from p2pledger.health.application import HealthApplication
@@ -26,7 +26,7 @@ from p2pledger.state.view import StateView, Writes
 class GovernedApplication(HealthApplication):
     """The application for protocol version 2, in which members can vote to change the epoch configuration."""
 
-    def genesis_writes(self, founding: Founding) -> Writes:
+    def genesis_writes(self, founding: VerifiedGenesis) -> Writes:
         """Return the initial state of version 1, plus the first epoch configuration."""
         return {**super().genesis_writes(founding), **epoch_configs.founding_writes(founding)}
 
@@ -34,11 +34,11 @@ class GovernedApplication(HealthApplication):
         """Return the writes for an upgrade from version 1: the counts that it did not keep."""
         return {**super().opening_writes(state), **deposit_usage.opening_writes(state)}
 
-    def continuing_writes(self, founding: Founding, state: StateView) -> Writes:
+    def continuing_writes(self, founding: VerifiedGenesis, state: StateView) -> Writes:
         """Return the writes for chain recovery: add members, set the new parameters, delete shared keys."""
         return chain_recovery.continuing_writes(founding, state)
 
-    def epoch_writes(self, charter: Charter, state: StateView) -> Writes:
+    def epoch_writes(self, charter: EpochConfig, state: StateView) -> Writes:
         """Return the writes for a new epoch: its parameters, and a deposit table without former validators."""
         return {**parameters.genesis_writes(charter.parameters), **deposit_usage.table_of_epoch(charter, state)}
 
@@ -53,7 +53,7 @@ class GovernedApplication(HealthApplication):
         """Extend version 1: trade keys may also send transactions."""
         return super().may_send(author, state) or trade_keys.may_trade(author, state)
 
-    def next_charter(self, state: StateView, past: Past) -> NextCharter | None:
+    def next_charter(self, state: StateView, past: LedgerHistory) -> NextEpochConfig | None:
         """Return the epoch configuration that the members have adopted most recently."""
         return epoch_configs.adopted(state)
 

@@ -22,7 +22,7 @@ from p2pledger.consensus.messages import Certificate, Commit, Message, Prepare, 
 from p2pledger.engine.ports import LedgerWrite, PutJournal, TakeJournal
 from p2pledger.primitives.errors import Code, Rejected, StoreError
 from p2pledger.primitives.ids import BatchId, BlockHash, ChainId, Height, ValidatorId
-from p2pledger.storage.rules import VIEW_KEY, StoreFacts, Turn, journal_key
+from p2pledger.storage.rules import VIEW_KEY, LedgerChanges, StoreFacts, journal_key
 
 _UNKNOWN = BlockHash(bytes(32))
 """The hash of no block, so that every vote at a settled height is refused."""
@@ -42,7 +42,7 @@ class _NoBlocks:
 
 
 @dataclass
-class Notary:
+class DoubleSignGuard:
     """The double-sign guard of one key."""
 
     chain: ChainId
@@ -57,7 +57,7 @@ class Notary:
         assert self.facts.tip_hash == _UNKNOWN, "the double-sign guard stores no blocks"
 
     @classmethod
-    def of(cls, chain: ChainId, validator: ValidatorId, speaker: bytes, journal: KeyJournal) -> "Notary":
+    def of(cls, chain: ChainId, validator: ValidatorId, speaker: bytes, journal: KeyJournal) -> "DoubleSignGuard":
         """Restore a guard from its stored journal."""
         records = {journal_key(record): record for record in journal.records}
         facts = StoreFacts(journal.settled, _UNKNOWN, records, frozenset())
@@ -91,7 +91,7 @@ class Notary:
             self._check(record)
             writes.append(PutJournal(record))
         try:
-            turn = Turn(facts, _NoBlocks(), self.chain, writes)
+            turn = LedgerChanges(facts, _NoBlocks(), self.chain, writes)
         except StoreError as error:
             raise Rejected(Code.E_DUP, str(error)) from error
         if settled > self.facts.tip:

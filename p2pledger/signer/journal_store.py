@@ -9,7 +9,7 @@ from p2pledger.consensus.messages import Certificate
 from p2pledger.consensus.recovery import FLOOR_LAG_HEIGHTS
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import ChainId, Height, ValidatorId
-from p2pledger.signer.double_sign_guard import Notary
+from p2pledger.signer.double_sign_guard import DoubleSignGuard
 from p2pledger.storage.environment import META, Environment, decoded, sealed_record, unseal
 from p2pledger.storage.ledger import journal_record
 from p2pledger.storage.rules import FORMAT, VIEW_KEY
@@ -29,7 +29,7 @@ class RegisterHead(Record, frozen=True):
     certificate: Certificate | None
 
 
-class KeyRegister:
+class SignerStore:
     """The signer's store for one key, in a folder of its own."""
 
     def __init__(self, path: Path, floor: Path, chain: ChainId, validator: ValidatorId, accepts_risk: bool) -> None:
@@ -79,12 +79,12 @@ class KeyRegister:
         found = self.notary.facts.records.get(VIEW_KEY)
         return found if isinstance(found, ViewRecord) else None
 
-    def _load(self, chain: ChainId, validator: ValidatorId) -> Notary:
+    def _load(self, chain: ChainId, validator: ValidatorId) -> DoubleSignGuard:
         kept = self._environment.meta(_HEAD)
         if kept is None:
-            return Notary(chain, validator)
+            return DoubleSignGuard(chain, validator)
         head = decoded(RegisterHead, unseal(kept, _HEAD), _HEAD)
         with self._environment.reading() as txn:
             records = tuple(journal_record(*row) for row in txn.cursor(db=self._environment.tables[_JOURNAL]))
         journal = KeyJournal(head.settled, head.certificate, records)
-        return Notary.of(chain, validator, head.speaker, journal)
+        return DoubleSignGuard.of(chain, validator, head.speaker, journal)

@@ -15,7 +15,7 @@ OWN = ViewRecord | LockRecord | BlockRecord | VoteRecord
 
 
 @dataclass
-class JournalNews:
+class JournalUpdates:
     """Tracks which journal records one run of the node has already sent to the signer."""
 
     life: Bytes16

@@ -17,7 +17,7 @@ from p2pledger.network.transport import TLS_TO_SIGNERS
 from p2pledger.primitives.crypto import Ed25519Signer, SigningKey
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey
-from p2pledger.signer.journal_store import KeyRegister
+from p2pledger.signer.journal_store import SignerStore
 from p2pledger.signer.wire import (
     FRAME_BYTES_MAX,
     QUESTION,
@@ -74,7 +74,7 @@ class SignerPort:
     certificate: bytes
     key: Ed25519Signer
     """The consensus key."""
-    register: KeyRegister
+    register: SignerStore
     silence_s: float = SILENCE_S
     server: ClientServer = field(init=False)
     _speaker: Session | None = None

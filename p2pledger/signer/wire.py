@@ -6,7 +6,7 @@ from msgspec import Meta
 
 from p2pledger.consensus.journal import JournalRecord, KeyJournal
 from p2pledger.consensus.messages import Certificate, Message
-from p2pledger.consensus.recovery import Mark
+from p2pledger.consensus.recovery import HighWaterMark
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape
 from p2pledger.primitives.ids import U64, Bytes16, Height, Signature
@@ -53,7 +53,7 @@ class VoiceGiven(Record, frozen=True, tag=11):
     id: U64
     journal: KeyJournal | None
     """The key's journal, if another copy has been active since this one last was."""
-    lost: Mark | None
+    lost: HighWaterMark | None
     """The key may have signed up to this mark without any journal still recording it (P20)."""
 
 

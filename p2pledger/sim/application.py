@@ -5,11 +5,11 @@ from typing import Annotated, Any
 
 from msgspec import Meta
 
-from p2pledger.chain.epoch_config import NextCharter
-from p2pledger.chain.genesis import Founding, Parameters
+from p2pledger.chain.epoch_config import NextEpochConfig
+from p2pledger.chain.genesis import Parameters, VerifiedGenesis
 from p2pledger.chain.validators import Validator, ValidatorSet
 from p2pledger.execution import keys
-from p2pledger.execution.contract import Application, Call, Outcome, Past, Pruning
+from p2pledger.execution.contract import Application, Call, LedgerHistory, Outcome, Pruning
 from p2pledger.execution.evidence import ValidatorEvidence
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
@@ -50,7 +50,7 @@ class RegisterApplication(Application):
         self._rules = rules
         self._trace = b"" if rules == 1 else b" by rules %d" % rules
 
-    def genesis_writes(self, founding: Founding) -> Writes:
+    def genesis_writes(self, founding: VerifiedGenesis) -> Writes:
         """Open an account for each founding member, numbered from 1."""
         state = Overlay(NOTHING)
         for card in founding.genesis.cards:
@@ -78,7 +78,7 @@ class RegisterApplication(Application):
     def pruning(self, number: int, state: StateView) -> Pruning | None:
         return None
 
-    def next_charter(self, state: StateView, past: Past) -> NextCharter | None:
+    def next_charter(self, state: StateView, past: LedgerHistory) -> NextEpochConfig | None:
         """Return the most recently adopted epoch configuration."""
         return _adopted(state)
 
@@ -102,10 +102,10 @@ class RegisterApplication(Application):
             raise Refused(Code.E_FORMAT) from error
         first = Height(call.height + 2 * decode(int, window, 9) + 1)
         epoch = Epoch(1 if before is None else before.epoch + 1)
-        following = NextCharter(max(self._rules, operation.rules), epoch, first, members, operation.parameters)
+        following = NextEpochConfig(max(self._rules, operation.rules), epoch, first, members, operation.parameters)
         return Outcome({_CHARTER: encode(following), _WINDOW: encode(operation.parameters.window)})
 
 
-def _adopted(state: StateView) -> NextCharter | None:
+def _adopted(state: StateView) -> NextEpochConfig | None:
     data = state.get(_CHARTER)
-    return None if data is None else decode(NextCharter, data, limits.TRANSACTION_BYTES_MAX)
+    return None if data is None else decode(NextEpochConfig, data, limits.TRANSACTION_BYTES_MAX)

@@ -12,7 +12,7 @@ from p2pledger.consensus.recovery import Recovery
 from p2pledger.consensus.replica import Replica
 
 
-class Heedless(Recovery):
+class RollbackBlindRecovery(Recovery):
     """A `Recovery` that ignores the validator's own votes in certificates."""
 
     def weigh(self, certificate: Certificate, replica: Replica) -> Iterator[Effect]:
@@ -21,6 +21,6 @@ class Heedless(Recovery):
         return iter(())
 
 
-def make_heedless(replica: Replica) -> None:
+def disable_rollback_detection(replica: Replica) -> None:
     """Make a replica ignore its own earlier votes. Call this before it starts."""
-    replica.recovery = Heedless(replica.recovery.answers_needed, is_waiting=False)
+    replica.recovery = RollbackBlindRecovery(replica.recovery.answers_needed, is_waiting=False)

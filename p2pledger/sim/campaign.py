@@ -8,7 +8,7 @@ from p2pledger.primitives import signatures
 from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.checker.violations import liveness_bound_ms
-from p2pledger.sim.machine_faults import Chronicle
+from p2pledger.sim.machine_faults import MachineFaultInjector
 from p2pledger.sim.members import Members, adopt
 from p2pledger.sim.network import HEALED_DELAY_MS
 from p2pledger.sim.plan import Plan, draw
@@ -68,7 +68,7 @@ def run_plan(
     signatures.remember_verifications()
     world = plan.world(log, workload)
     try:
-        Chronicle(world).live(plan.mishaps)
+        MachineFaultInjector(world).live(plan.mishaps)
         go_through_faults(world, plan.rounds, plan.heights, plan.changes)
         world.heal()
         demand_progress(world, plan.heights)

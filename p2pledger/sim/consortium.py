@@ -4,7 +4,7 @@ import hashlib
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from p2pledger.chain.genesis import Card, Founding, Genesis, Parameters, combine, sign_card, sign_genesis
+from p2pledger.chain.genesis import Card, Genesis, Parameters, VerifiedGenesis, combine, sign_card, sign_genesis
 from p2pledger.chain.genesis import assemble as assemble_genesis
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import AccountKey, Millis, NodeId, ValidatorId
@@ -27,7 +27,7 @@ def organisation(index: int) -> bytes:
 class Consortium:
     """A chain's genesis and all of its private keys."""
 
-    founding: Founding
+    founding: VerifiedGenesis
     accounts: list[SigningKey]
     consensus: list[SigningKey]
     nodes: list[SigningKey]
@@ -72,5 +72,8 @@ def found(
     order = {card.account: i for i, card in enumerate(genesis.cards)}
     ranked = [*sorted(range(n), key=lambda i: order[AccountKey(accounts[i].public)]), *range(n, n + candidates)]
     return Consortium(
-        Founding(signed), [accounts[i] for i in ranked], [consensus[i] for i in ranked], [nodes[i] for i in ranked]
+        VerifiedGenesis(signed),
+        [accounts[i] for i in ranked],
+        [consensus[i] for i in ranked],
+        [nodes[i] for i in ranked],
     )

@@ -3,14 +3,15 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from p2pledger.chain.genesis import Founding
-from p2pledger.consensus.recovery import FirstStart, Mark
+from p2pledger.chain.genesis import VerifiedGenesis
+from p2pledger.consensus.recovery import FirstStart, HighWaterMark
 from p2pledger.consensus.replica import Replica
 from p2pledger.engine.archive import ArchivePart, StoredOutcomes, archive_head, archived, keys_of
 from p2pledger.engine.events import Archive
 from p2pledger.messages import PastReply
+from p2pledger.moved import names_of
 from p2pledger.primitives.ids import Bytes16, Epoch, Height, View
-from p2pledger.sim.checker.ledgers import Life
+from p2pledger.sim.checker.ledgers import CheckedNode
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
 from p2pledger.storage.sign_floor import Floor
 
@@ -19,34 +20,34 @@ FLOOR_EVERY_HEIGHTS = 64
 
 
 @dataclass(frozen=True, slots=True)
-class KeyMemory:
+class SignFloorState:
     """What is stored beside the consensus key: the sign floor, and any first start that peers have not yet answered."""
 
     floor: Floor
     first_start: FirstStart | None = None
 
     @classmethod
-    def of(cls, ledger: MemoryLedgerStore) -> "KeyMemory":
+    def of(cls, ledger: MemoryLedgerStore) -> "SignFloorState":
         """Return the initial state, for a key that has never signed."""
-        nothing = Mark(Height(0), Epoch(0), View(0))
+        nothing = HighWaterMark(Height(0), Epoch(0), View(0))
         return cls(Floor(Bytes16(ledger.identity), nothing, nothing))
 
-    def adopting(self, ledger: MemoryLedgerStore) -> "KeyMemory":
+    def adopting(self, ledger: MemoryLedgerStore) -> "SignFloorState":
         """Bind the floor to an empty journal, as when an operator accepts the risk. The key's high-water mark stays."""
-        nothing = Mark(Height(0), Epoch(0), View(0))
-        return KeyMemory(self.floor.adopting(ledger.identity, nothing), self.first_start)
+        nothing = HighWaterMark(Height(0), Epoch(0), View(0))
+        return SignFloorState(self.floor.adopting(ledger.identity, nothing), self.first_start)
 
-    def noting(self, replica: Replica) -> "KeyMemory":
+    def noting(self, replica: Replica) -> "SignFloorState":
         """Return the state updated with the replica's recovery status, as the driver does before each write."""
         recovery, floor = replica.recovery, self.floor
         if recovery.found is not None:
             height, view = recovery.found
-            floor = floor.forgetting(Mark(height, replica.epoch, view))
-        return KeyMemory(floor, recovery.first_start)
+            floor = floor.forgetting(HighWaterMark(height, replica.epoch, view))
+        return SignFloorState(floor, recovery.first_start)
 
-    def raised(self, height: Height, replica: Replica) -> "KeyMemory":
+    def raised(self, height: Height, replica: Replica) -> "SignFloorState":
         """Return the state with the floor raised to this height and the replica's view."""
-        return KeyMemory(self.floor.raised(Mark(height, replica.epoch, replica.view)), self.first_start)
+        return SignFloorState(self.floor.raised(HighWaterMark(height, replica.epoch, replica.view)), self.first_start)
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,13 +56,13 @@ class Copy:
 
     ledger: MemoryLedgerStore
     state: MemoryStateStore
-    memory: KeyMemory
-    life: Life | None
+    memory: SignFloorState
+    life: CheckedNode | None
     """What the checker knew about the node at that time, or None for a Byzantine node."""
 
 
 def make_archive(
-    founding: Founding, ledger: MemoryLedgerStore, state: MemoryStateStore, asked: Archive
+    founding: VerifiedGenesis, ledger: MemoryLedgerStore, state: MemoryStateStore, asked: Archive
 ) -> tuple[list[ArchivePart], list[tuple[int, int]]]:
     """Return an archive and the lookup keys of its receipts. The archive is empty if no block can be proven yet."""
     with state.snapshot() as snapshot:
@@ -78,3 +79,6 @@ def last_in(archive: Sequence[ArchivePart]) -> Height:
     last = archive[-1]
     assert isinstance(last, PastReply), "an archive ends with blocks, not with its head"
     return last.blocks[-1].header.height
+
+
+__getattr__ = names_of(__name__)

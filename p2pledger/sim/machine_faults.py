@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from random import Random
 from typing import TYPE_CHECKING
 
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.validators import faults
 from p2pledger.engine.catchup import range_reply
 from p2pledger.engine.certificates import REACH
@@ -153,7 +153,7 @@ def _draw_gaps(chance: Random, honest: list[int], spare: int) -> tuple[Mishap, .
     return (torn, gaps, Mishap("renewal", needy, heights=1))
 
 
-class Chronicle:
+class MachineFaultInjector:
     """The injector of a world's machine faults."""
 
     def __init__(self, world: "World") -> None:
@@ -438,7 +438,7 @@ class Chronicle:
                 if reply is None:
                     raise InvariantBroken(f"P21: node {node.index} cannot serve a sync range from block {start}")
                 try:
-                    check_range(reply, founding.header if before is None else before.header, Charters(founding))
+                    check_range(reply, founding.header if before is None else before.header, EpochConfigs(founding))
                 except Unproven as far:
                     nearest = [other.ledger.certified_from(Height(start)) for other in nodes]
                     if is_healed and any(one is not None and one.header.height < start + REACH for one in nearest):

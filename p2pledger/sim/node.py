@@ -39,17 +39,17 @@ from p2pledger.engine.events import (
 from p2pledger.engine.executor import genesis_flush
 from p2pledger.engine.ports import AppendBlock, KeepCharter, LedgerWrite, PutBody, PutJournal, StateFlush
 from p2pledger.engine.retention import Retention
-from p2pledger.engine.statesync.install import take_in
+from p2pledger.engine.statesync.install import install_staged_state
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import Height, NodeId, ValidatorId
-from p2pledger.sim.byzantine_engine import make_heedless
+from p2pledger.sim.byzantine_engine import disable_rollback_detection
 from p2pledger.sim.checker import InvariantBroken
-from p2pledger.sim.home import FLOOR_EVERY_HEIGHTS, Copy, KeyMemory, last_in, make_archive
+from p2pledger.sim.home import FLOOR_EVERY_HEIGHTS, Copy, SignFloorState, last_in, make_archive
 from p2pledger.sim.situations import Situations
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore, together
-from p2pledger.storage.staging import MemoryShelf
+from p2pledger.storage.staging import MemoryStagingStore
 
 if TYPE_CHECKING:
     from p2pledger.sim.adversaries.base import Adversary
@@ -153,10 +153,10 @@ class SimNode:
         self._chance = world.chance[f"node {index}"]
         self.ledger = MemoryLedgerStore(self._founding.chain, self._founding.header.hash)
         self.state = MemoryStateStore()
-        self.shelf = MemoryShelf()
+        self.shelf = MemoryStagingStore()
         self.archives: list[list[ArchivePart]] = []
         """The archives of its old blocks. They survive the loss of its disk."""
-        self.memory = KeyMemory.of(self.ledger)
+        self.memory = SignFloorState.of(self.ledger)
         if adversary is not None:
             adversary.join(world, self)
 
@@ -176,7 +176,7 @@ class SimNode:
         self._floor_at = 0
         if self.state.is_new:
             self.flush(genesis_flush(self._world.workload.rulebook, self._founding))
-        if take_in(self.shelf, _WatchedLedger(self), _WatchedState(self)) is not None:
+        if install_staged_state(self.shelf, _WatchedLedger(self), _WatchedState(self)) is not None:
             self._observer.reached["state taken"] += 1
         if self.ledger.journal():
             self._observer.reached["restart with a journal"] += 1
@@ -196,7 +196,7 @@ class SimNode:
         replica = self.engine.replica
         self.engine.flushing.letting_go.retention = self._world.retentions.get(self.index, Retention())
         if self.adversary is not None:
-            make_heedless(replica)
+            disable_rollback_detection(replica)
         replica.recall(self.memory.floor.lost, self.memory.first_start)
         if self._world.relays_remembered is not None:
             self.engine.router.remembered_max = self._world.relays_remembered
@@ -242,7 +242,7 @@ class SimNode:
     def _empty(self) -> None:
         identity = self.incarnation.to_bytes(16, "big")
         self.ledger = MemoryLedgerStore(self._founding.chain, self._founding.header.hash, identity)
-        self.state, self.shelf = MemoryStateStore(), MemoryShelf()
+        self.state, self.shelf = MemoryStateStore(), MemoryStagingStore()
 
     def crash_for_a_while(self) -> None:
         """Crash the node, and schedule its restart."""
@@ -258,7 +258,7 @@ class SimNode:
         """Restore the node's home from a backup. The node must be down."""
         assert self.engine is None
         self.ledger, self.state, self.memory = copy.ledger.copied(), copy.state.copied(), copy.memory
-        self.shelf = MemoryShelf()
+        self.shelf = MemoryStagingStore()
         self._observer.put_back(self.index, copy.life)
 
     def renew_disk(self) -> None:

@@ -21,7 +21,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from functools import lru_cache
 
-from p2pledger.chain.genesis import Founding, Parameters
+from p2pledger.chain.genesis import Parameters, VerifiedGenesis
 from p2pledger.chain.validators import ValidatorSet
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
@@ -33,8 +33,8 @@ from p2pledger.primitives.errors import P2PLedgerError
 from p2pledger.primitives.ids import BlockHash, Epoch, Height, ValidatorId, View
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.consortium import found
-from p2pledger.sim.core.checker import Witness
-from p2pledger.sim.core.host import Door, Host, HostInquiry, Wire, block_on
+from p2pledger.sim.core.checker import CoreChecker
+from p2pledger.sim.core.host import CachingVerifier, Host, HostInquiry, Wire, block_on
 from p2pledger.sim.core.signatures import Oracle
 
 SETS_MAX = 3
@@ -192,14 +192,14 @@ class _Scheduled(ValidatorSet):
 
 
 @lru_cache(maxsize=8)
-def _found(n: int) -> tuple[Founding, list[SigningKey]]:
+def _found(n: int) -> tuple[VerifiedGenesis, list[SigningKey]]:
     consortium = found(n, Parameters())
     by_id = {key.public: key for key in consortium.consensus}
     return consortium.founding, [by_id[member.id] for member in consortium.founding.validators.members]
 
 
 @lru_cache(maxsize=1024)
-def _founding(n: int, schedule: tuple[int, ...]) -> Founding:
+def _founding(n: int, schedule: tuple[int, ...]) -> VerifiedGenesis:
     founding, _ = _found(n)
     scheduled = replace(founding)
     values = {"chain": founding.chain, "header": founding.header}
@@ -217,13 +217,13 @@ class Stage:
         members = founding.validators.members
         self.now = 0
         self.messages = 0
-        self.judge = Witness(
+        self.judge = CoreChecker(
             founding.validators,
             founding.header,
             frozenset(members[seat].id for seat in twinned),
             founding.parameters.window,
         )
-        self.door = Door(founding, Oracle(_found(n)[1]))
+        self.door = CachingVerifier(founding, Oracle(_found(n)[1]))
         self._rounds = scenario.rounds
         self._blocks = scenario.blocks
         self._is_healed = False

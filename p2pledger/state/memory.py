@@ -1,15 +1,16 @@
 """A cache of state reads and of values derived from them. It lasts across blocks, and writes keep it correct.
 
 Most keys that a transaction reads were also read by earlier ones: who is acting, for whom, and under which rules. A
-`Memory` answers these with one dict lookup. It also caches the results of `remembered` functions, together with every
-key and prefix that they read, and drops a result when one of those is written. A cached result therefore equals a fresh
-one, as long as the function depends only on its argument and the state.
+`StateCache` answers these with one dict lookup. It also caches the results of `remembered` functions, together with
+every key and prefix that they read, and drops a result when one of those is written. A cached result therefore equals a
+fresh one, as long as the function depends only on its argument and the state.
 """
 
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from functools import wraps
 from typing import Any, Protocol, TypeVar, cast
 
+from p2pledger.moved import names_of
 from p2pledger.state.view import StateView, Writes
 
 A = TypeVar("A", bound=Hashable)
@@ -46,7 +47,7 @@ class _Values(dict[bytes, bytes | None]):
         return value
 
 
-class Memory:
+class StateCache:
     """The cache. It belongs to one view at a time, and that view must report every write to it."""
 
     __slots__ = ("_depending", "_derivations", "_scanned", "derived", "get", "values")
@@ -134,15 +135,15 @@ class _Noting:
         return self._state.scan(prefix, start)
 
 
-class Remembering:
+class CachingView:
     """The base class of state views that have a cache."""
 
     __slots__ = ("derived", "get", "memory")
 
-    def __init__(self, memory: Memory) -> None:
+    def __init__(self, memory: StateCache) -> None:
         self.recall(memory)
 
-    def recall(self, memory: Memory) -> None:
+    def recall(self, memory: StateCache) -> None:
         """Use `memory` as this view's cache."""
         self.memory = memory
         self.get: Get = memory.get
@@ -157,10 +158,13 @@ def remembered(function: Callable[[A, StateView], R]) -> Callable[[A, StateView]
 
     @wraps(function)
     def recalled(argument: A, state: StateView) -> R:
-        if not isinstance(state, Remembering):
+        if not isinstance(state, CachingView):
             return function(argument, state)
         place = (function, argument)
         value: R = state.derived.get(place, _UNKNOWN)
         return state.memory.derive(place, state) if value is _UNKNOWN else value
 
     return recalled
+
+
+__getattr__ = names_of(__name__)

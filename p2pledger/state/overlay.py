@@ -8,7 +8,7 @@ snapshot that includes the frozen layer. The overlay never closes a snapshot; wh
 from collections.abc import Iterator
 from typing import Any
 
-from p2pledger.state.memory import Get, Memory, Remembering
+from p2pledger.state.memory import CachingView, Get, StateCache
 from p2pledger.state.ordered import OrderedMap
 from p2pledger.state.view import StateView, Writes
 
@@ -16,7 +16,7 @@ _ABSENT: Any = object()
 """Marks a key that is not in a layer. None in a layer means that the key was deleted."""
 
 
-class Overlay(Remembering):
+class Overlay(CachingView):
     """A StateView of `base` with changes on top. New changes go into the active layer."""
 
     __slots__ = ("_active", "_frozen", "base")
@@ -25,7 +25,7 @@ class Overlay(Remembering):
         self.base = base
         self._active: OrderedMap[bytes | None] = OrderedMap()
         self._frozen: OrderedMap[bytes | None] | None = None
-        super().__init__(Memory(self.read))
+        super().__init__(StateCache(self.read))
 
     def __len__(self) -> int:
         """Return the number of keys changed in the active layer."""
@@ -36,7 +36,7 @@ class Overlay(Remembering):
         """Whether a frozen layer waits for `thaw`."""
         return self._frozen is not None
 
-    def apply(self, writes: Writes, memory: Memory | None = None) -> None:
+    def apply(self, writes: Writes, memory: StateCache | None = None) -> None:
         """Add writes to the active layer.
 
         If they came from a `BlockDraft`, pass its cache as `memory`, because that cache already includes them.
@@ -48,10 +48,10 @@ class Overlay(Remembering):
             memory.read_by(self.read)
             self.recall(memory)
 
-    def lend(self) -> Memory:
+    def lend(self) -> StateCache:
         """Hand the cache to a `BlockDraft`. It comes back through `apply`, or is lost if the draft is discarded."""
         memory = self.memory
-        self.recall(Memory(self.read))
+        self.recall(StateCache(self.read))
         return memory
 
     def freeze(self) -> Writes:
@@ -87,7 +87,7 @@ class Overlay(Remembering):
         return merged(changes, below) if changes else below
 
 
-class BlockDraft(Remembering):
+class BlockDraft(CachingView):
     """One block's changes to a view that stays fixed meanwhile. Writes are visible at once, and can be rolled back.
 
     The draft borrows an overlay's cache, which returns to the overlay with the writes (`Overlay.apply`).
@@ -105,7 +105,7 @@ class BlockDraft(Remembering):
             memory, self._below = base.lend(), base.read
             memory.read_by(self._read)
         else:
-            memory = Memory(self._read)
+            memory = StateCache(self._read)
         super().__init__(memory)
 
     def _read(self, key: bytes) -> bytes | None:

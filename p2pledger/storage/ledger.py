@@ -25,7 +25,7 @@ from pathlib import Path
 from secrets import token_bytes
 
 from p2pledger.chain.batch import batch_id
-from p2pledger.chain.epoch_config import NextCharter
+from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.chain.pruned import PrunedBatch
 from p2pledger.consensus.journal import CommittedRecord, JournalRecord, VoteRecord
 from p2pledger.engine.ports import LedgerWrite
@@ -33,7 +33,7 @@ from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import StoreError, UnusableStore
 from p2pledger.primitives.ids import BatchId, BlockHash, ChainId, Height, NodeId
 from p2pledger.storage.environment import MAP_SIZE, META, Environment, decoded, sealed_record, unseal
-from p2pledger.storage.rules import FORMAT, PROMISED_FORMAT, StoreFacts, Turn, certified
+from p2pledger.storage.rules import FORMAT, PROMISED_FORMAT, LedgerChanges, StoreFacts, certified
 
 BLOCKS, BODIES, LOOSE, JOURNAL = "blocks", "bodies", "loose", "journal"
 RESERVED = "relay serial"
@@ -91,7 +91,7 @@ class LmdbLedgerStore:
         """Apply `writes` in order, atomically and durably. Raises StoreError."""
         table = self._environment.tables
         with self._environment.writing() as txn:
-            turn = Turn(self._facts, self, self._chain, writes)
+            turn = LedgerChanges(self._facts, self, self._chain, writes)
             after = turn.after
             for key in turn.retaken:
                 txn.delete(key, db=table[JOURNAL])
@@ -99,7 +99,7 @@ class LmdbLedgerStore:
                 if record is None:
                     txn.delete(key, db=table[JOURNAL])
                 elif not txn.put(key, sealed_record(record), overwrite=not _is_vote(record), db=table[JOURNAL]):
-                    # `Turn` saw no vote under this key, so another process must be writing to the same journal.
+                    # `LedgerChanges` saw no vote under this key, so another process is writing to this journal.
                     raise StoreError(
                         f"the journal holds a vote at {key.hex()} that this process has not written; is a second node "
                         "using the same stores?"
@@ -187,7 +187,7 @@ class LmdbLedgerStore:
         """Return the journal's records in key order. Votes and headers at or below the tip have been dropped."""
         return self._facts.journal
 
-    def charters(self) -> Sequence[NextCharter]:
+    def charters(self) -> Sequence[NextEpochConfig]:
         """Return the configurations of all epochs after the first, in order."""
         return self._facts.charters
 
@@ -247,13 +247,13 @@ class LmdbLedgerStore:
         charters = tuple(self._kept_charters())
         return StoreFacts(tip, self._check_tail(tip), records, loose, reserved, charters, max(self._base, Height(gone)))
 
-    def _kept_charters(self) -> Iterator[NextCharter]:
+    def _kept_charters(self) -> Iterator[NextEpochConfig]:
         for epoch in count(1):
             name = _charter_name(epoch)
             value = self._environment.meta(name)
             if value is None:
                 return
-            yield decoded(NextCharter, unseal(value, name), name)
+            yield decoded(NextEpochConfig, unseal(value, name), name)
 
     def _check_tail(self, tip: Height) -> BlockHash:
         """Check that the last blocks link to each other and belong to this chain, and return the tip's hash."""

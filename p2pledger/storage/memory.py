@@ -8,15 +8,15 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from types import TracebackType
 
-from p2pledger.chain.epoch_config import NextCharter
+from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.chain.pruned import PrunedBatch
 from p2pledger.chain.receipt import Executed
 from p2pledger.consensus.journal import CommittedRecord, JournalRecord
-from p2pledger.engine.ports import Forgetting, LedgerWrite, StateFlush
+from p2pledger.engine.ports import LedgerWrite, PruningStep, StateFlush
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import BatchId, BlockHash, ChainId, Height
 from p2pledger.state.ordered import OrderedMap
-from p2pledger.storage.rules import StoreFacts, Turn, certified, check_flush, check_let_go
+from p2pledger.storage.rules import LedgerChanges, StoreFacts, certified, check_flush, check_let_go
 
 
 class MemoryLedgerStore:
@@ -48,7 +48,7 @@ class MemoryLedgerStore:
         """Apply `writes` in order, atomically. Raises StoreError."""
         if self._failure is not None:
             raise StoreError(f"this store accepts no more writes: {self._failure}")
-        turn = Turn(self._facts, self, self._chain, writes)
+        turn = LedgerChanges(self._facts, self, self._chain, writes)
         if self.fail_next_apply:
             self._failure = "a write failed"
         if not self.fail_next_apply or self.keeps_failed_apply:
@@ -92,7 +92,7 @@ class MemoryLedgerStore:
         """Return the journal's records in key order. Votes and headers at or below the tip have been dropped."""
         return self._facts.journal
 
-    def charters(self) -> Sequence[NextCharter]:
+    def charters(self) -> Sequence[NextEpochConfig]:
         """Return the configurations of all epochs after the first, in order."""
         return self._facts.charters
 
@@ -338,7 +338,7 @@ def together(pieces: Iterable[StateFlush]) -> StateFlush:
     )
 
 
-def _forget(version: _Version, step: Forgetting) -> None:
+def _forget(version: _Version, step: PruningStep) -> None:
     version.forgotten = (step.number, step.upto)
     for height, index in step.places:
         kept = version.receipts.get(height, [])

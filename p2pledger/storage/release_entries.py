@@ -9,6 +9,7 @@ from itertools import groupby
 from pathlib import Path
 
 from p2pledger.health.key_release.policy import ReleaseEntry
+from p2pledger.moved import names_of
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import UnusableStore
 from p2pledger.primitives.ids import ChainId, NodeId
@@ -20,7 +21,7 @@ COUNTS = "counts"
 UNREPORTED = "unreported"
 
 
-class ReleaseEntries:
+class ReleaseLog:
     """One validator's log of released shares."""
 
     def __init__(self, path: Path, chain: ChainId, node: NodeId, map_size: int = MAP_SIZE) -> None:
@@ -82,3 +83,6 @@ def _key(entry: ReleaseEntry) -> bytes:
 
 def _number(data: bytes | None) -> int:
     return 0 if data is None else int.from_bytes(data, "big")
+
+
+__getattr__ = names_of(__name__)

@@ -1,7 +1,7 @@
 """Decide which writes a store accepts and what it drops. The LMDB and in-memory stores share these rules.
 
-A `Turn` processes the writes of one `apply` in order, before the store is touched. It either raises StoreError or lists
-the rows to change. The little that it needs to know (votes and headers above the tip) is kept in memory as
+A `LedgerChanges` processes the writes of one `apply` in order, before the store is touched. It either raises StoreError
+or lists the rows to change. The little that it needs to know (votes and headers above the tip) is kept in memory as
 `StoreFacts`.
 
 - Double-sign guard: a vote is refused if its slot already holds a different statement. The certificates attached to a
@@ -24,7 +24,7 @@ from typing import Protocol, assert_never
 
 from p2pledger.chain.batch import batch_id
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import NextCharter
+from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.chain.pruned import PrunedBatch
 from p2pledger.consensus.journal import (
     BlockRecord,
@@ -64,6 +64,7 @@ from p2pledger.engine.ports import (
     TakeBack,
     TakeJournal,
 )
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput, StoreError
 from p2pledger.primitives.ids import BatchId, BlockHash, ChainId, Epoch, Height, View
 
@@ -114,7 +115,7 @@ class StoreFacts:
     """Stored bodies that belong to no committed block."""
     reserved: int = 0
     """The highest relay serial that this node may have used."""
-    charters: tuple[NextCharter, ...] = ()
+    charters: tuple[NextEpochConfig, ...] = ()
     """The configurations of the epochs after the first."""
     gone: Height = Height(0)  # noqa: RUF009 - a NewType of int
     """Blocks up to this height may lack their batches."""
@@ -125,8 +126,8 @@ class StoreFacts:
         return [self.records[key] for key in sorted(self.records)]
 
 
-class Held(Protocol):
-    """The lookups for which a `Turn` needs the store itself."""
+class LedgerLookups(Protocol):
+    """The lookups for which a `LedgerChanges` needs the store itself."""
 
     def committed_hash(self, height: Height) -> BlockHash:
         """Return the hash of a committed block."""
@@ -138,10 +139,10 @@ class Held(Protocol):
         """Return whether the store has a batch, whole or pruned."""
 
 
-class Turn:
+class LedgerChanges:
     """The changes that one `apply` makes to a ledger store."""
 
-    def __init__(self, before: StoreFacts, held: Held, chain: ChainId, writes: Sequence[LedgerWrite]) -> None:
+    def __init__(self, before: StoreFacts, held: LedgerLookups, chain: ChainId, writes: Sequence[LedgerWrite]) -> None:
         self.blocks: list[CommittedRecord] = []
         self.bodies: dict[BatchId, bytes] = {}
         """Bodies to add."""
@@ -310,7 +311,7 @@ class Turn:
             raise StoreError(f"block {height} is not the one that its certificate names")
         self.certificates[height] = certificate
 
-    def _keep_charter(self, charter: NextCharter) -> None:
+    def _keep_charter(self, charter: NextEpochConfig) -> None:
         last = self.blocks[-1] if self.blocks else self._held.block(self._tip)
         if last is None:
             raise StoreError(f"the configuration of epoch {charter.epoch} comes without the block that names it")
@@ -477,3 +478,6 @@ def _check_forgetting(flush: StateFlush, done: Height | None) -> None:
     beyond = [place for place in step.places if place[0] > step.upto]
     if done is None or step.upto > done or beyond or step.number < 1:
         raise StoreError(f"pruning {step.number} removes events up to {step.upto}, but the state is only at {done}")
+
+
+__getattr__ = names_of(__name__)

@@ -12,7 +12,7 @@ import re
 from contextlib import suppress
 from pathlib import Path
 
-from p2pledger.health.threshold_key.key_keeper import SecretName, Wish
+from p2pledger.health.threshold_key.key_keeper import CeremonyRequest, SecretName
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import InvalidInput, UnusableStore
 from p2pledger.primitives.ids import Bytes32, ChainId, NodeId
@@ -88,17 +88,17 @@ class ShareFiles:
 
     # Requests to start a ceremony
 
-    def wishes(self) -> set[Wish]:
+    def wishes(self) -> set[CeremonyRequest]:
         """Return the ceremonies that the operator has asked for."""
         matches = (_WISH.fullmatch(name) for name in os.listdir(self.folder))
-        return {Wish(int(match[1]), int(match[2])) for match in matches if match is not None}
+        return {CeremonyRequest(int(match[1]), int(match[2])) for match in matches if match is not None}
 
-    def wish(self, wish: Wish) -> None:
+    def wish(self, wish: CeremonyRequest) -> None:
         """Durably request a ceremony. The node picks it up while running or at its next start. Raises StoreError."""
         put_private(self.folder / str(wish), b"")
         sync_folder(self.folder)
 
-    def drop(self, wish: Wish) -> None:
+    def drop(self, wish: CeremonyRequest) -> None:
         """Remove a request."""
         with suppress(FileNotFoundError):
             (self.folder / str(wish)).unlink()

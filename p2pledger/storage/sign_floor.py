@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from p2pledger.consensus.journal import ViewRecord
-from p2pledger.consensus.recovery import FirstStart, Mark
+from p2pledger.consensus.recovery import FirstStart, HighWaterMark
 from p2pledger.primitives.codec import Record, decode
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
 from p2pledger.primitives.ids import Bytes16, ChainId, Epoch, Height, View
@@ -31,32 +31,32 @@ class Floor(Record, frozen=True):
 
     identity: Bytes16
     """The identity of the journal that the key signs with."""
-    journal: Mark
+    journal: HighWaterMark
     """How far that journal has got."""
-    ever: Mark
+    ever: HighWaterMark
     """How far this key has got with any journal."""
 
     @property
-    def lost(self) -> Mark | None:
+    def lost(self) -> HighWaterMark | None:
         """The mark that the key reached beyond its current journal, if any. It must not sign below that mark."""
         return None if self.journal == self.ever else self.ever
 
-    def adopting(self, identity: bytes, mark: Mark) -> "Floor":
+    def adopting(self, identity: bytes, mark: HighWaterMark) -> "Floor":
         """Return the floor for a journal that is at `mark`. If it is a different journal, `ever` is set above it."""
         is_other = identity != self.identity
         return Floor(Bytes16(identity), mark, self.ever.raised(_above(mark, mark.height + is_other)))
 
-    def raised(self, mark: Mark) -> "Floor":
+    def raised(self, mark: HighWaterMark) -> "Floor":
         """Return the floor after the journal has reached `mark`."""
         return Floor(self.identity, self.journal.raised(mark), self.ever.raised(mark))
 
-    def forgetting(self, mark: Mark) -> "Floor":
+    def forgetting(self, mark: HighWaterMark) -> "Floor":
         """Return the floor after learning that the key has signed up to `mark`, beyond what its journal records."""
         return Floor(self.identity, self.journal, self.ever.raised(_above(mark, self.journal.height + 1)))
 
 
-def _above(mark: Mark, height: int) -> Mark:
-    return Mark(Height(max(mark.height, height)), mark.epoch, mark.view)
+def _above(mark: HighWaterMark, height: int) -> HighWaterMark:
+    return HighWaterMark(Height(max(mark.height, height)), mark.epoch, mark.view)
 
 
 class ClosedFloor(Floor, frozen=True):
@@ -81,12 +81,12 @@ class SignFloor:
         return self._floor is not None
 
     @property
-    def ever(self) -> Mark | None:
+    def ever(self) -> HighWaterMark | None:
         """An upper bound on everything that this key may have signed (P20)."""
         return None if self._floor is None else self._floor.ever
 
     @property
-    def lost(self) -> Mark | None:
+    def lost(self) -> HighWaterMark | None:
         """The mark that the key reached beyond its current journal, if any. It must not sign below that mark."""
         return None if self._floor is None else self._floor.lost
 
@@ -129,25 +129,25 @@ class SignFloor:
 
         `ever` never decreases, so the floor still remembers how far the key got with an earlier journal.
         """
-        mark = Mark(tip, *(_rank(standing) or (Epoch(0), View(0))))
+        mark = HighWaterMark(tip, *(_rank(standing) or (Epoch(0), View(0))))
         floor = self._floor or Floor(Bytes16(identity), mark, mark)
         self._write(floor.adopting(identity, mark))
 
     def raise_to(self, height: Height, view: View, epoch: Epoch = Epoch(0)) -> None:  # noqa: B008 - a NewType of int
         """Durably raise the floor to a position that is already durable in the journal. It never goes down."""
         assert self._floor is not None, "adopt a journal before raising its floor"
-        raised = self._floor.raised(Mark(height, epoch, view))
+        raised = self._floor.raised(HighWaterMark(height, epoch, view))
         if raised != self._floor:
             self._write(raised)
 
     def covers(self, height: Height, view: View, epoch: Epoch) -> bool:
         """Return whether the floor already records that the key has signed up to here, beyond its journal."""
-        return self._floor is not None and self._floor.forgetting(Mark(height, epoch, view)) == self._floor
+        return self._floor is not None and self._floor.forgetting(HighWaterMark(height, epoch, view)) == self._floor
 
     def note_forgotten(self, height: Height, view: View, epoch: Epoch = Epoch(0)) -> None:  # noqa: B008 - as above
         """Record that the key has signed up to here, beyond its journal, so that the next start knows (`lost`)."""
         assert self._floor is not None, "adopt a journal before it is found to be old"
-        self._write(self._floor.forgetting(Mark(height, epoch, view)))
+        self._write(self._floor.forgetting(HighWaterMark(height, epoch, view)))
 
     def close(self, chain: ChainId) -> None:
         """Record that this key must never sign on this chain again, even with a new journal. This is idempotent."""

@@ -12,8 +12,8 @@ from p2pledger.storage.environment import MAP_SIZE, Environment, seal, unseal
 _TAKEN = "taken"
 
 
-class LmdbShelf:
-    """A `Shelf` on disk. Its folder is created by the first write."""
+class LmdbStagingStore:
+    """A `StagingStore` on disk. Its folder is created by the first write."""
 
     def __init__(self, path: Path, chain: ChainId, map_size: int = MAP_SIZE) -> None:
         """Open the store if it exists. Raises ConfigError or UnusableStore if it cannot be read."""
@@ -82,8 +82,8 @@ def _unsealed(value: bytes | None) -> bytes | None:
         return None
 
 
-class MemoryShelf:
-    """A `Shelf` in memory."""
+class MemoryStagingStore:
+    """A `StagingStore` in memory."""
 
     def __init__(self) -> None:
         self._rows: OrderedMap[bytes] = OrderedMap()

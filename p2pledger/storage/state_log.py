@@ -1,7 +1,7 @@
 """The state store's write-ahead log, from which a restart or another process rebuilds the write buffer.
 
 See `write_buffer.py` for the buffer. Each entry is split into pieces, keyed by entry number (8 bytes) and piece number
-(4 bytes). Joined together, they are a sealed `Logged`, or only its `rows` in a store of format 6.
+(4 bytes). Joined together, they are a sealed `StateLogEntry`, or only its `rows` in a store of format 6.
 """
 
 import struct
@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING, NamedTuple
 import lmdb
 import msgspec
 
+from p2pledger.moved import names_of
 from p2pledger.primitives.codec import encode
 from p2pledger.storage.environment import seal, unseal
 from p2pledger.storage.patches import Patch
-from p2pledger.storage.write_buffer import ABSENT, WaitingRows
+from p2pledger.storage.write_buffer import ABSENT, WriteBuffer
 
 if TYPE_CHECKING:
     from lmdb import _Database
@@ -25,7 +26,7 @@ _PIECE_BYTES = 2_016
 _PIECE = struct.Struct(">QI")
 
 
-class Logged(NamedTuple):
+class StateLogEntry(NamedTuple):
     """The changes that one transaction made to the write buffer."""
 
     rows: dict[bytes, bytes | None]
@@ -35,7 +36,7 @@ class Logged(NamedTuple):
     """The shards that were then moved from the buffer to the tables."""
 
 
-def append(txn: "lmdb.Transaction[bytes]", log: "_Database", number: int, entry: Logged) -> None:
+def append(txn: "lmdb.Transaction[bytes]", log: "_Database", number: int, entry: StateLogEntry) -> None:
     """Append an entry to the log."""
     data = seal(encode(tuple(entry))) if any(entry) else b""
     starts = range(0, len(data), _PIECE_BYTES)
@@ -52,17 +53,17 @@ def shorten(txn: "lmdb.Transaction[bytes]", log: "_Database", upto: int) -> None
             cursor.delete()
 
 
-def replayed(pieces: Iterable[tuple[bytes, bytes]]) -> WaitingRows:
+def replayed(pieces: Iterable[tuple[bytes, bytes]]) -> WriteBuffer:
     """Rebuild the write buffer from the log. Raises UnusableStore if an entry is damaged.
 
     A patch may refer to a row whose entry has been deleted. A later entry then moves that shard to the tables, so the
     patch is never applied.
     """
-    waiting = WaitingRows({})
+    waiting = WriteBuffer({})
     for number, own in groupby(pieces, lambda piece: _PIECE.unpack(piece[0])[0]):
         data = unseal(b"".join([piece for _, piece in own]), f"entry {number} of the log")
-        found = msgspec.msgpack.decode(data, type=Logged | dict[bytes, bytes | None])
-        rows, patches, left = found if isinstance(found, Logged) else Logged(found, {}, [])
+        found = msgspec.msgpack.decode(data, type=StateLogEntry | dict[bytes, bytes | None])
+        rows, patches, left = found if isinstance(found, StateLogEntry) else StateLogEntry(found, {}, [])
         for key, patch in patches.items():
             before = waiting.get(key)
             if before is ABSENT:
@@ -73,3 +74,6 @@ def replayed(pieces: Iterable[tuple[bytes, bytes]]) -> WaitingRows:
                 rows[key] = Patch(patch).applied(before or b"")
         waiting.repeat(rows, left)
     return waiting
+
+
+__getattr__ = names_of(__name__)

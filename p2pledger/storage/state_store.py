@@ -33,7 +33,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import lmdb
 
 from p2pledger.chain.receipt import Executed
-from p2pledger.engine.ports import Forgetting, StateFlush
+from p2pledger.engine.ports import PruningStep, StateFlush
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import StoreError, UnusableStore
 from p2pledger.primitives.ids import ChainId, Height
@@ -44,7 +44,7 @@ from p2pledger.storage.environment import MAP_SIZE, META, Environment, decoded, 
 from p2pledger.storage.files import sync_folder
 from p2pledger.storage.patches import PATCHED_MIN, Patch, patch_between
 from p2pledger.storage.rules import FORMAT, check_flush, check_let_go
-from p2pledger.storage.write_buffer import ABSENT, SHARD, WaitingRows
+from p2pledger.storage.write_buffer import ABSENT, SHARD, WriteBuffer
 
 if TYPE_CHECKING:
     from lmdb import _Database
@@ -158,13 +158,13 @@ class LmdbStateStore:
                 self._forget(txn, flush.forgetting)
             txn.put(_HEIGHT, flush.height.to_bytes(8, "big"), db=table[META])
             room = max(self._room, self._waiting.size - SETTLED_BYTES)
-            entry = state_log.Logged(rows, {}, [])
+            entry = state_log.StateLogEntry(rows, {}, [])
             patched = self._add_tree(txn, entry, flush.tree)
             log = self._log_and_buffer(txn, entry, patched, room)
         self._done, self._log, self._is_ahead = flush.height, log, False
         self._make_room(room)
 
-    def _add_tree(self, txn: "lmdb.Transaction[bytes]", entry: state_log.Logged, records: Writes) -> _Rows:
+    def _add_tree(self, txn: "lmdb.Transaction[bytes]", entry: state_log.StateLogEntry, records: Writes) -> _Rows:
         """Add tree records to a log entry, as patches where those are much shorter.
 
         Return what to buffer for the patched records: the whole record if it is already buffered whole, otherwise all
@@ -190,11 +190,11 @@ class LmdbStateStore:
         """Move buffered rows to the tables, in several transactions because LMDB holds dirty pages in memory."""
         while self._waiting.is_due(room):
             with self._environment.writing() as txn:
-                log = self._log_and_buffer(txn, state_log.Logged({}, {}, []), {}, room)
+                log = self._log_and_buffer(txn, state_log.StateLogEntry({}, {}, []), {}, room)
             self._log, self._is_ahead = log, False
 
     def _log_and_buffer(
-        self, txn: "lmdb.Transaction[bytes]", entry: state_log.Logged, patched: Writes, room: int
+        self, txn: "lmdb.Transaction[bytes]", entry: state_log.StateLogEntry, patched: Writes, room: int
     ) -> Log:
         """Log and buffer an entry, and move rows that no longer fit in the buffer to their tables.
 
@@ -258,7 +258,7 @@ class LmdbStateStore:
         """Whether an `install` was interrupted, leaving only part of the new state."""
         return self._environment.meta("torn") is not None
 
-    def _forget(self, txn: "lmdb.Transaction[bytes]", step: Forgetting) -> None:
+    def _forget(self, txn: "lmdb.Transaction[bytes]", step: PruningStep) -> None:
         table = self._environment.tables
         gone = int.from_bytes(txn.get(_GONE, b"", db=table[META]), "big")
         for height, number in step.places:
@@ -353,7 +353,7 @@ class LmdbStateSnapshot:
         self._height = Height(int.from_bytes(self._get(META, _HEIGHT) or b"", "big"))
         self.log_number = int.from_bytes(self._get(META, _LAST) or b"", "big")
         """The number of the last log entry."""
-        self.waiting = WaitingRows({}).newest
+        self.waiting = WriteBuffer({}).newest
 
     @property
     def height(self) -> Height:
@@ -388,7 +388,7 @@ class LmdbStateSnapshot:
         has_it = self.waiting.left.get(name[:SHARD], self.log_number + 1) <= self.log_number
         return stored if has_it else value.applied(stored)
 
-    def logged(self) -> WaitingRows:
+    def logged(self) -> WriteBuffer:
         """Rebuild the write buffer from the log as this snapshot sees it."""
         return state_log.replayed(self._rows(LOG, b"", b""))
 

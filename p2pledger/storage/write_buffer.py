@@ -31,7 +31,7 @@ LMDB never releases the memory that it has used for dirty pages.
 Rows = OrderedMap[bytes | None]
 
 
-class Leaving(NamedTuple):
+class EvictedRows(NamedTuple):
     """The rows that one transaction moves to the tables."""
 
     rows: dict[bytes, bytes | None]
@@ -40,13 +40,13 @@ class Leaving(NamedTuple):
     """Whether this completes a pass, so that every shard which was buffered when the pass began has been moved."""
 
 
-class WaitingRows:
+class WriteBuffer:
     """The write buffer. One thread changes it, and any thread may read a version of it."""
 
     def __init__(self, rows: Writes) -> None:
         self.size = 0
         """The memory used, in bytes."""
-        self.newest = RowsAsOf(self)
+        self.newest = WriteBufferVersion(self)
         self.lock = Lock()
         """Held while rows change, and while reading more than one row."""
         self.shards: OrderedMap[Rows] = OrderedMap()
@@ -60,7 +60,7 @@ class WaitingRows:
         """Return whether more rows must be moved to the tables before the next flush."""
         return bool(len(self.shards)) and (self._owed > 0 or self.size > room)
 
-    def follow(self, writes: Writes, room: int) -> Leaving:
+    def follow(self, writes: Writes, room: int) -> EvictedRows:
         """Add `writes` as a new version, and return the rows to move to the tables now.
 
         Each flush must move its share of the pass, and enough to keep the buffer within `room`. Call this again without
@@ -86,8 +86,8 @@ class WaitingRows:
                 self._owed -= 1
                 is_over = is_over or not self._turn
             if writes or not self.is_due(room):
-                before.next = self.newest = RowsAsOf(self)
-        return Leaving(leaving, shards, is_over)
+                before.next = self.newest = WriteBufferVersion(self)
+        return EvictedRows(leaving, shards, is_over)
 
     def repeat(self, writes: Writes, left: Iterable[bytes]) -> None:
         """Replay a logged call of `follow`. There must be no readers yet."""
@@ -124,23 +124,23 @@ class WaitingRows:
         return rows
 
 
-class RowsAsOf:
+class WriteBufferVersion:
     """A version of the buffer, as one flush left it."""
 
     __slots__ = ("_waiting", "left", "next", "undo")
 
-    def __init__(self, waiting: WaitingRows) -> None:
+    def __init__(self, waiting: WriteBuffer) -> None:
         self._waiting = waiting
         self.undo: Rows | None = None
         """This version's values of the rows that were changed or moved out on the way to the next version."""
         self.left: dict[bytes, int] = {}
         """For each shard moved out since, the log entry from which the tables have it."""
-        self.next: RowsAsOf | None = None
+        self.next: WriteBufferVersion | None = None
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value of a key, None if it is deleted, or ABSENT."""
         newest = self._waiting.get(key)  # read this first: any later change is then found in `undo`
-        version: RowsAsOf | None = self
+        version: WriteBufferVersion | None = self
         while version is not None and version.undo is not None:
             if key in version.undo.values:
                 return version.undo.values[key]
@@ -153,7 +153,7 @@ class RowsAsOf:
             shards = self._waiting.shards.range(prefix[:SHARD])
             found = {key: value for _, rows in shards for key, value in rows.range(prefix, start)}
             undone = []
-            version: RowsAsOf | None = self
+            version: WriteBufferVersion | None = self
             while version is not None and version.undo is not None:
                 undone.append(version.undo.range(prefix, start))
                 version = version.next

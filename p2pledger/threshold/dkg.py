@@ -28,6 +28,7 @@ from typing import Annotated
 from msgspec import Meta
 from msgspec.structs import replace
 
+from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import Domain, tagged_hash
@@ -35,13 +36,13 @@ from p2pledger.primitives.errors import Code, InvalidInput, ProofError, Refused
 from p2pledger.primitives.ids import U64, Bytes32, ChainId, Millis
 from p2pledger.threshold.encryption import SEALING_BYTES, is_box_key
 from p2pledger.threshold.group import Point, as_scalar
-from p2pledger.threshold.long_term import JointKey, LongTerm
+from p2pledger.threshold.long_term import LongTerm, ThresholdKey
 from p2pledger.threshold.reshare import added, check_origin, new_commitments, selected
 from p2pledger.threshold.shamir import check_commitments, check_share
 
 Index = Annotated[int, Meta(ge=1, le=limits.VALIDATORS_MAX)]
 Indices = Annotated[tuple[Index, ...], Meta(max_length=limits.VALIDATORS_MAX)]
-Seats = Annotated[tuple[Bytes32, ...], Meta(min_length=1, max_length=limits.VALIDATORS_MAX)]
+KeyList = Annotated[tuple[Bytes32, ...], Meta(min_length=1, max_length=limits.VALIDATORS_MAX)]
 
 
 class Phase(IntEnum):
@@ -94,13 +95,13 @@ class Ceremony(Record, frozen=True):
 
     chain: ChainId
     id: CeremonyId
-    receivers: Seats
+    receivers: KeyList
     """The validators that get a share. The one at position i has index i + 1."""
-    dealers: Seats
+    dealers: KeyList
     """The validators that deal. In a resharing these are the holders of `source`."""
     threshold: Index
     """How many shares will be needed."""
-    source: JointKey | None
+    source: ThresholdKey | None
     """The key that is being reshared; None for a new key."""
     phase_ms: U64
     since_ms: Millis
@@ -165,7 +166,7 @@ class Ceremony(Record, frozen=True):
         return tagged_hash(Domain.CEREMONY, encode((self.chain, self.id, dealer, receiver)))
 
 
-def _index(validators: Seats, validator: bytes) -> int:
+def _index(validators: KeyList, validator: bytes) -> int:
     if validator not in validators:
         raise Refused(Code.E_ROLE)
     return validators.index(validator) + 1
@@ -174,10 +175,10 @@ def _index(validators: Seats, validator: bytes) -> int:
 def begin(
     chain: ChainId,
     identifier: CeremonyId,
-    receivers: Seats,
+    receivers: KeyList,
     threshold: int,
     time_ms: Millis,
-    source: tuple[JointKey, Seats] | None = None,
+    source: tuple[ThresholdKey, KeyList] | None = None,
     phase_ms: int = limits.CEREMONY_PHASE_MS,
 ) -> Ceremony:
     """Create a ceremony that nobody has joined yet. For a resharing, `source` is the key with its current holders."""
@@ -266,7 +267,7 @@ def justify(ceremony: Ceremony, validator: bytes, receiver: int, share: bytes, d
     return replace(ceremony, justified=tuple(sorted((*ceremony.justified, pair))))
 
 
-def confirm(ceremony: Ceremony, validator: bytes, digest: bytes, key: JointKey) -> Ceremony:
+def confirm(ceremony: Ceremony, validator: bytes, digest: bytes, key: ThresholdKey) -> Ceremony:
     """Add a receiver's confirmation that it has stored its share of `key`, the ceremony's outcome.
 
     Raises Refused with E_STATE, E_ROLE, E_DUP or E_DEAL (the digest is not that of `key`).
@@ -284,7 +285,7 @@ def confirm(ceremony: Ceremony, validator: bytes, digest: bytes, key: JointKey) 
     return replace(ceremony, confirmed=confirmed, phase=Phase.ACTIVE if is_active else Phase.CONFIRM)
 
 
-def outcome(ceremony: Ceremony, deals: Mapping[int, Deal]) -> JointKey:
+def outcome(ceremony: Ceremony, deals: Mapping[int, Deal]) -> ThresholdKey:
     """Compute the key from the contributors' deals. Raises ProofError if they cancel out, which honest deals do not."""
     dealt = {
         dealer: check_commitments(deals[dealer].commitments, ceremony.threshold) for dealer in ceremony.contributors
@@ -292,7 +293,7 @@ def outcome(ceremony: Ceremony, deals: Mapping[int, Deal]) -> JointKey:
     joint: tuple[Point, ...] = added(list(dealt.values())) if ceremony.source is None else new_commitments(dealt)
     if ceremony.source is not None and joint[0] != ceremony.source.public:
         raise ProofError("the resharing would change the threshold key")
-    return JointKey(ceremony.id.key_epoch, ceremony.id.share_epoch, len(ceremony.receivers), joint)
+    return ThresholdKey(ceremony.id.key_epoch, ceremony.id.share_epoch, len(ceremony.receivers), joint)
 
 
 def _require(ceremony: Ceremony, phase: Phase) -> None:
@@ -336,3 +337,6 @@ def _closed(ceremony: Ceremony, time_ms: int) -> Ceremony | None:
 
 def _after_justification(ceremony: Ceremony) -> Phase:
     return Phase.CONFIRM if len(ceremony.qualified) >= ceremony.dealers_needed else Phase.FAILED
+
+
+__getattr__ = names_of(__name__)

@@ -21,6 +21,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
+from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import Domain, tagged_hash
@@ -36,7 +37,7 @@ from p2pledger.threshold.shamir import check_commitments, combine_points, public
 _SHARE_BYTES_MAX = 128
 
 
-class JointKey(Record, frozen=True):
+class ThresholdKey(Record, frozen=True):
     """The public data of a threshold key, as stored on the chain."""
 
     key_epoch: U64
@@ -74,7 +75,7 @@ class ReleasedShare(Record, frozen=True):
 class LongTerm:
     """The `KeyRelease` scheme that uses a threshold key."""
 
-    def __init__(self, key: JointKey) -> None:
+    def __init__(self, key: ThresholdKey) -> None:
         """Validate the key. Raises InvalidInput for an invalid commitment or a threshold above the holder count."""
         if key.threshold > key.holders:
             raise InvalidInput(f"the threshold {key.threshold} exceeds the number of holders, {key.holders}")
@@ -154,7 +155,7 @@ class LongTermHolder:
         return self._index
 
     @property
-    def key(self) -> JointKey:
+    def key(self) -> ThresholdKey:
         """The threshold key that the share belongs to."""
         return self._release.key
 
@@ -174,6 +175,9 @@ class LongTermHolder:
         return sealer_of(access, random, sealer).seal(encode(ReleasedShare(image, proof)), context)
 
 
-def _check_epoch(label: Label, key: JointKey) -> None:
+def _check_epoch(label: Label, key: ThresholdKey) -> None:
     if label.key_epoch != key.key_epoch:
         raise InvalidInput(f"the label is for key epoch {label.key_epoch}, but this key has epoch {key.key_epoch}")
+
+
+__getattr__ = names_of(__name__)

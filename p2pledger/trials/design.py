@@ -4,7 +4,8 @@
         {"id": "pain", "role": "primary", "measure": "…", "time": "12 weeks", "population": "all randomised"}]}
 
 Additional members, of the study or of an outcome, are committed too. The chain stores only salted commitments. A
-`DesignPaper` holds the texts, the documents' hashes and the salt, so anybody who has it can check it against the chain.
+`DesignVersion` holds the texts, the documents' hashes and the salt, so anybody who has it can check it against the
+chain.
 """
 
 import json
@@ -37,7 +38,7 @@ ROLES: tuple[OutcomeRole, ...] = get_args(OutcomeRole)
 
 
 @dataclass(frozen=True, slots=True)
-class Measured:
+class OutcomeDefinition:
     """The definition of one outcome."""
 
     name: str
@@ -55,7 +56,7 @@ class Measured:
 
 
 @dataclass(frozen=True, slots=True)
-class DesignPaper:
+class DesignVersion:
     """One version of a design in plain text, with the salt that opens its commitments."""
 
     title: str
@@ -63,7 +64,7 @@ class DesignPaper:
     """The SHA-256 hash of the protocol document."""
     plan: str
     """The SHA-256 hash of the analysis plan."""
-    outcomes: tuple[Measured, ...]
+    outcomes: tuple[OutcomeDefinition, ...]
     salt: str
     reason: str | None = None
     """The reason for the amendment. None in the first version."""
@@ -101,7 +102,7 @@ class DesignPaper:
         return json.dumps({"format": form, **parts, "outcomes": outcomes}, indent=1)
 
     @staticmethod
-    def load(text: str) -> "DesignPaper":
+    def load(text: str) -> "DesignVersion":
         """Parse what `dump` wrote. Raise InvalidInput, naming the member, if it is malformed."""
         parts = read_object(text, "a design file", _FILE_CHARACTERS_MAX, _DEPTH_MAX + 1)
         if parts.get("format") not in (FORMAT, FORMAT_2):
@@ -113,7 +114,7 @@ class DesignPaper:
         title, protocol, plan, salt = (_text(parts, name) for name in ("title", "protocol", "plan", "salt"))
         if not re.fullmatch(r"(?:[0-9a-fA-F]{2}){1,64}", salt):
             raise InvalidInput("not a design file: salt is not a hexadecimal string of up to 64 bytes")
-        return DesignPaper(title, protocol, plan, _outcomes(parts), salt, reason, approval, details)
+        return DesignVersion(title, protocol, plan, _outcomes(parts), salt, reason, approval, details)
 
 
 def canonical(value: object) -> bytes:
@@ -126,10 +127,10 @@ def outcome_handle(study: bytes, name: str) -> Handle:
     return Handle(blake2b(name.encode(), key=study, digest_size=16, person=b"p2pl/trial/1").digest())
 
 
-def read_design(folder: Path, text: str, salt: bytes) -> DesignPaper:
+def read_design(folder: Path, text: str, salt: bytes) -> DesignVersion:
     """Parse study.json and hash the documents that it names in `folder`. Raises InvalidInput."""
     parts = read_object(text, "a valid study.json")
-    return DesignPaper(
+    return DesignVersion(
         title=_text(parts, "title"),
         protocol=document_hash(folder / _text(parts, "protocol")),
         plan=document_hash(folder / _text(parts, "plan")),
@@ -151,7 +152,7 @@ def document_hash(path: Path) -> str:
     return hashed.hexdigest()
 
 
-def check_design(paper: DesignPaper, study: bytes, design: Design) -> None:
+def check_design(paper: DesignVersion, study: bytes, design: Design) -> None:
     """Check a design against its commitments on the chain. Raise ProofError, naming the part that differs."""
     said = paper.committed(study)
     for what in ("protocol", "plan"):
@@ -167,7 +168,7 @@ def check_design(paper: DesignPaper, study: bytes, design: Design) -> None:
         raise ProofError(f"outcomes: the chain has {len(registered)} more than the design file")
 
 
-def _outcomes(parts: Mapping[str, Any]) -> tuple[Measured, ...]:
+def _outcomes(parts: Mapping[str, Any]) -> tuple[OutcomeDefinition, ...]:
     rows = parts.get("outcomes")
     if not isinstance(rows, list) or not 1 <= len(rows) <= OUTCOMES_MAX:
         raise InvalidInput(f"outcomes must be a list of 1 to {OUTCOMES_MAX} outcomes")
@@ -177,7 +178,7 @@ def _outcomes(parts: Mapping[str, Any]) -> tuple[Measured, ...]:
     return tuple(found)
 
 
-def read_outcome(number: int, row: Any) -> Measured:
+def read_outcome(number: int, row: Any) -> OutcomeDefinition:
     """Parse one outcome of a design or report. Raise InvalidInput, naming the member, if it is malformed."""
     if not isinstance(row, dict):
         raise InvalidInput(f"outcome {number}: expected an object with id, role, measure, time and population")
@@ -187,7 +188,7 @@ def read_outcome(number: int, row: Any) -> Measured:
         raise InvalidInput(f"{where}role must be one of {', '.join(ROLES)}")
     measure, time, population = (_text(row, name, where) for name in _TEXTS)
     details = {name: value for name, value in row.items() if name not in ("id", "role", *_TEXTS)}
-    return Measured(_text(row, "id", where), role, measure, time, population, details)
+    return OutcomeDefinition(_text(row, "id", where), role, measure, time, population, details)
 
 
 def read_object(

@@ -8,11 +8,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import TypeVar
 
-from p2pledger.chain.epoch_config import Charters
-from p2pledger.chain.genesis import GENESIS_BYTES_MAX, Founding, parse_genesis
+from p2pledger.chain.epoch_config import EpochConfigs
+from p2pledger.chain.genesis import GENESIS_BYTES_MAX, VerifiedGenesis, parse_genesis
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.verify import check_final, check_history, check_value, state_root_at
-from p2pledger.consensus.epoch_change import Passage
+from p2pledger.consensus.epoch_change import EpochChangeProof
 from p2pledger.health import state_keys
 from p2pledger.health.trials import (
     RecordedCut,
@@ -40,7 +40,7 @@ class StudyEvidence(Record, frozen=True):
 
     genesis: bytes
     study: Bytes16
-    passages: tuple[Passage, ...]
+    passages: tuple[EpochChangeProof, ...]
     values: tuple[StateReply, ...]
     """The study itself, followed by its design versions, data cuts and analyses."""
 
@@ -58,7 +58,7 @@ class StudyHistory:
     runs: tuple[RecordedRun, ...]
 
 
-async def ask_history(ledger: LedgerClient, study: bytes) -> StudyEvidence:
+async def fetch_study_history(ledger: LedgerClient, study: bytes) -> StudyEvidence:
     """Fetch a study's whole history with proofs. Raise Rejected(E_NOT_FOUND) if the study is unknown."""
     first = await ledger.proven(state_keys.study(study))
     if first.value is None:
@@ -82,7 +82,7 @@ def _keys(study: bytes, found: Study) -> list[bytes]:
 
 def write_history(evidence: StudyEvidence) -> str:
     """Return the text of `chain.json`."""
-    chain = Founding(parse_genesis(evidence.genesis)).chain
+    chain = VerifiedGenesis(parse_genesis(evidence.genesis)).chain
     parts = {"format": FORMAT, "chain": chain.hex(), "study": evidence.study.hex(), "proofs": encode(evidence).hex()}
     return json.dumps(parts, indent=1) + "\n"
 
@@ -97,16 +97,16 @@ def read_history(text: str) -> StudyHistory:
         if not isinstance(parts, dict) or parts.get("format") != FORMAT:
             raise ProofError(f"text: not a study history in the format {FORMAT}")
         evidence = decode(StudyEvidence, bytes.fromhex(str(parts.get("proofs"))), HISTORY_BYTES_MAX)
-        founding = Founding(parse_genesis(evidence.genesis))
+        founding = VerifiedGenesis(parse_genesis(evidence.genesis))
     except (InvalidInput, ValueError) as error:
         raise ProofError(f"text: {error}") from error
     assert len(evidence.genesis) <= GENESIS_BYTES_MAX, "parse_genesis refuses longer ones"
-    charters = Charters(founding)
+    charters = EpochConfigs(founding)
     check_history(evidence.passages, charters)
     return check_study(evidence, charters)
 
 
-def check_study(evidence: StudyEvidence, charters: Charters) -> StudyHistory:
+def check_study(evidence: StudyEvidence, charters: EpochConfigs) -> StudyHistory:
     """Verify the evidence against trusted epoch configurations and return the history. Raises ProofError."""
     if not evidence.values:
         raise ProofError("state proof: the file contains none")
@@ -129,7 +129,7 @@ def check_study(evidence: StudyEvidence, charters: Charters) -> StudyHistory:
     )
 
 
-def _proven(reply: StateReply, key: bytes, charters: Charters) -> tuple[Millis, bytes]:
+def _proven(reply: StateReply, key: bytes, charters: EpochConfigs) -> tuple[Millis, bytes]:
     header = check_final(reply.anchor, charters)
     check_value(reply.proof, key, reply.value, state_root_at(header, reply.height))
     if reply.value is None:

@@ -11,7 +11,7 @@ from typing import Any, Literal
 
 from p2pledger.health.trials import Phase
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.trials.design import DesignPaper, Measured, read_object, read_outcome
+from p2pledger.trials.design import DesignVersion, OutcomeDefinition, read_object, read_outcome
 from p2pledger.trials.equivalence import matching_id, means_the_same
 
 Switch = Literal["missing", "undeclared", "other role", "other time", "other measure", "other population", "too late"]
@@ -29,7 +29,7 @@ _PARTS: tuple[tuple[str, Switch], ...] = (
 class ReportedOutcome:
     """An outcome as the report gives it, with its result and the number of the analysis that produced it."""
 
-    outcome: Measured
+    outcome: OutcomeDefinition
     analysis: int
     result: Any
 
@@ -79,7 +79,7 @@ def unchecked_members(text: str) -> list[ReportFinding]:
     return _not_covered("", (name for name in read_object(text, "a report") if name != "outcomes"))
 
 
-def switches(designs: Sequence[tuple[Phase, DesignPaper]], report: Sequence[ReportedOutcome]) -> list[ReportFinding]:
+def switches(designs: Sequence[tuple[Phase, DesignVersion]], report: Sequence[ReportedOutcome]) -> list[ReportFinding]:
     """Compare a report with all versions of the design, each given with the phase in which it was committed."""
     blind = [_by_name(paper) for phase, paper in designs if phase in BLIND]
     late = [_by_name(paper) for phase, paper in designs if phase not in BLIND]
@@ -104,7 +104,7 @@ def switches(designs: Sequence[tuple[Phase, DesignPaper]], report: Sequence[Repo
     return found
 
 
-def _by_name(paper: DesignPaper) -> Mapping[str, Measured]:
+def _by_name(paper: DesignVersion) -> Mapping[str, OutcomeDefinition]:
     return {one.name: one for one in paper.outcomes}
 
 
@@ -113,7 +113,7 @@ def _not_covered(outcome: str, members: Iterable[str]) -> list[ReportFinding]:
     return [ReportFinding("not covered", outcome, f"not checked against the design: {names}")] if names else []
 
 
-def _amended(blind: Sequence[Mapping[str, Measured]]) -> list[ReportFinding]:
+def _amended(blind: Sequence[Mapping[str, OutcomeDefinition]]) -> list[ReportFinding]:
     """List how the outcomes changed between registration and unblinding."""
     first, last = blind[0], blind[-1]
     found = [ReportFinding("amended", name, "added before unblinding") for name in last if name not in first]
@@ -127,7 +127,7 @@ def _amended(blind: Sequence[Mapping[str, Measured]]) -> list[ReportFinding]:
     return found
 
 
-def _changed_documents(designs: Sequence[tuple[Phase, DesignPaper]]) -> Iterator[ReportFinding]:
+def _changed_documents(designs: Sequence[tuple[Phase, DesignVersion]]) -> Iterator[ReportFinding]:
     """List the changes outside the outcomes. Changing how an outcome is analysed is also a way to switch it."""
     for (_, before), (phase, after) in pairwise(designs):
         changed = [f"the {name}" for name in ("protocol", "plan") if getattr(before, name) != getattr(after, name)]
@@ -143,7 +143,9 @@ def _changed_documents(designs: Sequence[tuple[Phase, DesignPaper]]) -> Iterator
             yield ReportFinding("amended", "", f"the title was changed {when}")
 
 
-def _missing(promised: Mapping[str, Measured], reported: Mapping[str, Measured]) -> list[ReportFinding]:
+def _missing(
+    promised: Mapping[str, OutcomeDefinition], reported: Mapping[str, OutcomeDefinition]
+) -> list[ReportFinding]:
     return [
         ReportFinding("missing", name, f"the {one.role} outcome {one.measure!r} is not reported")
         for name, one in promised.items()
@@ -151,7 +153,7 @@ def _missing(promised: Mapping[str, Measured], reported: Mapping[str, Measured])
     ]
 
 
-def _differences(name: str, before: Measured, after: Measured) -> list[ReportFinding]:
+def _differences(name: str, before: OutcomeDefinition, after: OutcomeDefinition) -> list[ReportFinding]:
     """Compare the members that both outcomes have. Details such as a unit count as part of the measure."""
     old, new = before.as_json(), after.as_json()
     parts: list[tuple[str, Switch]] = [*_PARTS]
@@ -163,7 +165,9 @@ def _differences(name: str, before: Measured, after: Measured) -> list[ReportFin
     ]
 
 
-def _too_late(found: ReportFinding, late: Sequence[Mapping[str, Measured]], outcome: Measured) -> ReportFinding:
+def _too_late(
+    found: ReportFinding, late: Sequence[Mapping[str, OutcomeDefinition]], outcome: OutcomeDefinition
+) -> ReportFinding:
     """Relabel a difference as "too late" if an amendment after unblinding declared it."""
     name = found.outcome
     if any(name in version and not _differences(name, version[name], outcome) for version in late):

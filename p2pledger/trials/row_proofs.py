@@ -10,7 +10,7 @@ from p2pledger.primitives import merkle
 from p2pledger.primitives.errors import InvalidInput, ProofError
 from p2pledger.storage.files import put_private
 from p2pledger.trials.design import canonical
-from p2pledger.trials.study_folder import RUN_CHARACTERS_MAX, Leaves, StudyFolder
+from p2pledger.trials.study_folder import RUN_CHARACTERS_MAX, RowLeaves, StudyFolder
 
 
 class _ProvenRow(msgspec.Struct):
@@ -22,7 +22,7 @@ class _ProvenRow(msgspec.Struct):
     """Copied from the cut's own file, which the sponsor may keep private. Release 0.2.0 did not write it."""
 
 
-def show_rows(folder: StudyFolder, number: int, participants: Collection[str]) -> set[str]:
+def write_row_proofs(folder: StudyFolder, number: int, participants: Collection[str]) -> set[str]:
     """Write these participants' rows with proofs to `rows-N.json`, replacing any earlier selection.
 
     Returns the participants who have rows in the cut. Raises InvalidInput.
@@ -31,7 +31,7 @@ def show_rows(folder: StudyFolder, number: int, participants: Collection[str]) -
     if rows is None:
         raise InvalidInput(f"papers/cut-{number}.jsonl is missing, and all rows are needed to prove some of them")
     paper = folder.cut(number)
-    leaves, chosen = Leaves(paper.salt), {}
+    leaves, chosen = RowLeaves(paper.salt), {}
     beginnings = tuple(b"[" + canonical(one) + b"," for one in participants)
     for place, row in enumerate(rows):
         leaves.add(row)
@@ -48,7 +48,7 @@ def show_rows(folder: StudyFolder, number: int, participants: Collection[str]) -
     return {json.loads(row)[0] for row in chosen.values()}
 
 
-def shown_rows(folder: StudyFolder, number: int, cut: DataCut) -> list[bytes]:
+def read_proven_rows(folder: StudyFolder, number: int, cut: DataCut) -> list[bytes]:
     """Return the rows in `rows-N.json`, after checking their proofs against the cut. Raises ProofError."""
     proven = _read_proofs(folder, number)
     for one in proven:

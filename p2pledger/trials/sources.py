@@ -11,7 +11,7 @@ from p2pledger.client.plurals import counted
 from p2pledger.health.trials import DataCut
 from p2pledger.primitives.errors import InvalidInput, ProofError
 from p2pledger.trials.exports.legacy import read_legacy_rows
-from p2pledger.trials.row_proofs import shown_rows
+from p2pledger.trials.row_proofs import read_proven_rows
 from p2pledger.trials.rows import read_rows_of
 from p2pledger.trials.study_folder import StudyFolder
 
@@ -49,7 +49,7 @@ class AnalysedCuts:
 
     def rows(self, number: int) -> Iterable[bytes]:
         """Return all rows of a cut if the folder has them, and otherwise those that it proves individually."""
-        return self.folder.rows(number) or shown_rows(self.folder, number, self.cuts[number])
+        return self.folder.rows(number) or read_proven_rows(self.folder, number, self.cuts[number])
 
     def find(self, path: Path, participant: str | None) -> SourceMatch:
         """Find every row of an export. Raise ProofError if one is missing, or InvalidInput for an unreadable file."""

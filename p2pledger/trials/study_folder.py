@@ -29,14 +29,14 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.json_text import read_json
 from p2pledger.primitives.text import text_of
 from p2pledger.storage.files import create_new, make_private_folder, put_private, sync_folder
-from p2pledger.trials.design import DESIGN_CHARACTERS_MAX, DesignPaper, canonical
+from p2pledger.trials.design import DESIGN_CHARACTERS_MAX, DesignVersion, canonical
 from p2pledger.trials.rows import ROW_FORMAT, Row
 
 RUN_CHARACTERS_MAX = 64 * 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
-class CutPaper:
+class CutSummary:
     """The summary of a data cut, with the salt that opens its commitment."""
 
     root: bytes
@@ -50,7 +50,7 @@ class CutPaper:
 
 
 @dataclass(frozen=True, slots=True)
-class RunPaper:
+class AnalysisSummary:
     """An analysis and its results, with the salt that opens its commitment."""
 
     cut: int
@@ -91,7 +91,7 @@ class StudyFolder:
         except OSError as error:
             raise InvalidInput(f"{path} cannot be read: {error.strerror}") from error
 
-    def begin(self, study: bytes, paper: DesignPaper) -> None:
+    def begin(self, study: bytes, paper: DesignVersion) -> None:
         """Save the id and the first design of a study that is about to be registered."""
         self.keep_design(1, paper)
         self._keep("study.id", study.hex().encode() + b"\n")
@@ -102,31 +102,31 @@ class StudyFolder:
         put_private(self.papers / name, data)
         sync_folder(self.papers)
 
-    def keep_design(self, number: int, paper: DesignPaper) -> None:
+    def keep_design(self, number: int, paper: DesignVersion) -> None:
         """Save a version of the design."""
         self._keep(f"design-{number}.json", paper.dump().encode())
 
-    def design(self, number: int) -> DesignPaper:
+    def design(self, number: int) -> DesignVersion:
         """Load a version of the design. Raises InvalidInput."""
-        return DesignPaper.load(self.text(f"papers/design-{number}.json", RUN_CHARACTERS_MAX))
+        return DesignVersion.load(self.text(f"papers/design-{number}.json", RUN_CHARACTERS_MAX))
 
-    def keep_run(self, number: int, paper: RunPaper) -> None:
+    def keep_run(self, number: int, paper: AnalysisSummary) -> None:
         """Save an analysis and its results."""
         parts = {"cut": paper.cut, "code": paper.code, "environment": paper.environment, "salt": paper.salt.hex()}
         self._keep(f"run-{number}-output.json", canonical(paper.output))
         self._keep(f"run-{number}.json", json.dumps(parts, indent=1).encode())
 
-    def run(self, number: int) -> RunPaper:
+    def run(self, number: int) -> AnalysisSummary:
         """Load an analysis and its results. Raises InvalidInput."""
         parts = self._paper(f"run-{number}.json")
         output = read_json(self.text(f"papers/run-{number}-output.json", RUN_CHARACTERS_MAX), "a results file")
         try:
             salt = bytes.fromhex(parts["salt"])
-            return RunPaper(int(parts["cut"]), str(parts["code"]), str(parts["environment"]), output, salt)
+            return AnalysisSummary(int(parts["cut"]), str(parts["code"]), str(parts["environment"]), output, salt)
         except (KeyError, ValueError, TypeError) as error:
             raise InvalidInput(f"papers/run-{number}.json is damaged ({error!r}); restore it from a backup") from error
 
-    def keep_cut(self, number: int, paper: CutPaper) -> None:
+    def keep_cut(self, number: int, paper: CutSummary) -> None:
         """Save the summary of a data cut whose rows `commit_rows` has written."""
         parts = {
             "root": paper.root.hex(),
@@ -138,14 +138,14 @@ class StudyFolder:
         }
         self._keep(f"cut-{number}.json", json.dumps(parts, indent=1).encode())
 
-    def cut(self, number: int) -> CutPaper:
+    def cut(self, number: int) -> CutSummary:
         """Load the summary of a data cut. Raises InvalidInput."""
         parts = self._paper(f"cut-{number}.json")
         try:
             root, salt = bytes.fromhex(parts["root"]), bytes.fromhex(parts["salt"])
             withdrawn = tuple(map(str, parts["withdrawn"]))
             row_format = int(parts.get("row_format", 1))
-            return CutPaper(root, int(parts["rows"]), int(parts["participants"]), withdrawn, salt, row_format)
+            return CutSummary(root, int(parts["rows"]), int(parts["participants"]), withdrawn, salt, row_format)
         except (KeyError, ValueError, TypeError) as error:
             raise InvalidInput(f"papers/cut-{number}.json is damaged ({error!r}); restore it from a backup") from error
 
@@ -162,7 +162,7 @@ class StudyFolder:
 
     def commit_rows(
         self, number: int, rows: Iterable[Row], withdrawn: frozenset[str], known: frozenset[str] | None
-    ) -> CutPaper:
+    ) -> CutSummary:
         """Write and hash the rows of a new cut, leaving out the participants in `withdrawn`.
 
         `known` lists everybody who has ever consented, or is None if consents are not checked. Raises InvalidInput for
@@ -179,9 +179,9 @@ class StudyFolder:
             raise
 
 
-def _write_rows(path: Path, rows: Iterable[Row], withdrawn: frozenset[str], known: frozenset[str] | None) -> CutPaper:
+def _write_rows(path: Path, rows: Iterable[Row], withdrawn: frozenset[str], known: frozenset[str] | None) -> CutSummary:
     salt, participants, left_out = secrets.token_bytes(32), set[str](), set[str]()
-    leaves = Leaves(salt)
+    leaves = RowLeaves(salt)
     with path.open("ab") as file:
         for row in rows:
             if row.participant in withdrawn:
@@ -198,10 +198,10 @@ def _write_rows(path: Path, rows: Iterable[Row], withdrawn: frozenset[str], know
     if not participants:
         reason = "every participant has withdrawn" if left_out else "there are no rows"
         raise InvalidInput(f"the data cut would be empty, because {reason}")
-    return CutPaper(leaves.root, leaves.count, len(participants), tuple(sorted(left_out)), salt)
+    return CutSummary(leaves.root, leaves.count, len(participants), tuple(sorted(left_out)), salt)
 
 
-class Leaves:
+class RowLeaves:
     """The leaves of a cut's Merkle tree, built one salted row at a time."""
 
     def __init__(self, salt: bytes) -> None:

@@ -6,14 +6,14 @@ from pathlib import Path
 
 from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import InvalidInput, ProofError
-from p2pledger.trials.design import DesignPaper, check_design, document_hash
+from p2pledger.trials.design import DesignVersion, check_design, document_hash
 from p2pledger.trials.equivalence import matching_id, means_the_same
 from p2pledger.trials.exports.legacy import ODM_GAPS, is_legacy_odm_row
 from p2pledger.trials.history import HISTORY_BYTES_MAX, StudyHistory, read_history
 from p2pledger.trials.report_check import ReportedOutcome, ReportFinding, read_report, switches, unchecked_members
-from p2pledger.trials.row_proofs import is_legacy_cut, shown_rows
+from p2pledger.trials.row_proofs import is_legacy_cut, read_proven_rows
 from p2pledger.trials.sources import AnalysedCuts, SourceMatch
-from p2pledger.trials.study_folder import Leaves, RunPaper, StudyFolder, code_hash
+from p2pledger.trials.study_folder import AnalysisSummary, RowLeaves, StudyFolder, code_hash
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,7 +99,7 @@ def _legacy_gaps(cuts: AnalysedCuts, matches: Sequence[SourceMatch]) -> list[Rep
     ]
 
 
-def _trace_programs(given: StudyOriginals, runs: Mapping[int, RunPaper]) -> Iterator[str]:
+def _trace_programs(given: StudyOriginals, runs: Mapping[int, AnalysisSummary]) -> Iterator[str]:
     hashes = {
         "code": given.code and code_hash(given.code),
         "environment": given.environment and document_hash(given.environment),
@@ -112,7 +112,7 @@ def _trace_programs(given: StudyOriginals, runs: Mapping[int, RunPaper]) -> Iter
             yield f"the {part} is that of analysis {_listed(found)}"
 
 
-def _trace_document(path: Path, designs: Sequence[DesignPaper]) -> str:
+def _trace_document(path: Path, designs: Sequence[DesignVersion]) -> str:
     hashed = document_hash(path)
     for part in ("protocol", "plan", "approval"):
         if found := [number for number, paper in enumerate(designs, start=1) if getattr(paper, part) == hashed]:
@@ -124,7 +124,7 @@ def _listed(numbers: Iterable[int]) -> str:
     return ", ".join(map(str, sorted(numbers)))
 
 
-def _design(folder: StudyFolder, history: StudyHistory, number: int) -> DesignPaper:
+def _design(folder: StudyFolder, history: StudyHistory, number: int) -> DesignVersion:
     paper = folder.design(number)
     try:
         check_design(paper, history.identifier, history.versions[number - 1].design)
@@ -137,7 +137,7 @@ def _design(folder: StudyFolder, history: StudyHistory, number: int) -> DesignPa
     return paper
 
 
-def _run(folder: StudyFolder, history: StudyHistory, number: int) -> RunPaper:
+def _run(folder: StudyFolder, history: StudyHistory, number: int) -> AnalysisSummary:
     if number > len(history.runs):
         raise ProofError(
             f"analysis {number}: the chain has {counted(len(history.runs), 'analysis', 'analyses')} of this study"
@@ -149,7 +149,7 @@ def _run(folder: StudyFolder, history: StudyHistory, number: int) -> RunPaper:
     return paper
 
 
-def _check_result(one: ReportedOutcome, runs: Mapping[int, RunPaper]) -> None:
+def _check_result(one: ReportedOutcome, runs: Mapping[int, AnalysisSummary]) -> None:
     output = runs[one.analysis].output
     name = matching_id(one.outcome.name, output if isinstance(output, dict) else ())
     if not isinstance(output, dict) or name not in output:
@@ -160,12 +160,12 @@ def _check_result(one: ReportedOutcome, runs: Mapping[int, RunPaper]) -> None:
 
 def _check_cut(folder: StudyFolder, history: StudyHistory, number: int) -> bool:
     """Check a cut's rows against the chain, and return whether the folder has all of them. Raises ProofError."""
-    shown_rows(folder, number, history.cuts[number - 1].cut)
+    read_proven_rows(folder, number, history.cuts[number - 1].cut)
     rows = folder.rows(number)
     if rows is None:
         return False
     paper, cut = folder.cut(number), history.cuts[number - 1].cut
-    leaves = Leaves(paper.salt)
+    leaves = RowLeaves(paper.salt)
     for row in rows:
         leaves.add(row)
     if (leaves.root, leaves.count) != (cut.root, cut.rows):

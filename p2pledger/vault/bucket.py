@@ -20,11 +20,11 @@ from p2pledger.vault.objects import (
     BATCH_NAME_BYTES,
     CONTENT_NAME_BYTES,
     OBJECT_BYTES_MAX,
+    already_stored,
     checked,
     is_content,
     missing,
     put_each,
-    there_already,
 )
 
 if TYPE_CHECKING:
@@ -81,7 +81,7 @@ class BucketStore:
             self._write(name, checked(name, data), "overwrite")
             return
         if self.has(name):  # A service without conditional writes would overwrite it.
-            raise there_already(name)
+            raise already_stored(name)
         self._write(name, data, "create")
 
     def put_all(self, contents: Mapping[bytes, bytes], done: Callable[[int], None]) -> None:
@@ -140,7 +140,7 @@ class BucketStore:
             try:
                 self._bucket.put(path, data, mode=mode, chunk_size=_PART_BYTES, max_concurrency=1)
             except AlreadyExistsError as error:
-                raise there_already(name) from error
+                raise already_stored(name) from error
 
     def _path(self, name: bytes) -> str:
         digits = name.hex()

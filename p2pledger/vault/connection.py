@@ -9,14 +9,14 @@ from typing import TypeVar
 
 import trio
 
-from p2pledger.network.connection import Speaker, authenticated, refusal
+from p2pledger.network.connection import AccountMultiplexer, authenticated, refusal
 from p2pledger.network.conversation import Conversation
 from p2pledger.network.transport import TLS_TO_VAULTS
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, InvalidInput, PeerFault
 from p2pledger.primitives.ids import ChainId, NodeId
-from p2pledger.vault.custodian_wire import OfficeQuestion
+from p2pledger.vault.custodian_wire import CustodianRequest
 from p2pledger.vault.wire import ANSWER, MEMBER_FRAME_BYTES_MAX, QUESTION, Answer, Failed, Question
 
 R = TypeVar("R", bound=Answer)
@@ -55,7 +55,7 @@ async def open_vault(address: VaultAddress, key: SigningKey, chain: ChainId) -> 
 class VaultConnection:
     """A connection to one vault, created by `open_vault`. Only one task may use it at a time."""
 
-    def __init__(self, address: VaultAddress, stream: trio.abc.Stream, speaker: Speaker) -> None:
+    def __init__(self, address: VaultAddress, stream: trio.abc.Stream, speaker: AccountMultiplexer) -> None:
         self.address = address
         self._speaker = speaker
         self._conversation = Conversation(str(address), address.node, stream, MEMBER_FRAME_BYTES_MAX, ANSWER_S_MAX)
@@ -76,7 +76,7 @@ class VaultConnection:
         for everybody who shares it.
         """
         body = encode(question)
-        if isinstance(question, OfficeQuestion):  # Other requests carry only our own data, often megabytes of it.
+        if isinstance(question, CustodianRequest):  # Other requests carry only our own data, often megabytes of it.
             decode(QUESTION, body, MEMBER_FRAME_BYTES_MAX)
         body = await self._conversation.ask(body if reader is None else self._speaker.in_name_of(reader, body))
         try:

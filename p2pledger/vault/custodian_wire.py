@@ -292,7 +292,7 @@ class CheckStaffList(Record, frozen=True, tag=62):
     """Check that the whole staff list is usable. Reply: Done. Fails with E_FORMAT and the reason if it is not."""
 
 
-OfficeQuestion: TypeAlias = (
+CustodianRequest: TypeAlias = (
     ListAllowed
     | KeepCard
     | ListCards
@@ -480,7 +480,7 @@ class IdentifierReply(Record, frozen=True, tag=41):
     value: str | None
 
 
-OfficeAnswer: TypeAlias = (
+CustodianReply: TypeAlias = (
     AllowedReply
     | CardsReply
     | PersonReply

@@ -6,6 +6,7 @@ from typing import TypeVar
 
 import trio
 
+from p2pledger.moved import names_of
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import ChainId
@@ -29,7 +30,7 @@ class _PooledConnection:
     idle_since: float = 0.0
 
 
-class VaultLinks:
+class VaultConnectionPool:
     """The pooled connections of one account, which authenticates all of them."""
 
     def __init__(self, nursery: trio.Nursery, chain: ChainId, account: SigningKey) -> None:
@@ -100,3 +101,6 @@ class VaultLinks:
             async with open_vault(address, self._account, self._chain) as connection:
                 task_status.started(_PooledConnection(connection, scope))
                 await trio.sleep_forever()
+
+
+__getattr__ = names_of(__name__)

@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Protocol
 
+from p2pledger.moved import names_of
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected, StoreError
@@ -73,7 +74,7 @@ def is_content(name: bytes) -> bool:
     return len(name) == CONTENT_NAME_BYTES
 
 
-class Spoiled(Rejected):
+class CorruptObject(Rejected):
     """An object does not hash to its name (E_COMMIT_MISMATCH). Carries both hashes, for an integrity alert."""
 
     def __init__(self, name: bytes, found: bytes, detail: str) -> None:
@@ -86,7 +87,7 @@ def checked(name: bytes, data: bytes) -> bytes:
     """Return the data, after checking that a content object hashes to its name. Raises Spoiled."""
     if is_content(name) and sha256(data) != name:
         found = sha256(data)
-        raise Spoiled(name, found, f"object {name.hex()} in the vault was changed: its hash is {found.hex()}")
+        raise CorruptObject(name, found, f"object {name.hex()} in the vault was changed: its hash is {found.hex()}")
     return data
 
 
@@ -96,7 +97,7 @@ def missing(name: bytes) -> Rejected:
     return Rejected(Code.E_NOT_FOUND, f"{what} {name.hex()} is not in the vault")
 
 
-def there_already(name: bytes) -> Rejected:
+def already_stored(name: bytes) -> Rejected:
     """Build the error for a manifest that is already in the vault."""
     return Rejected(Code.E_DUP, f"batch {name.hex()} is in the vault already")
 
@@ -137,7 +138,7 @@ class DirectoryStore:
         try:
             create_private(path, data)
         except InvalidInput as error:
-            raise there_already(name) from error
+            raise already_stored(name) from error
 
     def put_all(self, contents: Mapping[bytes, bytes], done: Callable[[int], None]) -> None:
         with together(self._root) as write:
@@ -222,7 +223,7 @@ class MemoryStore:
 
     def put(self, name: bytes, data: bytes) -> None:
         if not is_content(name) and name in self._objects:
-            raise there_already(name)
+            raise already_stored(name)
         self._objects[name] = checked(name, data)
 
     def put_all(self, contents: Mapping[bytes, bytes], done: Callable[[int], None]) -> None:
@@ -249,3 +250,6 @@ class MemoryStore:
 
     def batches(self) -> Iterator[bytes]:
         return (name for name in self.names() if not is_content(name))
+
+
+__getattr__ = names_of(__name__)

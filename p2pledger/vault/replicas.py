@@ -13,6 +13,7 @@ from functools import partial
 
 import trio
 
+from p2pledger.moved import names_of
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import (
     Code,
@@ -45,7 +46,7 @@ Check = Callable[[bytes, bytes], bool]
 
 
 @dataclass(frozen=True, slots=True)
-class Kept:
+class ReplicationResult:
     """The result of `Replicas.keep`."""
 
     copies: int
@@ -72,7 +73,7 @@ class Finding:
 
 
 @dataclass(slots=True)
-class Mended:
+class RepairResult:
     """The result of `Replicas.repair`."""
 
     restored: int = 0
@@ -106,7 +107,7 @@ class Replicas:
         self.holders = tuple(holders)
         self._key, self._chain, self._copies, self._is_manifest = key, chain, copies, is_manifest
 
-    async def keep(self, names: Sequence[bytes]) -> Kept:
+    async def keep(self, names: Sequence[bytes]) -> ReplicationResult:
         """Copy these objects from our own store to every holder that is reachable.
 
         Raises Unavailable, naming the holders that failed, if fewer than the required number of copies are durable.
@@ -128,7 +129,7 @@ class Replicas:
                 f"only {copies} of {self._copies} copies are durable; run 'p2pledger vault repair' to complete them: "
                 f"{'; '.join(sorted(failures))}"
             )
-        return Kept(copies, tuple(sorted(failures)))
+        return ReplicationResult(copies, tuple(sorted(failures)))
 
     async def get(self, name: bytes) -> bytes:
         """Read an object from our own store, or else from any holder. Raises Unavailable, listing each failure."""
@@ -190,9 +191,9 @@ class Replicas:
         findings += [await self._challenge(holder, contents) for holder in self.holders if chosen]
         return findings
 
-    async def repair(self, wanted: Iterable[bytes]) -> Mended:
+    async def repair(self, wanted: Iterable[bytes]) -> RepairResult:
         """Restore every `wanted` object to our own store and to every holder that is reachable."""
-        names, mended = list(dict.fromkeys(wanted)), Mended()
+        names, mended = list(dict.fromkeys(wanted)), RepairResult()
         there = []
         for name in names:
             try:
@@ -304,3 +305,6 @@ def _check_count(holder: VaultAddress, proofs: Sequence[bytes | None], names: Se
 
 def _reason(holder: VaultAddress, error: Exception) -> str:
     return str(error) if str(holder) in str(error) else f"{holder}: {error}"
+
+
+__getattr__ = names_of(__name__)

@@ -13,7 +13,7 @@ from p2pledger.network.api import InNameOf
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, Shape
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32
-from p2pledger.vault.custodian_wire import ListAllowed, ListVersions, OfficeAnswer, OfficeQuestion
+from p2pledger.vault.custodian_wire import CustodianReply, CustodianRequest, ListAllowed, ListVersions
 from p2pledger.vault.patient_wire import FetchOwn, OwnReply
 
 READER_FRAME_BYTES_MAX = limits.CLIENT_FRAME_BYTES_MAX
@@ -107,7 +107,7 @@ class AskStandIn(Record, frozen=True, tag=73):
 Briefing: TypeAlias = StandInTerms | BriefCards | BriefKeys
 CopyQuestion: TypeAlias = PutObject | GetObject | ListNames | Prove | DeleteObject
 """The requests with which custodians manage their replicas."""
-Question: TypeAlias = FetchRecords | CopyQuestion | Briefing | AskStandIn | FetchOwn | OfficeQuestion
+Question: TypeAlias = FetchRecords | CopyQuestion | Briefing | AskStandIn | FetchOwn | CustodianRequest
 
 
 class Failed(Record, frozen=True, tag=21):
@@ -149,7 +149,7 @@ class TermsReply(Record, frozen=True, tag=70):
 
 
 Answer: TypeAlias = (
-    Failed | RecordsReply | Done | ObjectReply | NamesReply | ProofsReply | TermsReply | OwnReply | OfficeAnswer
+    Failed | RecordsReply | Done | ObjectReply | NamesReply | ProofsReply | TermsReply | OwnReply | CustodianReply
 )
 
 REQUEST: Shape[Question | InNameOf] = Shape(Question | InNameOf)

@@ -2,12 +2,12 @@
 
 from itertools import takewhile
 
-from p2pledger.chain.epoch_config import Charters
-from p2pledger.chain.genesis import Founding, parse_genesis
+from p2pledger.chain.epoch_config import EpochConfigs
+from p2pledger.chain.genesis import VerifiedGenesis, parse_genesis
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.verify import check_history
 from p2pledger.consensus.anchor import ReceiptEvidence, check_receipt
-from p2pledger.consensus.epoch_change import Passage
+from p2pledger.consensus.epoch_change import EpochChangeProof
 from p2pledger.health.registry import decode_event
 from p2pledger.health.vitals import VitalsAnchored
 from p2pledger.primitives import merkle
@@ -25,7 +25,7 @@ class SampleProof(Record, frozen=True):
     """The proof of one stream's minute. It reveals nothing about other streams."""
 
     genesis: bytes
-    passages: tuple[Passage, ...]
+    passages: tuple[EpochChangeProof, ...]
     evidence: ReceiptEvidence
     minute: ProvenMinute
 
@@ -64,7 +64,9 @@ def receipts_since(folder: GatewayFolder, since_ms: int) -> list[ReceiptEvidence
     return list(takewhile(lambda one: one.anchor.headers[0].time_ms >= since_ms, newest))[::-1]
 
 
-def prove(founding: Founding, passages: tuple[Passage, ...], folder: GatewayFolder, minute: ProvenMinute) -> bytes:
+def prove(
+    founding: VerifiedGenesis, passages: tuple[EpochChangeProof, ...], folder: GatewayFolder, minute: ProvenMinute
+) -> bytes:
     """Return the proof file for one stream's minute. Raises InvalidInput if its anchor is not on the chain yet."""
     if minute.gateway != folder.gateway:
         raise InvalidInput(
@@ -83,12 +85,12 @@ def check_proof(data: bytes, chain: ChainId | None = None) -> tuple[StreamMinute
     """
     try:
         proof = decode_any_release(SampleProof, data, PROOF_BYTES_MAX)
-        founding = Founding(parse_genesis(proof.genesis))
+        founding = VerifiedGenesis(parse_genesis(proof.genesis))
     except InvalidInput as error:
         raise ProofError(f"text: {error}") from error
     if chain is not None and founding.chain != chain:
         raise ProofError(f"chain: the proof is for another chain, {founding.chain.hex()}")
-    charters = Charters(founding)
+    charters = EpochConfigs(founding)
     check_history(proof.passages, charters)
     try:
         executed = check_receipt(proof.evidence, charters)

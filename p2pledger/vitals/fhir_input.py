@@ -14,7 +14,7 @@ import msgspec
 from p2pledger.fhir.dates import instants
 from p2pledger.fhir.resources import local_id, without_version
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.primitives.json_text import HALF_CHARACTER, members_once, no_constant
+from p2pledger.primitives.json_text import SURROGATE_ESCAPE, no_constant, unique_members
 from p2pledger.vitals.r4_schema import DECIMAL
 
 LOINC = "http://loinc.org"
@@ -42,8 +42,8 @@ class Series(NamedTuple):
 def parse_exactly(text: str) -> Any:
     """Parse JSON, keeping each decimal's precision. Raises InvalidInput, also for a key that occurs twice."""
     try:
-        value = json.loads(text, object_pairs_hook=members_once, parse_float=Decimal, parse_constant=no_constant)
-        if HALF_CHARACTER.search(text):
+        value = json.loads(text, object_pairs_hook=unique_members, parse_float=Decimal, parse_constant=no_constant)
+        if SURROGATE_ESCAPE.search(text):
             _ENCODER.encode(value)
     except UnicodeError as error:
         raise InvalidInput("not JSON: a string contains an unpaired surrogate") from error

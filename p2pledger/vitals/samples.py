@@ -288,7 +288,7 @@ def _read_document(file: IO[bytes], source: str) -> Iterator[list[Sample]]:
     try:
         for seen in spans.read(pieces_of(file, source)):
             place = f"{source}, {seen.place}"
-            if isinstance(seen, spans.Extracted):
+            if isinstance(seen, spans.ExtractedResource):
                 yield _read_line_at(seen.data, place)
             elif isinstance(seen, spans.LeftOut):
                 raise InvalidInput(f"{place}: this is not an Observation but {seen.reason}")

@@ -6,8 +6,8 @@ Only the wallet's owner can decide that. The decision is stored in a file beside
 from pathlib import Path
 
 from p2pledger.chain.continuation import NextGenesis
-from p2pledger.chain.epoch_config import Charters
-from p2pledger.chain.genesis import Card, Founding
+from p2pledger.chain.epoch_config import EpochConfigs
+from p2pledger.chain.genesis import Card, VerifiedGenesis
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.consensus.chain_recovery import check_history
 from p2pledger.primitives.errors import ConfigError, InvalidInput, ProofError
@@ -15,7 +15,7 @@ from p2pledger.primitives.ids import ChainId
 from p2pledger.storage.files import put_private, read_private
 
 
-def check_offer(genesis: NextGenesis, old: Charters, own: bytes, told: ChainId | None = None) -> Card:
+def check_offer(genesis: NextGenesis, old: EpochConfigs, own: bytes, told: ChainId | None = None) -> Card:
     """Check a new chain's signed genesis, and return the member card of the owner's organisation `own`.
 
     `told` is the new chain's id, if the owner got it directly from that organisation. Raises ProofError if the chain
@@ -61,7 +61,7 @@ def remember(wallet: Path, chain: ChainId) -> None:
     put_private(_mark(wallet, chain), chain.hex().encode())
 
 
-def require_consent(wallet: Path, founding: Founding) -> None:
+def require_consent(wallet: Path, founding: VerifiedGenesis) -> None:
     """Raise ConfigError if this is a recovered chain that the wallet's owner has not agreed to follow."""
     if isinstance(founding.genesis, NextGenesis) and not _has_agreed(wallet, founding.chain):
         raise ConfigError(

@@ -177,7 +177,7 @@ class ConsentCard:
 
 
 @dataclass(frozen=True, slots=True)
-class Represented:
+class RepresentedPatient:
     """A patient for whom a proxy or legal guardian gives consent."""
 
     did: bytes
@@ -208,7 +208,7 @@ def _opened(actor: ActorOpening) -> dict[str, str]:
 
 
 def grant_consent(
-    patient: Persona | Represented,
+    patient: Persona | RepresentedPatient,
     reader: bytes,
     compartments: Sequence[Compartment],
     purposes: Sequence[Purpose],
@@ -224,7 +224,7 @@ def grant_consent(
 ) -> tuple[ConsentGrant, ConsentCard]:
     """Build a consent for one reader, and return the operation with the consent card to give to that reader.
 
-    The patient's key sends the operation. A proxy or legal guardian passes their `capacity` and a `Represented`
+    The patient's key sends the operation. A proxy or legal guardian passes their `capacity` and a `RepresentedPatient`
     patient. Depending on `kind`, `reader` is a did, an organisation's id, `role_handle(role)` or a group's handle.
     Empty `compartments` means the whole chart. The chain stores a commitment to `evidence` (how the consent was
     obtained), salted with the card's salt.

@@ -30,7 +30,7 @@ from p2pledger.primitives.codec import decode
 from p2pledger.primitives.crypto import Domain, SigningKey, tagged_hash
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import Bytes32
-from p2pledger.wallet.did_documents import Resolved, base64url, resolve
+from p2pledger.wallet.did_documents import ResolvedDid, base64url, resolve
 
 T = TypeVar("T")
 
@@ -54,7 +54,7 @@ class Signer:
     key: SigningKey
 
     @staticmethod
-    def of(found: Resolved, key: SigningKey) -> "Signer":
+    def of(found: ResolvedDid, key: SigningKey) -> "Signer":
         """Return the signer for a resolved did. Raises InvalidInput if `key` is not its current key."""
         for number, period in found.periods:
             if period.key == key.public and period.retired is None:
@@ -209,7 +209,7 @@ def _signer_of(token: str, typ: str) -> tuple[Did, int]:
     return _parsed(parse_key_url, header.get("kid"))
 
 
-def _verified(token: str, signer: Resolved, number: int) -> Mapping[str, Any]:
+def _verified(token: str, signer: ResolvedDid, number: int) -> Mapping[str, Any]:
     """Verify the token's signature with the signer's key of this number, and return its claims."""
     period = signer.key(number)
     if period is None:
@@ -243,7 +243,7 @@ def _statement(claims: Mapping[str, Any], issuer: Did) -> Statement:
     )
 
 
-async def _of_kind(ledger: LedgerClient, did: Did, kind: type[Organisation | Identity]) -> Resolved:
+async def _of_kind(ledger: LedgerClient, did: Did, kind: type[Organisation | Identity]) -> ResolvedDid:
     try:
         found = await resolve(ledger, did)
     except Rejected:

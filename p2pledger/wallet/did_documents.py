@@ -35,7 +35,7 @@ _CONTEXT = [
 
 
 @dataclass(frozen=True, slots=True)
-class Resolved:
+class ResolvedDid:
     """A did's subject and keys, as proven at a checkpoint."""
 
     did: Did
@@ -74,7 +74,7 @@ class Resolved:
         return document
 
 
-async def resolve(ledger: LedgerClient, did: Did) -> Resolved:
+async def resolve(ledger: LedgerClient, did: Did) -> ResolvedDid:
     """Resolve a did, taking every value from the same, most recent checkpoint.
 
     Raises InvalidInput if the did belongs to another chain, Rejected(E_NOT_FOUND) if it is unknown, Rejected(E_ROLE) if
@@ -89,7 +89,7 @@ async def resolve(ledger: LedgerClient, did: Did) -> Resolved:
     raise Unavailable(f"checkpoints pass faster than the keys of {did} can be fetched; try again")
 
 
-async def _resolve_once(ledger: LedgerClient, did: Did) -> Resolved | None:
+async def _resolve_once(ledger: LedgerClient, did: Did) -> ResolvedDid | None:
     """Try to resolve a did. Return None if a new checkpoint was reached between two reads."""
     height, subject = await _read(ledger, state_keys.identity(did.id), Identity)
     if subject is None:
@@ -104,7 +104,7 @@ async def _resolve_once(ledger: LedgerClient, did: Did) -> Resolved | None:
         if at != height or period is None:
             return None
         periods.append((number, period))
-    return Resolved(did, height, subject, periods)
+    return ResolvedDid(did, height, subject, periods)
 
 
 async def _read(ledger: LedgerClient, key: bytes, kind: type[R]) -> tuple[Height, R | None]:

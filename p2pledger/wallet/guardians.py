@@ -172,7 +172,7 @@ class GuardianCard(_File, frozen=True, tag="p2pledger/guardian-card/1"):
 
 
 @dataclass(frozen=True, slots=True)
-class GuardianNaming:
+class GuardianAppointment:
     """The operation that appoints guardians at one custodian, with the matching entries for their cards."""
 
     persona: Persona
@@ -181,7 +181,7 @@ class GuardianNaming:
     """One for each acceptance, in their order."""
 
 
-def keep_boxes(persona: Persona, boxes: Sequence[bytes], chain: ChainId, active: ActiveKey) -> Escrow:
+def escrow_box_keys(persona: Persona, boxes: Sequence[bytes], chain: ChainId, active: ActiveKey) -> Escrow:
     """Encrypt box key secrets so that only the validators' shares, released after a recovery, can decrypt them."""
     key = secrets.token_bytes(32)
     label = recovery_label(persona.did, persona.organisation, chain, active.key.key_epoch)
@@ -192,7 +192,7 @@ def keep_boxes(persona: Persona, boxes: Sequence[bytes], chain: ChainId, active:
 
 def name_guardians(
     persona: Persona, acceptances: Sequence[Acceptance], threshold: int, delay_ms: int, escrow: Escrow | None
-) -> GuardianNaming:
+) -> GuardianAppointment:
     """Build the operation that appoints these guardians at one custodian.
 
     Raises InvalidInput if an acceptance does not cover this pid or has an invalid proof, if a guardian appears twice,
@@ -215,7 +215,7 @@ def name_guardians(
         0 if escrow is None else escrow.key_epoch,
     )
     kept = tuple(GuardedPlace(one.organisation, one.pid, one.salt, one.guardian, escrow) for one in places)
-    return GuardianNaming(persona, operation, kept)
+    return GuardianAppointment(persona, operation, kept)
 
 
 def _accepted(persona: Persona, acceptance: Acceptance) -> AcceptedPlace:
@@ -227,7 +227,7 @@ def _accepted(persona: Persona, acceptance: Acceptance) -> AcceptedPlace:
     return place
 
 
-def cards_of(named: Sequence[GuardianNaming], chain: ChainId) -> tuple[list[GuardianCard], GuardianCard]:
+def cards_of(named: Sequence[GuardianAppointment], chain: ChainId) -> tuple[list[GuardianCard], GuardianCard]:
     """Return a guardian card for each acceptance, in order, and a backup copy for the custodians and the patient."""
     terms = named[0].operation
 

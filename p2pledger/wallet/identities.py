@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import TypeAlias, get_args
 
-from p2pledger.client.ledger import LedgerClient, Receipt, Standing
+from p2pledger.client.ledger import AccountRole, LedgerClient, Receipt
 from p2pledger.health import state_keys
 from p2pledger.health.identity.credentials import Credential
 from p2pledger.health.identity.directory import Identity, KeyPeriod, KeyRotate
@@ -27,7 +27,7 @@ OpenAs: TypeAlias = Callable[[SigningKey], AbstractAsyncContextManager[LedgerCli
 
 
 @dataclass(frozen=True, slots=True)
-class Known:
+class RegisteredIdentity:
     """A wallet's registered identity at one organisation."""
 
     persona: Persona
@@ -35,24 +35,26 @@ class Known:
     """`patient`, `practitioner`, `auditor`, …"""
 
 
-async def known(open_as: OpenAs, wallet: Wallet, organisations: Sequence[bytes]) -> list[Known]:
+async def known(open_as: OpenAs, wallet: Wallet, organisations: Sequence[bytes]) -> list[RegisteredIdentity]:
     """Return the identities that the wallet's current keys have at these organisations. Raises Unavailable."""
     found = []
     for organisation in organisations:
         persona = wallet.at(organisation)
         standing = await _standing(open_as, persona)
         if standing.identity is not None:
-            found.append(Known(replace(persona, did=standing.identity), standing.role))
+            found.append(RegisteredIdentity(replace(persona, did=standing.identity), standing.role))
     return found
 
 
-async def with_later(open_as: OpenAs, wallet: Wallet, founders: Sequence[bytes]) -> list[bytes]:
+async def with_later_members(open_as: OpenAs, wallet: Wallet, founders: Sequence[bytes]) -> list[bytes]:
     """Return the founders plus all organisations admitted later, since the owner may be registered at those too."""
     async with open_as(wallet.at(founders[0]).signing) as ledger:
         return list(dict.fromkeys((*founders, *await ledger.organisations())))
 
 
-async def recognised(open_as: OpenAs, wallet: Wallet, organisations: Sequence[bytes]) -> tuple[Wallet, list[Known]]:
+async def recognised(
+    open_as: OpenAs, wallet: Wallet, organisations: Sequence[bytes]
+) -> tuple[Wallet, list[RegisteredIdentity]]:
     """Complete a wallet restored from backup phrases with its ids on the chain. Return it with its identities.
 
     If some organisations still have the previous phrase's keys, a rotation was interrupted. The returned wallet is then
@@ -77,15 +79,15 @@ async def recognised(open_as: OpenAs, wallet: Wallet, organisations: Sequence[by
 
 
 @dataclass(frozen=True, slots=True)
-class Rotated:
+class KeyRotationResult:
     """The result of rotating the key at one organisation."""
 
-    known: Known
+    known: RegisteredIdentity
     receipt: Receipt | None
     """None if the chain already had the new key."""
 
 
-async def rotate(open_as: OpenAs, file: WalletFile, organisations: Sequence[bytes]) -> AsyncIterator[Rotated]:
+async def rotate(open_as: OpenAs, file: WalletFile, organisations: Sequence[bytes]) -> AsyncIterator[KeyRotationResult]:
     """Register the pending secret's keys at every organisation that knows the owner, then make it the main secret.
 
     Call `Wallet.rotating` and save the result first: the file must hold both secrets until every organisation has the
@@ -108,22 +110,22 @@ async def rotate(open_as: OpenAs, file: WalletFile, organisations: Sequence[byte
         learnt = file.wallet.known_as(organisation, standing.identity)
         file = file.keep(learnt.moved_at(organisation))
         done += 1
-        yield Rotated(Known(replace(new, did=standing.identity), standing.role), receipt)
+        yield KeyRotationResult(RegisteredIdentity(replace(new, did=standing.identity), standing.role), receipt)
     if not done:
         raise InvalidInput("this wallet is not registered at any organisation: there is nothing to rotate")
     file.keep(file.wallet.rotated())
 
 
-async def _standing(open_as: OpenAs, persona: Persona) -> Standing:
+async def _standing(open_as: OpenAs, persona: Persona) -> AccountRole:
     async with open_as(persona.signing) as ledger:
         standing = await ledger.whoami()
-    return standing if standing.role != STRANGER else Standing(STRANGER, None)
+    return standing if standing.role != STRANGER else AccountRole(STRANGER, None)
 
 
 # Describing an identity
 
 
-async def as_known(ledger: LedgerClient, one: Known) -> dict[str, object]:
+async def as_known(ledger: LedgerClient, one: RegisteredIdentity) -> dict[str, object]:
     """Return since when an identity's key is valid, and its roles with their expiry, as of the last checkpoint.
 
     Anything newer than that checkpoint is described as not proven yet.

@@ -3,15 +3,15 @@
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 
-from p2pledger.client.guardian_status import Guarding
+from p2pledger.client.guardian_status import GuardianStatus
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.client.shares import Heard
+from p2pledger.client.shares import ShareReplies
 from p2pledger.client.threshold_keys import newest, of_epoch
 from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.threshold.key_release import TooFewShares
 from p2pledger.wallet import guardians
-from p2pledger.wallet.guardians import Acceptance, GuardedPlace, GuardianNaming
-from p2pledger.wallet.identities import Known, OpenAs
+from p2pledger.wallet.guardians import Acceptance, GuardedPlace, GuardianAppointment
+from p2pledger.wallet.identities import OpenAs, RegisteredIdentity
 from p2pledger.wallet.keyring import Wallet
 
 
@@ -25,8 +25,12 @@ class Terms:
 
 
 async def name_everywhere(
-    open_as: OpenAs, wallet: Wallet, found: Sequence[Known], acceptances: Sequence[Acceptance], terms: Terms
-) -> list[GuardianNaming]:
+    open_as: OpenAs,
+    wallet: Wallet,
+    found: Sequence[RegisteredIdentity],
+    acceptances: Sequence[Acceptance],
+    terms: Terms,
+) -> list[GuardianAppointment]:
     """Build the operations that appoint the guardians at every custodian, without submitting them.
 
     The caller must save the guardian cards before submitting. Raises InvalidInput like `name_guardians`, and
@@ -44,14 +48,14 @@ async def name_everywhere(
                         "it is generated, or pass --without-boxes (a recovery then cannot decrypt old records)"
                     )
                 boxes = wallet.box_secrets(one.persona.organisation)
-                escrow = guardians.keep_boxes(one.persona, boxes, ledger.founding.chain, active)
+                escrow = guardians.escrow_box_keys(one.persona, boxes, ledger.founding.chain, active)
         named.append(guardians.name_guardians(one.persona, acceptances, terms.threshold, terms.delay_ms, escrow))
     return named
 
 
-async def guardings(
+async def guardian_statuses(
     open_as: OpenAs, wallet: Wallet, organisations: Sequence[bytes]
-) -> AsyncIterator[tuple[bytes, bytes, Guarding]]:
+) -> AsyncIterator[tuple[bytes, bytes, GuardianStatus]]:
     """Yield (organisation, pid, status) wherever this wallet has guardians or is replacing a lost wallet."""
     for organisation in organisations:
         persona = wallet.at(organisation)
@@ -69,7 +73,7 @@ async def guardings(
 
 
 @dataclass(frozen=True, slots=True)
-class Opened:
+class RecoveredBoxKeys:
     """The box key secrets recovered with a guardian card."""
 
     boxes: tuple[bytes, ...]
@@ -77,7 +81,7 @@ class Opened:
     """The validators that sent an invalid share."""
 
 
-async def open_place(ledger: LedgerClient, place: GuardedPlace, wallet: Wallet) -> Opened:
+async def open_place(ledger: LedgerClient, place: GuardedPlace, wallet: Wallet) -> RecoveredBoxKeys:
     """Recover a lost wallet's box key secrets using the shares of any t validators.
 
     `ledger` must act for the recovered key. The first t shares are tried first, and then all of them. Raises Rejected,
@@ -97,12 +101,12 @@ async def open_place(ledger: LedgerClient, place: GuardedPlace, wallet: Wallet) 
         except TooFewShares as error:
             failure = _refused(heard, error)
             continue
-        return Opened(boxes, tuple(active.holders[index - 1] for index in opened.wrong))
+        return RecoveredBoxKeys(boxes, tuple(active.holders[index - 1] for index in opened.wrong))
     assert failure is not None
     raise failure
 
 
-def _refused(heard: Heard, error: TooFewShares) -> Exception:
+def _refused(heard: ShareReplies, error: TooFewShares) -> Exception:
     """Return the most useful error: the refusal code if all agree and no share came, or else each node's failure."""
     codes = {failure.code for _, failure in heard.failures if isinstance(failure, Rejected)}
     if len(codes) == 1 and not heard.replies:

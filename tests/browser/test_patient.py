@@ -12,7 +12,7 @@ from p2pledger.health.consent.proxies import ProxyGrant
 from p2pledger.portal.record_copies import CopiedBatch
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import Code
-from p2pledger.records.emergency import EmergencyShelf
+from p2pledger.records.emergency import EmergencyStore
 from p2pledger.wallet.consents import ConsentCard, grant_consent
 from p2pledger.wallet.keyring import Wallet
 from tests.browser.conftest import Visit
@@ -147,7 +147,7 @@ def test_the_emergency_note_opens_at_the_chosen_hospital(world: World, patient: 
     patient.can_use("Emergency card")
     capsule = patient.saves("Save the file").read_bytes()
     own, house = world.stage.patient[A], world.stage.organisations[B]
-    shelf = EmergencyShelf(tmp_path / "b", world.stage.cluster.founding.chain, house.organisation, house.custodian.box)
+    shelf = EmergencyStore(tmp_path / "b", world.stage.cluster.founding.chain, house.organisation, house.custodian.box)
     world.acts(own, lambda ledger: shelf.keep(ledger, capsule))
     assert shelf.content(own.did).decode() == "Penicillin; call Zoë"
 

@@ -22,7 +22,7 @@ import trio
 from bench.town import Population, Sender
 from p2pledger.cli.common.exit_statuses import INTERRUPTED
 from p2pledger.client.ledger import LedgerClient, open_ledger
-from p2pledger.client.timeouts import Patience
+from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.node.home.home import Home
 from tests.chaos.delay import RULE
 from tests.chaos.machines import LATER, READY_S, Machines
@@ -55,7 +55,7 @@ exec "$@"
 """
 """What the run needs, tried before it begins; /run has the names of namespaces, /dev/shm what faketime shares."""
 PATIENTS = 20
-PATIENCE = Patience(silence_s=2, total_s=15)
+PATIENCE = ClientTimeouts(silence_s=2, total_s=15)
 """Less than people have, so that much is sent again."""
 
 

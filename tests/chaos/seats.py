@@ -10,7 +10,7 @@ from random import Random
 import trio
 
 from bench.town import Sender
-from p2pledger.chain.new_member import Newcomer
+from p2pledger.chain.new_member import CandidateValidator
 from p2pledger.chain.transaction import sign
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.client.members import Membership, membership
@@ -82,7 +82,7 @@ class Seats:
 
     async def _admit(self, who: Voter) -> None:
         card = read_text(Layout(self.machines.homes[who.name]).card)
-        await self._agree(who, SeatsChange((), (Newcomer.of(card_from_json(card, who.name)),)))
+        await self._agree(who, SeatsChange((), (CandidateValidator.of(card_from_json(card, who.name)),)))
         await self._until(who, has_seat=True)
 
     async def _take_seat(self, who: Voter, leaves: bool) -> None:

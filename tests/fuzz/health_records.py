@@ -10,7 +10,7 @@ from urllib.parse import parse_qsl
 import msgspec
 from nacl.secret import SecretBox
 
-from p2pledger.custodian.ingest.seal import Origin, prepare_bundle
+from p2pledger.custodian.ingest.seal import IngestContext, prepare_bundle
 from p2pledger.custodian.ingest.split_by_patient import Charts
 from p2pledger.fhir.code_tables import read_table, read_value_set
 from p2pledger.fhir.meta import with_meta
@@ -103,7 +103,7 @@ def _charts(data: bytes) -> dict[str, int]:
 
 def _taken_in(data: bytes) -> int:
     """With dates, labels, compartments and origins."""
-    return len(prepare_bundle(data, Origin(CUSTODIAN), Patient(PID, PATIENT_BOX.public)).manifest.entries)
+    return len(prepare_bundle(data, IngestContext(CUSTODIAN), Patient(PID, PATIENT_BOX.public)).manifest.entries)
 
 
 def _code_tables() -> list[bytes]:

@@ -10,7 +10,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from p2pledger.audit.accounting import Suspension
-from p2pledger.audit.disclosures import Slip
+from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.chain.genesis import sign_card
 from p2pledger.cli.identities.wallet import PATIENT_CARD, read_patient_card
 from p2pledger.client.drafts import Draft
@@ -73,7 +73,7 @@ def paper_decoders() -> Iterator[Decoder]:
     yield _paper("chart-indexes", ChartIndex.load, _index, ChartIndex.dump)
     yield _paper("record-proofs", lost_labels.load, lambda: lost_labels.dump([_held()]), lost_labels.dump)
     yield _paper("suspensions", Suspension.load, _suspension)
-    yield _paper("access-slips", Slip.load, lambda: papers.slip(reason="why").dump(), Slip.dump)
+    yield _paper("access-slips", AccessStatement.load, lambda: papers.slip(reason="why").dump(), AccessStatement.dump)
     for kind in _FILES:
         name, made = str(kind.__struct_config__.tag).split("/")[1], replace(sample_of(kind), chain=chain)
         yield _paper(name, partial(guardians.load, kind, chain=chain), made.dump, kind.dump)

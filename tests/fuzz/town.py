@@ -3,8 +3,8 @@
 from functools import cache
 from io import BytesIO
 
-from p2pledger.chain.genesis import Founding, Parameters
-from p2pledger.client.export import of_reply, write_export, write_line
+from p2pledger.chain.genesis import Parameters, VerifiedGenesis
+from p2pledger.client.export import export_from_reply, write_export, write_line
 from p2pledger.node.maintenance import snapshot
 from p2pledger.primitives.errors import Code
 from p2pledger.sim.world import World
@@ -28,7 +28,7 @@ def asked_chain() -> Chain:
 @cache
 def log_export() -> bytes:
     """The patient's access log as a file."""
-    return write_export(of_reply(asked_chain().log_reply(PID), asked_chain().founding), asked_chain().chain)
+    return write_export(export_from_reply(asked_chain().log_reply(PID), asked_chain().founding), asked_chain().chain)
 
 
 @cache
@@ -40,7 +40,7 @@ def line_export() -> bytes:
 
 
 @cache
-def simulated() -> tuple[Founding, bytes]:
+def simulated() -> tuple[VerifiedGenesis, bytes]:
     """A short chain of several nodes, and a snapshot of one."""
     world = World(1, n=4, parameters=Parameters(checkpoint_interval=2, heartbeat_ms=100))
     while min(world.heights()) < HEIGHTS:

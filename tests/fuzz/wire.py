@@ -160,7 +160,7 @@ def _certificates() -> list[bytes]:
     return [make_certificate(key("node"))]
 
 
-def _snapshot(data: bytes) -> snapshot.Saved:
+def _snapshot(data: bytes) -> snapshot.SnapshotSummary:
     return snapshot.check(simulated()[0], BytesIO(data)).saved
 
 

@@ -20,7 +20,7 @@ from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.gateway import RULES
 from p2pledger.demo.participants import A, B
 from p2pledger.demo.r4_server import R4Server, sample
-from p2pledger.demo.service import Served, vault_service
+from p2pledger.demo.service import DemoVaultService, vault_service
 from p2pledger.fhir.clinical_dates import months_of
 from p2pledger.gateway.config import FILE
 from p2pledger.gateway.wiring import office_of
@@ -50,9 +50,9 @@ def trentons() -> tuple[str, dict[str, Records]]:
     return patient, dict(zip(NAMES, found.values(), strict=True))
 
 
-async def four_vaults(hospital: Hospital, stack: ExitStack) -> dict[str, Served]:
+async def four_vaults(hospital: Hospital, stack: ExitStack) -> dict[str, DemoVaultService]:
     """Each with its part of the chart and his consent. The hospital's gateway is set to read them all."""
-    cluster, (patient, parts), services = hospital.cluster, trentons(), dict[str, Served]()
+    cluster, (patient, parts), services = hospital.cluster, trentons(), dict[str, DemoVaultService]()
     ours, settings = hospital.vault.environ["P2PLEDGER_VAULT__GATEWAYS"], hospital.folder / "gateway-1" / FILE
     people, text = PeopleTable(Tables(cluster.member(A).layout.office_tables, cluster.wallet(A).custodian)), ""
     for name in (A, STAND_IN, ALONE, B):

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.chain.batch import batch_id
-from p2pledger.chain.epoch_config import NextCharter
+from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.statement import Claim
 from p2pledger.chain.validators import Validator
@@ -153,7 +153,7 @@ def test_a_certificate_of_no_committed_block_is_refused(store: Store) -> None:
 def test_a_charter_comes_with_the_block_that_names_it(store: Store, reopen: Reopen) -> None:
     """P18: and only with that; all are there again after a restart."""
     seats = tuple(Validator(ValidatorId(bytes([i]) * 32), NodeId(bytes([i]) * 32), bytes([i]) * 16) for i in range(4))
-    first, second = (NextCharter(1, Epoch(i), Height(i + 1), seats, Parameters()) for i in (1, 2))
+    first, second = (NextEpochConfig(1, Epoch(i), Height(i + 1), seats, Parameters()) for i in (1, 2))
     ending = replace(header(1, GENESIS), next_validators_hash=first.hash)
     after = replace(header(2, ending.hash), epoch=Epoch(1), next_validators_hash=second.hash)
     for writes, why in (

@@ -7,7 +7,7 @@ import pytest
 
 from p2pledger.chain.batch import batch_id
 from p2pledger.chain.pruned import PrunedBatch, PrunedTransaction
-from p2pledger.engine.ports import Forgetting, PutPruned, StateFlush
+from p2pledger.engine.ports import PruningStep, PutPruned, StateFlush
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import Height, NodeId, Signature
 from p2pledger.storage.ledger import LmdbLedgerStore
@@ -80,7 +80,7 @@ def test_an_open_block_needs_its_bodies_whole(ledger: Ledger) -> None:
     assert ledger.body(KEY) == b"body 0 of 1"
 
 
-def flush(height: int, forgetting: Forgetting | None = None) -> StateFlush:
+def flush(height: int, forgetting: PruningStep | None = None) -> StateFlush:
     some = [outcome(height, 0, [b"event"]), outcome(height, 1, [b"other"])] if height else []
     named = [(7, 2 * height), (7, 2 * height + 1)] if height else []
     return StateFlush(Height(height), {}, some, named, {}, (), forgetting)
@@ -91,7 +91,7 @@ def test_events_are_forgotten_and_receipts_stay(state: State) -> None:
     state.flush(flush(0))
     state.flush(flush(1))
     before = state.snapshot()
-    state.flush(flush(2, Forgetting(1, Height(1), [(Height(1), 0)])))
+    state.flush(flush(2, PruningStep(1, Height(1), [(Height(1), 0)])))
     with state.snapshot() as snapshot:
         gone, stays = snapshot.receipts_at(Height(1))
         assert gone == outcome(1, 0, [b"event"]).pruned() and gone.is_whole and gone.known == ()
@@ -108,9 +108,9 @@ def test_only_what_is_durable_can_be_forgotten(state: State) -> None:
     state.flush(flush(0))
     state.flush(flush(1))
     for wrong in (
-        Forgetting(1, Height(2), []),
-        Forgetting(1, Height(0), [(Height(1), 0)]),
-        Forgetting(0, Height(1), []),
+        PruningStep(1, Height(2), []),
+        PruningStep(1, Height(0), [(Height(1), 0)]),
+        PruningStep(0, Height(1), []),
     ):
         with pytest.raises(StoreError, match=r"pruning . removes events"):
             state.flush(flush(2, wrong))

@@ -23,7 +23,7 @@ from p2pledger.network.api import (
 from p2pledger.network.authentication import account_of, make_hello
 from p2pledger.network.clients import NODE as DIALECT
 from p2pledger.network.clients import ClientServer, Decided, Session
-from p2pledger.network.connection import Speaker
+from p2pledger.network.connection import AccountMultiplexer
 from p2pledger.network.feed_api import Subscribe
 from p2pledger.primitives.codec import Record, Shape, encode
 from p2pledger.primitives.crypto import SigningKey, sha256
@@ -150,16 +150,16 @@ async def test_nobody_asks_in_a_name_whose_key_it_does_not_have(
 ) -> None:
     """A hello that was made for another session, or by another key, ends the session unanswered."""
 
-    def stolen(speaker: Speaker, account: SigningKey, question: bytes) -> bytes:
+    def stolen(speaker: AccountMultiplexer, account: SigningKey, question: bytes) -> bytes:
         earlier = Challenge(CHAIN, bytes(32))
         return encode(InNameOf(make_hello(earlier, NODE.node, account, bytes(32)), question))
 
-    def forged(speaker: Speaker, account: SigningKey, question: bytes) -> bytes:
+    def forged(speaker: AccountMultiplexer, account: SigningKey, question: bytes) -> bytes:
         own = make_hello(speaker.challenge, NODE.node, GATEWAY, bytes(32))
         return encode(InNameOf(Hello(AccountKey(account.public), own.nonce, own.signature), question))
 
     for misdeed in (stolen, forged):
-        monkeypatch.setattr(Speaker, "in_name_of", misdeed)
+        monkeypatch.setattr(AccountMultiplexer, "in_name_of", misdeed)
         async with node_of() as (_, node, _), to(node.port, GATEWAY) as connection:
             with without(account_of, "raise Rejected("):
                 reply = await connection.call(GetAccount(0), BOB)

@@ -16,7 +16,7 @@ from p2pledger.network.frame import FrameDecoder, encode_frame
 from p2pledger.network.link import Link, LinkCounters, LinkEvent, LinkSettings, PeerHello, encode_hello
 from p2pledger.network.link import check_hello as check_peer_hello
 from p2pledger.network.outbox import Outbox
-from p2pledger.network.pending_connections import Lobby, MeteredStream
+from p2pledger.network.pending_connections import MeteredStream, PendingConnections
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code, InvalidInput, PeerFault, Rejected, Unavailable
@@ -59,7 +59,7 @@ def test_a_frame_of_length_0_is_refused(without: Without) -> None:
 
 async def dripping(seconds: float) -> float:
     """How long a visitor holds its place who sends a byte every second, at most an hour."""
-    lobby = Lobby(4, seconds)
+    lobby = PendingConnections(4, seconds)
     began = trio.current_time()
     with trio.move_on_after(3600):
         try:
@@ -121,7 +121,7 @@ async def test_silent_visitors_do_not_fill_the_house(without: Without, nursery: 
     """Without the bound each of a hundred holds a task, a buffer and a file descriptor."""
 
     async def held() -> int:
-        lobby = Lobby(3, seconds=1000)
+        lobby = PendingConnections(3, seconds=1000)
 
         async def visit() -> None:
             try:
@@ -138,7 +138,7 @@ async def test_silent_visitors_do_not_fill_the_house(without: Without, nursery: 
             visitors.cancel_scope.cancel()
         return count
 
-    with without(Lobby.visit, "if len(self._visitors) >= self.visitors_max"):
+    with without(PendingConnections.visit, "if len(self._visitors) >= self.visitors_max"):
         assert await held() == 100
     assert await held() == 3
 

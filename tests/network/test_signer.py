@@ -16,7 +16,7 @@ from p2pledger.primitives.crypto import SigningKey, verify
 from p2pledger.primitives.errors import ConfigError, Rejected
 from p2pledger.primitives.ids import BlockHash, Bytes16, Epoch, Height, ValidatorId, View
 from p2pledger.signer.connection import SignerConnection, open_signer
-from p2pledger.signer.journal_store import KeyRegister
+from p2pledger.signer.journal_store import SignerStore
 from p2pledger.signer.port import SignerPort
 from p2pledger.signer.wire import AwaitTurn, SignedReply, SignStatements, SpeakFor, TurnFree, VoiceGiven
 from tests.network.stage import CHAIN, Member, member
@@ -34,8 +34,8 @@ def asks(life: Bytes16, said: Prepare) -> SignStatements:
     return SignStatements(2, life, Height(0), None, (VoteRecord(said),), (said,))
 
 
-def register_at(folder: Path, accepts_risk: bool = False) -> KeyRegister:
-    return KeyRegister(folder / "register", folder / "floor", CHAIN, VALIDATOR, accepts_risk)
+def register_at(folder: Path, accepts_risk: bool = False) -> SignerStore:
+    return SignerStore(folder / "register", folder / "floor", CHAIN, VALIDATOR, accepts_risk)
 
 
 @asynccontextmanager

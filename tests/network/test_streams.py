@@ -11,11 +11,11 @@ from trio.testing import wait_all_tasks_blocked
 
 from p2pledger.network.frame import FrameDecoder, encode_frame
 from p2pledger.network.outbox import Outbox
-from p2pledger.network.streams import TcpStream, TlsOver
+from p2pledger.network.streams import FastTlsStream, TcpStream
 from p2pledger.network.tls import client_port_context, pinning_client_context
 from tests.network.stage import member
 
-Pair = tuple[TlsOver, trio.SSLStream]
+Pair = tuple[FastTlsStream, trio.SSLStream]
 SERVER = member("server")
 
 
@@ -25,7 +25,7 @@ async def pair() -> AsyncIterator[Pair]:
     near, far = trio.socket.socketpair()
     near.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
     context = client_port_context(SERVER.key, SERVER.certificate)
-    ours = TlsOver(TcpStream(trio.SocketStream(near)), context, server_side=True)
+    ours = FastTlsStream(TcpStream(trio.SocketStream(near)), context, server_side=True)
     theirs = trio.SSLStream(trio.SocketStream(far), pinning_client_context(), https_compatible=True)
     async with ours, theirs:
         async with trio.open_nursery() as nursery:
@@ -141,7 +141,7 @@ async def test_nothing_passes_before_the_handshake() -> None:
     """It is the handshake's caller who judges the other side."""
     near, far = trio.socket.socketpair()
     with far:
-        async with TlsOver(TcpStream(trio.SocketStream(near)), pinning_client_context()) as ours:
+        async with FastTlsStream(TcpStream(trio.SocketStream(near)), pinning_client_context()) as ours:
             assert ours.send_now(b"secret") == 0
             with pytest.raises(trio.BrokenResourceError):
                 await ours.send_all(b"secret")

@@ -7,7 +7,7 @@ import pytest
 import trio
 from trio.testing import memory_stream_pair
 
-from p2pledger.network.streams import TlsOver
+from p2pledger.network.streams import FastTlsStream
 from p2pledger.network.tls import (
     ALPN_CLIENT,
     ALPN_PEER,
@@ -69,9 +69,9 @@ async def meet(
 
     with trio.fail_after(20):
         async with trio.open_nursery() as nursery:
-            acceptor = TlsOver(near, accepting, server_side=True)
+            acceptor = FastTlsStream(near, accepting, server_side=True)
             nursery.start_soon(side, "acceptor", acceptor, accepts)
-            dialer = TlsOver(far, dialing)
+            dialer = FastTlsStream(far, dialing)
             nursery.start_soon(side, "dialer", dialer, expects)
     return found
 
@@ -180,8 +180,8 @@ async def test_a_pin_needs_no_chain_and_is_not_fooled_by_a_name() -> None:
 
     async def client_meets(key: SigningKey, certificate: bytes) -> NodeId:
         near, far = memory_stream_pair()
-        server = TlsOver(near, client_port_context(key, certificate), server_side=True)
-        client = TlsOver(far, pinning_client_context())
+        server = FastTlsStream(near, client_port_context(key, certificate), server_side=True)
+        client = FastTlsStream(far, pinning_client_context())
         async with trio.open_nursery() as nursery:
             nursery.start_soon(server.do_handshake)
             node = await handshake(client, anybody, ALPN_CLIENT)

@@ -14,8 +14,8 @@ from typing import Any
 from p2pledger.cli.main import main
 from p2pledger.demo.cluster import Cluster
 from p2pledger.engine.node_account import NodeAccount
-from p2pledger.node.keys.share_release import Releasing
-from p2pledger.storage.release_entries import ReleaseEntries
+from p2pledger.node.keys.share_release import ShareReleaseHandler
+from p2pledger.storage.release_entries import ReleaseLog
 from p2pledger.storage.share_files import ShareFiles
 
 CEREMONY = (
@@ -54,15 +54,15 @@ def arm(point: str) -> None:
     """From here on this process dies when it comes to the point."""
     _around(ShareFiles, "write", lambda name, secret: name.kind, point)
     _around(NodeAccount, "offer", lambda operations, cosigners: type(operations[0]).__name__, point)
-    _around(ReleaseEntries, "add", lambda entries: "entry", point)
+    _around(ReleaseLog, "add", lambda entries: "entry", point)
     if point == "before reply":
-        shares = Releasing.shares
+        shares = ShareReleaseHandler.shares
 
-        async def dying(self: Releasing, *arguments: Any) -> Any:
+        async def dying(self: ShareReleaseHandler, *arguments: Any) -> Any:
             await shares(self, *arguments)
             _die()
 
-        Releasing.shares = dying  # type: ignore[method-assign]
+        ShareReleaseHandler.shares = dying  # type: ignore[method-assign]
 
 
 def start_dying(cluster: Cluster, name: str, point: str) -> None:

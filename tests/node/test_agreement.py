@@ -5,9 +5,9 @@ from itertools import pairwise
 import pytest
 import trio
 
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.client.ledger import open_ledger
-from p2pledger.client.timeouts import Patience
+from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.consensus.anchor import check_receipt
 from p2pledger.primitives.errors import Code, Unavailable
 from tests.node.health import agree, height, hospital, load, quiet, reaches, receipt_at, until
@@ -29,7 +29,7 @@ async def test_four_nodes_finalise_what_a_member_submits_and_agree_on_everything
         await reaches(cluster, [name], last.executed.receipt.height + 1)
         # the physician's registration was another account's, so our own nonces begin at 1
         reply = await receipt_at(cluster, name, at.wallet, 1)
-        check_receipt(reply.evidence, Charters(cluster.founding))
+        check_receipt(reply.evidence, EpochConfigs(cluster.founding))
         assert reply.executed in [receipt.executed for receipt in running.receipts]
     await agree(cluster, running.receipts)
 
@@ -77,7 +77,7 @@ async def test_without_a_quorum_nothing_is_decided_and_nothing_is_lost(consortiu
     await cluster.start(environ=alone)
     await cluster.wait_ready()
     staying, leaving = cluster.names[:2], cluster.names[2:]
-    impatient = Patience(silence_s=1.0, total_s=3.0)
+    impatient = ClientTimeouts(silence_s=1.0, total_s=3.0)
     async with hospital(cluster, staying) as at:
         before = await at.issue()
         await quiet(cluster, cluster.names)

@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from p2pledger.chain.transaction import parse
-from p2pledger.client.ledger import Told
+from p2pledger.client.ledger import UnprovenResult
 from p2pledger.primitives.errors import Code
 from tests.node.health import agree, height, hospital, load, primary, reaches, receipt_at, until, view
 
@@ -114,7 +114,7 @@ async def test_what_was_submitted_in_bulk_through_a_node_that_is_killed_is_decid
         assert [one.code for one in outcomes] == [Code.OK] * len(signed)
         ids = [parse(data).id for data in signed]
         assert [one.executed.receipt.transaction for one in outcomes] == ids
-        assert all(isinstance(one, Told) for one in outcomes)
+        assert all(isinstance(one, UnprovenResult) for one in outcomes)
         by_the_dead = [place for place, one in enumerate(outcomes) if one.node.key == cluster.address(asked).key]
         assert by_the_dead == list(range(early))
         await cluster.start(asked)

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from p2pledger.chain.genesis import Founding, parse_genesis
+from p2pledger.chain.genesis import VerifiedGenesis, parse_genesis
 from p2pledger.demo.cluster import Cluster, Member
 from p2pledger.node.genesis.ceremony import CreatedMember, render_config
 from p2pledger.node.home.home import Layout, load_founding
@@ -104,7 +104,7 @@ async def test_two_of_four_burn_and_a_patient_reads_her_whole_log_on_the_new_cha
     signed = papers / "genesis.signed"
     await terminal.types("genesis", "combine", genesis, *signatures, "--to", signed)
     assert not (await terminal.types("refound", "check", signed, exported))["void"]
-    begins_ms = Founding(parse_genesis(signed.read_bytes())).header.time_ms
+    begins_ms = VerifiedGenesis(parse_genesis(signed.read_bytes())).header.time_ms
 
     async def has_begun() -> bool:
         return time.time_ns() // 1_000_000 > begins_ms

@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.consensus.anchor import check_receipt
 from p2pledger.demo.cluster import Cluster
 from tests.node.health import agree, height, hospital, load, logged, quiet, receipt_at, until, votes_are_heard
@@ -40,7 +40,7 @@ async def test_each_disk_in_turn_is_renewed_and_everybody_votes_again(consortium
     for name in cluster.names:
         for nonce in range(1, RECEIPTS, 10):
             reply = await receipt_at(cluster, name, at.wallet, nonce)
-            assert check_receipt(reply.evidence, Charters(cluster.founding)) in told
+            assert check_receipt(reply.evidence, EpochConfigs(cluster.founding)) in told
     said = {str(event.get("event")) for name in cluster.names for event in cluster.events(name)}
     assert "blocks_synced" in said
     assert not said & ACCUSATIONS, "nobody has lied"

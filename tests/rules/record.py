@@ -123,13 +123,13 @@ def replay(chain: Chain, state: Any) -> Iterator[bool]:
     from msgspec.structs import replace
 
     from p2pledger.chain.batch import parse_batch
-    from p2pledger.chain.genesis import Founding, parse_genesis
+    from p2pledger.chain.genesis import VerifiedGenesis, parse_genesis
     from p2pledger.chain.transaction import parse
     from p2pledger.execution import validator_set
     from p2pledger.execution.execute import execute_block
     from p2pledger.health.application import HealthApplication
 
-    founding, application = Founding(parse_genesis(chain[0])), HealthApplication()
+    founding, application = VerifiedGenesis(parse_genesis(chain[0])), HealthApplication()
     state.apply(validator_set.genesis_writes(application, founding))
     for height, time_ms, data, root in chain[1]:
         batch = parse_batch(data)

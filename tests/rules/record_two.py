@@ -18,7 +18,7 @@ from typing import Any
 
 import pytest
 
-from p2pledger.chain.epoch_config import NextCharter, Opening
+from p2pledger.chain.epoch_config import EpochStart, NextEpochConfig
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Height
 from p2pledger.rules import one, two
@@ -92,10 +92,10 @@ class Recorder:
         return commits
 
 
-def _encoded(opening: Opening) -> tuple[bytes, bytes]:
+def _encoded(opening: EpochStart) -> tuple[bytes, bytes]:
     charter = opening.charter
     first = Height(charter.boundary.height + 1)
-    adopted = NextCharter(charter.rules, charter.epoch, first, charter.validators.members, charter.parameters)
+    adopted = NextEpochConfig(charter.rules, charter.epoch, first, charter.validators.members, charter.parameters)
     return encode(adopted), encode(charter.boundary)
 
 

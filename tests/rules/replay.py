@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from p2pledger.chain.batch import parse_batch
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charter, NextCharter, Opening
-from p2pledger.chain.genesis import Founding, parse_genesis
+from p2pledger.chain.epoch_config import EpochConfig, EpochStart, NextEpochConfig
+from p2pledger.chain.genesis import VerifiedGenesis, parse_genesis
 from p2pledger.chain.transaction import Transaction, parse
 from p2pledger.execution import validator_set
 from p2pledger.execution.contract import Rulebook
@@ -42,7 +42,7 @@ class Block(NamedTuple):
     """Empty for a block without one."""
     root: bytes
     opening: tuple[bytes, bytes] | None = None
-    """Of an epoch's first block: its `NextCharter`, and the last header of the epoch before."""
+    """Of an epoch's first block: its `NextEpochConfig`, and the last header of the epoch before."""
 
 
 class Chain(NamedTuple):
@@ -61,14 +61,14 @@ def recorded(name: str) -> list[Chain]:
 
 def replay(chain: Chain, state: Overlay) -> Iterator[tuple[Block, Header, list[Transaction], BlockEffects]]:
     """Each block with its transactions and what it does now, by the rules of its epoch; `state` begins empty."""
-    founding = Founding(parse_genesis(chain.genesis))
+    founding = VerifiedGenesis(parse_genesis(chain.genesis))
     header = founding.header
     state.apply(validator_set.genesis_writes(RULES[header.version], founding))
     for block in chain.blocks:
         opening = None
         if block.opening is not None:
             charter = _charter(*block.opening)
-            opening = Opening(charter, charter.rules != header.version)
+            opening = EpochStart(charter, charter.rules != header.version)
             header = replace(header, version=charter.rules, epoch=charter.epoch)
         header = replace(header, height=Height(block.height), time_ms=Millis(block.time_ms))
         batch = parse_batch(block.batch) if block.batch else None
@@ -79,9 +79,9 @@ def replay(chain: Chain, state: Overlay) -> Iterator[tuple[Block, Header, list[T
         yield block, header, transactions, effects
 
 
-def _charter(adopted: bytes, boundary: bytes) -> Charter:
+def _charter(adopted: bytes, boundary: bytes) -> EpochConfig:
     size = limits.STATE_VALUE_BYTES_MAX
-    return decode(NextCharter, adopted, size).after(decode(Header, boundary, size))
+    return decode(NextEpochConfig, adopted, size).after(decode(Header, boundary, size))
 
 
 def state_root(state: Overlay) -> bytes:

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from p2pledger.chain.epoch_config import NextCharter
+from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.execution.proposals import RulesChange, SeatsChange
 from p2pledger.health.medicines.contracts import LotRecall, PackPut, PackReceive, PackShip, PackShipVoid, UnitsMove
 from p2pledger.health.medicines.trade_keys import TradeKeyStop, sign_terms
@@ -91,7 +91,7 @@ def adoption() -> None:
     chart = OneTimeChart(world)
     chart.deposit()
     founding = world.founding
-    world.present = NextCharter(1, Epoch(0), Height(1), founding.validators.members, founding.parameters)
+    world.present = NextEpochConfig(1, Epoch(0), Height(1), founding.validators.members, founding.parameters)
     world.adopted = replace(world.present, rules=2, epoch=Epoch(1), first=Height(world.height + 10))
     world.application = two.RULES
     Members.enter(world)

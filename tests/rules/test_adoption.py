@@ -7,13 +7,13 @@ from tempfile import TemporaryFile
 
 import pytest
 
-from p2pledger.chain.epoch_config import Charter, first_charter
+from p2pledger.chain.epoch_config import EpochConfig, first_epoch_config
 from p2pledger.chain.transaction import parse, sign
 from p2pledger.consensus.journal import HaltRecord
-from p2pledger.consensus.recovery import Mark
+from p2pledger.consensus.recovery import HighWaterMark
 from p2pledger.engine.ports import AppendBlock, LedgerWrite, PutBody, PutJournal
 from p2pledger.execution import epoch_configs
-from p2pledger.execution.contract import Past
+from p2pledger.execution.contract import LedgerHistory
 from p2pledger.health import pruning
 from p2pledger.health.upgrade import marker, next_charter
 from p2pledger.node.home.home import Home
@@ -35,7 +35,7 @@ pytestmark = pytest.mark.slow
 BOTH = {1: one.RULES, 2: two.RULES}
 
 
-class Chain(Past):
+class Chain(LedgerHistory):
     """A state, and who signed what led to it."""
 
     def __init__(self) -> None:
@@ -44,8 +44,8 @@ class Chain(Past):
         self.signed: dict[bytes, Sequence[AccountKey]] = {}
 
     @property
-    def charter(self) -> Charter:
-        return first_charter(self.world.founding)
+    def charter(self) -> EpochConfig:
+        return first_epoch_config(self.world.founding)
 
     def signers(self, height: Height, transaction: TransactionId) -> Sequence[AccountKey]:
         return self.signed[transaction]
@@ -157,7 +157,7 @@ def test_who_is_upgraded_late_goes_on_from_the_last_block(tmp_path: Path) -> Non
     with stopped(late, BOTH) as stores:
         stores.rebuild(lambda *_: None)
     with lone_node(late, 20_000_000, rules=BOTH) as other:
-        other.engine.replica.recall(Mark(last, Epoch(0), View(0)), None)
+        other.engine.replica.recall(HighWaterMark(last, Epoch(0), View(0)), None)
         other.engine.start()
         assert other.engine.replica.epoch == 1
         assert other.engine.replica.recovery.is_silent, "what a lost journal has signed may lie in this epoch, too"

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from p2pledger.chain.epoch_config import Charters, first_charter
+from p2pledger.chain.epoch_config import EpochConfigs, first_epoch_config
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.engine.executor import Executor, genesis_flush
 from p2pledger.engine.ports import AppendBlock, PutBody
@@ -51,8 +51,8 @@ def test_each_epoch_has_its_own_rules() -> None:
     rules = {1: RegisterApplication(), 2: Loud()}
     ledger, state = MemoryLedgerStore(FOUNDING.chain, FOUNDING.header.hash), MemoryStateStore()
     state.flush(genesis_flush(rules, FOUNDING))
-    first = first_charter(FOUNDING)
-    executor = Executor(Charters(FOUNDING), rules, ledger, state)
+    first = first_epoch_config(FOUNDING)
+    executor = Executor(EpochConfigs(FOUNDING), rules, ledger, state)
     charters = [first]
     for number in range(3):
         batch = pooled(number)
@@ -60,7 +60,7 @@ def test_each_epoch_has_its_own_rules() -> None:
         ledger.apply([PutBody(batch.id, batch.data), AppendBlock(CommittedRecord(header, None))])
         if number == 0:
             charters.append(replace(first, epoch=Epoch(1), boundary=header, rules=2))
-        executor = Executor(Charters(FOUNDING, charters[1:2]), rules, ledger, state)
+        executor = Executor(EpochConfigs(FOUNDING, charters[1:2]), rules, ledger, state)
         executor.recover(Height(number + 1))
     assert (header.epoch, header.version) == (1, 2)
     registers = sorted((int(key[1:]), value) for key, value in executor.state.scan(b"\x7f"))

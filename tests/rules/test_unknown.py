@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.chain.epoch_config import Charters, adopted, first_charter
+from p2pledger.chain.epoch_config import EpochConfigs, adopted, first_epoch_config
 from p2pledger.chain.genesis import parse_genesis
 from p2pledger.cli.main import exit_status
 from p2pledger.engine.executor import Executor, genesis_flush
@@ -34,8 +34,8 @@ def test_no_block_is_executed_by_other_rules_than_its_own() -> None:
     """Of a ledger that a newer program has written, for example."""
     rules, state = {1: RegisterApplication()}, MemoryStateStore()
     state.flush(genesis_flush(rules, FOUNDING))
-    executor = Executor(Charters(FOUNDING), rules, MemoryLedgerStore(FOUNDING.chain, FOUNDING.header.hash), state)
-    header = build(executor.last, Selection(), executor, first_charter(FOUNDING), WALL_START_MS)
+    executor = Executor(EpochConfigs(FOUNDING), rules, MemoryLedgerStore(FOUNDING.chain, FOUNDING.header.hash), state)
+    header = build(executor.last, Selection(), executor, first_epoch_config(FOUNDING), WALL_START_MS)
     with pytest.raises(UnknownRules, match="version 2 from height 1, but this release supports only versions up to 1"):
         executor.apply(replace(header, version=2), [])
     executor.apply(header, [])

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 import msgspec
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charters, NextCharter, first_charter
+from p2pledger.chain.epoch_config import EpochConfigs, NextEpochConfig, first_epoch_config
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.statement import Claim
 from p2pledger.consensus import effects as do
@@ -55,8 +55,8 @@ class Stage:
         }
         self.me = me
         self.genesis = self.founding.header
-        self.charters = Charters(self.founding)
-        self.charter = first_charter(self.founding)
+        self.charters = EpochConfigs(self.founding)
+        self.charter = first_epoch_config(self.founding)
         self.store = MemoryLedgerStore(self.chain, self.genesis.hash)
         self.library: dict[bytes, Header] = {}
         """Blocks that can be fetched, with their bodies."""
@@ -185,7 +185,7 @@ class Stage:
     def ends_epoch(self) -> Header:
         """The next block is committed, and is the epoch's last; the members stay. It has not asked the others yet."""
         parent, charter = self.replica.window.committed, self.charter
-        following = NextCharter(
+        following = NextEpochConfig(
             charter.rules,
             Epoch(charter.epoch + 1),
             Height(parent.height + 2),

@@ -286,7 +286,7 @@ def test_the_journal_itself_refuses_a_contradicting_vote(without: Without) -> No
         for message in votes:
             stage.store.apply([PutJournal(VoteRecord(message))])
 
-    with without(rules.Turn._vote, "if not same_statement("):
+    with without(rules.LedgerChanges._vote, "if not same_statement("):
         attack()
     with pytest.raises(StoreError, match="contradicts"):
         attack()
@@ -302,7 +302,7 @@ def test_at_and_below_the_tip_only_the_committed_block_gets_votes(without: Witho
         stage.sees(*stage.commits("abc", block))
         stage.store.apply([PutJournal(VoteRecord(stage.prepare("d", stage.block(variant=1), view=5)))])
 
-    with without(rules.Turn._vote, "if message.block_hash != self._hash_at(message.height)"):
+    with without(rules.LedgerChanges._vote, "if message.block_hash != self._hash_at(message.height)"):
         attack()
     with pytest.raises(StoreError, match="not for the block committed there"):
         attack()

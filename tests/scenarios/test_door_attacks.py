@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.chain import statement as statements
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.consensus import certificates, verification
 from p2pledger.consensus.messages import (
     Certificate,
@@ -41,7 +41,7 @@ def stage() -> Stage:
 def passes_the_door(stage: Stage, forged: Message | Signed) -> bool:
     signed = forged if isinstance(forged, Signed) else stage.signed(forged)
     try:
-        verify_message(signed, Charters(stage.founding))
+        verify_message(signed, EpochConfigs(stage.founding))
     except InvalidInput:
         return False
     return True
@@ -120,7 +120,7 @@ def test_the_purpose_is_in_what_is_signed(stage: Stage, without: Without, monkey
     ("check", "forged"),
     [
         (Check(verification.verify_message, "if message.author not in validators"), by_a_stranger),
-        (Check(Charters.of, "if charter.epoch != epoch"), of_a_later_epoch),
+        (Check(EpochConfigs.of, "if charter.epoch != epoch"), of_a_later_epoch),
     ],
 )
 def test_only_validators_of_the_epoch_vote(stage: Stage, without: Without, check: Check, forged: Forged) -> None:

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.consensus.messages import Message, NewView, Prepare, PrePrepare, Signed
 from p2pledger.consensus.verification import verify_message
 from p2pledger.messages import RangeReply, SyncBlock
@@ -22,7 +22,7 @@ def stage() -> Stage:
 
 def refused(stage: Stage, message: Message, why: str, signed: Signed | None = None) -> None:
     with pytest.raises(InvalidInput, match=why):
-        verify_message(signed or stage.signed(message), Charters(stage.founding))
+        verify_message(signed or stage.signed(message), EpochConfigs(stage.founding))
 
 
 def new_view(stage: Stage) -> NewView:
@@ -40,7 +40,7 @@ def test_nothing_unsigned_passes_the_door(stage: Stage) -> None:
     for claimed in (stage.prepare("c", first), stage.prepare("a", second), stage.prepare("a", first, view=1)):
         refused(stage, claimed, "is not signed by", Signed(claimed, own))
     refused(stage, said, "is not signed by", Signed(said, Signature(bytes(64))))
-    verify_message(Signed(said, own), Charters(stage.founding))
+    verify_message(Signed(said, own), EpochConfigs(stage.founding))
 
 
 def test_a_new_view_quotes_only_what_was_signed(stage: Stage) -> None:
@@ -72,7 +72,7 @@ def test_the_headers_of_a_new_view_lead_to_its_tip(stage: Stage) -> None:
     stranger = stage.block(variant=7)
     refused(stage, replace(good, headers=(first,)), "do not end at its tip")
     refused(stage, replace(good, headers=(stranger, second)), "does not follow")
-    verify_message(stage.signed(good), Charters(stage.founding))
+    verify_message(stage.signed(good), EpochConfigs(stage.founding))
 
 
 def test_a_synced_range_proves_itself(stage: Stage) -> None:
@@ -80,7 +80,7 @@ def test_a_synced_range_proves_itself(stage: Stage) -> None:
     first, second = stage.chain_of(2)
     blocks = (SyncBlock(first, ()), SyncBlock(second, ()))
     good = RangeReply(blocks, (), stage.certificate("commit", second))
-    assert len(check_range(good, stage.genesis, Charters(stage.founding))) == 2
+    assert len(check_range(good, stage.genesis, EpochConfigs(stage.founding))) == 2
     stranger = stage.block(variant=3)
     child = stage.block(stranger, variant=3)
     lone = good.certificate.votes[0]
@@ -94,7 +94,7 @@ def test_a_synced_range_proves_itself(stage: Stage) -> None:
         replace(good, blocks=(SyncBlock(replace(first, batches=(bytes(32),)), (b"forged",)),)),  # type: ignore[arg-type]
     ):
         with pytest.raises(InvalidInput):
-            check_range(bad, stage.genesis, Charters(stage.founding))
+            check_range(bad, stage.genesis, EpochConfigs(stage.founding))
 
 
 def test_synced_bodies_are_those_of_their_block(stage: Stage) -> None:
@@ -102,7 +102,7 @@ def test_synced_bodies_are_those_of_their_block(stage: Stage) -> None:
     block = replace(stage.block(), batches=(bytes(32),))  # type: ignore[arg-type]
     reply = RangeReply((SyncBlock(block, (b"forged",)),), (), stage.certificate("commit", block))
     with pytest.raises(InvalidInput, match="do not hash"):
-        check_range(reply, stage.genesis, Charters(stage.founding))
+        check_range(reply, stage.genesis, EpochConfigs(stage.founding))
 
 
 def test_a_blocks_digest_is_the_same_in_every_view(stage: Stage) -> None:

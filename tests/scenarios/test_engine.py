@@ -12,7 +12,7 @@ from p2pledger.consensus import events as on
 from p2pledger.consensus.journal import BlockRecord
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import EngineEffect, Now, Transmit
-from p2pledger.engine.proposer import Proposing
+from p2pledger.engine.proposer import Proposer
 from p2pledger.messages import BatchAnnounce, parse_message
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Epoch, Height, Millis, Nonce, Signature, View
@@ -51,7 +51,7 @@ def test_a_primary_waits_for_its_own_execution_before_it_proposes(world: World) 
         told.append(event)
         return iter(())
 
-    proposing = Proposing(
+    proposing = Proposer(
         engine.replica,
         engine.executor,
         engine._batches,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.genesis import Parameters
 from p2pledger.consensus.anchor import Anchor, check_anchor
 from p2pledger.consensus.epoch_change import follow
@@ -24,7 +24,7 @@ def test_every_certified_block_is_believed_by_the_members_of_its_epoch() -> None
             world.submit(4 if members[0] else 0)
             world.run_until(world.now + 50)
     ledger = world.nodes[5].ledger
-    charters = Charters(world.consortium.founding)
+    charters = EpochConfigs(world.consortium.founding)
     follow(passages(ledger), charters)
     assert charters.newest.epoch == 2
     blocks = [block for height in range(1, ledger.tip() + 1) if (block := ledger.block(Height(height))) is not None]

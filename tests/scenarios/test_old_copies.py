@@ -5,7 +5,7 @@ from copy import deepcopy
 import pytest
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
 from p2pledger.consensus.messages import Commit, Message, Prepare, PrePrepare
@@ -154,7 +154,7 @@ def test_every_validator_is_heard_once_also_after_the_wait() -> None:
     """P20: the last to answer may be the only one who knows; and more answers of a liar are not even verified."""
     stage = Stage("d")
     stage.restarts()
-    inquiries = Inquiries(Charters(stage.founding), stage.replica, 7)
+    inquiries = Inquiries(EpochConfigs(stage.founding), stage.replica, 7)
 
     def hears(who: str, *own: Message) -> bool:
         said = InquiryAnswer(7, tuple(stage.signed(message) for message in own))

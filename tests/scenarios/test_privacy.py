@@ -8,7 +8,7 @@ from importlib.resources import files
 import pytest
 
 from p2pledger.chain.transaction import parse, sign
-from p2pledger.custodian.ingest.seal import Origin, Prepared, prepare_bundle
+from p2pledger.custodian.ingest.seal import IngestContext, PreparedBatch, prepare_bundle
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.ids import Height, Millis, Nonce
@@ -74,10 +74,10 @@ class Town:
         self.run(persona.signing, register_identity(persona, kind), self.hospital.account)  # type: ignore[arg-type]
         return persona
 
-    def ingest(self, name: str, seed: int) -> tuple[Persona, Prepared]:
+    def ingest(self, name: str, seed: int) -> tuple[Persona, PreparedBatch]:
         patient = self.enter(seed, "patient")
         data = (files("p2pledger") / "samples" / "bundles" / name).read_bytes()
-        prepared = prepare_bundle(data, Origin(self.hospital.custodian), patient.patient)
+        prepared = prepare_bundle(data, IngestContext(self.hospital.custodian), patient.patient)
         self.run(self.hospital.account, prepared.operation)
         return patient, prepared
 

@@ -8,11 +8,11 @@ from p2pledger.chain.genesis import Parameters
 from p2pledger.consensus import events as on
 from p2pledger.consensus.messages import ViewChange
 from p2pledger.consensus.recovery import FLOOR_LAG_HEIGHTS
-from p2pledger.engine.empty_blocks import AT_ONCE, EVERY_MS, AwaitedHeights
+from p2pledger.engine.empty_blocks import AT_ONCE, EVERY_MS, EmptyBlockAllowance
 from p2pledger.engine.events import EngineEffect, Note, Now, Transmit, Woke
-from p2pledger.engine.peer_activity import Pulse
+from p2pledger.engine.peer_activity import PeerActivity
 from p2pledger.engine.timers import Timers
-from p2pledger.engine.view_follower import Following
+from p2pledger.engine.view_follower import ViewFollower
 from p2pledger.gossip import Router
 from p2pledger.messages import AWAITED, HeaderRequest, Status
 from p2pledger.primitives import limits
@@ -89,8 +89,8 @@ def test_who_waits_for_ever_keeps_no_chain_busy() -> None:
     """P15: each seat has an allowance of empty blocks; then it gets no more than a quiet chain has anyway."""
     stage = Stage("a")
     timers = Timers(Now(0, 0))
-    pulse = Pulse(stage.replica, timers)
-    awaited = AwaitedHeights(pulse, timers)
+    pulse = PeerActivity(stage.replica, timers)
+    awaited = EmptyBlockAllowance(pulse, timers)
     pulse.hears(stage.founding.validators.members[3].node, HeaderRequest(Height(10**9), AWAITED))
     height = 0
     for now_ms in range(0, 3_600_000, EVERY_MS):
@@ -158,7 +158,7 @@ class Joining:
         for member in members:
             router.link_up(member)
         self.timers = Timers(Now(0, 0))
-        self.following = Following(self.stage.replica, router, self.timers, self._told)
+        self.following = ViewFollower(self.stage.replica, router, self.timers, self._told)
         self.joined = 0
 
     def _told(self, event: on.Event) -> Iterator[EngineEffect]:

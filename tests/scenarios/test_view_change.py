@@ -11,7 +11,7 @@ from nacl.bindings import (
     crypto_scalarmult_ed25519_base_noclamp,
 )
 
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
 from p2pledger.consensus.journal import ViewRecord
@@ -195,7 +195,7 @@ def test_a_claim_must_match_its_certificate(voter: Stage) -> None:
     late = voter.view_change("a", 1, voter.certificate("prepare", first, view=1, who="abc"))
     for bad in (raised, other, bare, late):
         with pytest.raises(InvalidInput):
-            verify_message(voter.signed(bad), Charters(voter.founding))
+            verify_message(voter.signed(bad), EpochConfigs(voter.founding))
     voter.sees(good, voter.view_change("c", 1))
     assert [message.view for message in voter.said(ViewChange)] == [1]
 
@@ -255,7 +255,7 @@ def test_a_new_view_needs_q_claims_of_distinct_validators(voter: Stage) -> None:
     for claims in (good.claims[:2], (good.claims[0], *good.claims[:2]), (*good.claims, good.claims[2])):
         bad = msgspec.structs.replace(good, claims=claims)
         with pytest.raises(InvalidInput):
-            verify_message(voter.signed(bad), Charters(voter.founding))
+            verify_message(voter.signed(bad), EpochConfigs(voter.founding))
     voter.sees(good)
     assert voter.replica.is_active
     assert voter.replica.view == 1
@@ -268,7 +268,7 @@ def test_a_new_view_cannot_hide_the_certificate_of_its_highest_claim(voter: Stag
     for certificate in (None, voter.certificate("prepare", voter.block(variant=2), who="abc")):
         bad = msgspec.structs.replace(good, certificate=certificate)
         with pytest.raises(InvalidInput):
-            verify_message(voter.signed(bad), Charters(voter.founding))
+            verify_message(voter.signed(bad), EpochConfigs(voter.founding))
 
 
 # P13
@@ -311,7 +311,7 @@ def test_a_new_view_said_again_with_another_signature_is_no_evidence(voter: Stag
     voter.sees(*changes, entered)
     again = Signed(entered, with_another_nonce(voter.keys["b"], statement(voter.chain, entered)))
     assert again.signature != voter.signed(entered).signature
-    verified = verify_message(again, Charters(voter.founding))
+    verified = verify_message(again, EpochConfigs(voter.founding))
     voter.happens(on.Received(verified))
     assert voter.asked(do.ReportEquivocation) == []
 

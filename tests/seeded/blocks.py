@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from p2pledger.chain.batch import Batch, batch_id, check_batch, parse_batch, seal
 from p2pledger.chain.block import Header, transaction_root, unsettled_after
-from p2pledger.chain.epoch_config import Charters, first_charter
+from p2pledger.chain.epoch_config import EpochConfigs, first_epoch_config
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.transaction import Transaction, parse, sign
 from p2pledger.consensus.messages import Certificate, Vote, ballot_statement
@@ -61,7 +61,7 @@ def _executor(voices: Voices) -> Executor:
     state = MemoryStateStore()
     state.flush(genesis_flush({1: RegisterApplication()}, voices.founding))
     ledger = MemoryLedgerStore(voices.chain, voices.founding.header.hash)
-    return Executor(Charters(voices.founding), {1: RegisterApplication()}, ledger, state)
+    return Executor(EpochConfigs(voices.founding), {1: RegisterApplication()}, ledger, state)
 
 
 # Which numbers may stand (P3)
@@ -134,7 +134,9 @@ def _block(voices: Voices, shown: Counter[str]) -> None:
     is_bad = is_bad or header.time_ms < max(parent.time_ms + 1, wall - drift)
     is_early = header.time_ms > wall + drift and header.time_ms != parent.time_ms + 1
     due = Verdict.BAD if is_bad else Verdict.WAIT if is_early else Verdict.GOOD
-    verdict = judge(header, parent, bodies, numbers.windows(), _executor(voices), first_charter(founding), wall).verdict
+    verdict = judge(
+        header, parent, bodies, numbers.windows(), _executor(voices), first_epoch_config(founding), wall
+    ).verdict
     shown[due.name] += 1
     shown[f"flaw {flaw}"] += 1
     what = f"{flaw}, {wall - header.time_ms} ms, height {header.height} of a window of {window}"
@@ -251,7 +253,7 @@ def _distant_range(voices: Voices, shown: Counter[str]) -> None:
     lowest = random.randint(1, 6)
     proven = {header.height: header.hash for header in headers[lowest - 1 :]}
     try:
-        taken = len(check_range(reply, voices.founding.header, Charters(voices.founding), proven))
+        taken = len(check_range(reply, voices.founding.header, EpochConfigs(voices.founding), proven))
     except Unproven:
         taken = 0
     due = count if lowest <= count else 0
@@ -266,7 +268,7 @@ def _sealed(chain: ChainId, key: SigningKey, number: int) -> bytes:
 
 def _fault(voices: Voices, reply: RangeReply) -> str:
     try:
-        check_range(reply, voices.founding.header, Charters(voices.founding))
+        check_range(reply, voices.founding.header, EpochConfigs(voices.founding))
     except InvalidInput as fault:
         return str(fault)
     return ""

@@ -7,7 +7,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from random import Random
 
-from p2pledger.chain.epoch_config import first_charter
+from p2pledger.chain.epoch_config import first_epoch_config
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.statement import Claim
 from p2pledger.consensus import effects as do
@@ -349,7 +349,7 @@ def _own_words(voices: Voices, reached: Counter[str]) -> None:
 
 
 def _locks(voices: Voices, reached: Counter[str]) -> None:
-    replica, highest = Replica(first_charter(voices.founding), voices.ids[0]), (-1, -1)
+    replica, highest = Replica(first_epoch_config(voices.founding), voices.ids[0]), (-1, -1)
     for _ in range(5):
         view = voices.random.randrange(4)
         certificate = voices.certificate("prepare", view, voices.random.choice(voices.branch(view)))

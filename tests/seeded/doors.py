@@ -7,7 +7,7 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.statement import Claim
 from p2pledger.consensus.messages import (
     Certificate,
@@ -60,7 +60,7 @@ _RULES: dict[type[Message], str] = {
 def _refusal(voices: Voices, signed: Signed) -> str:
     founding = voices.founding
     try:
-        verify_message(signed, Charters(founding), voices.signatures.verify)
+        verify_message(signed, EpochConfigs(founding), voices.signatures.verify)
     except InvalidInput as refusal:
         return str(refusal)
     return ""

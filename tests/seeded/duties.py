@@ -10,7 +10,7 @@ from random import Random
 from msgspec.structs import replace
 
 from p2pledger.chain.batch import Batch, JunkBatch, check_batch, parse_batch, seal
-from p2pledger.chain.epoch_config import Charters, first_charter
+from p2pledger.chain.epoch_config import EpochConfigs, first_epoch_config
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.receipt import executed
 from p2pledger.chain.transaction import Transaction, parse, sign
@@ -164,7 +164,9 @@ class _Desk:
         key = nodes[founding.validators.members[seat].node]
         duties = NodeAccount(founding, key, executor, admission, self.timers)
         me = NodeId(key.public)
-        self.evidence = Evidence(first_charter(founding), me, duties, executor, self.timers, lambda: self.is_at_tip)
+        self.evidence = Evidence(
+            first_epoch_config(founding), me, duties, executor, self.timers, lambda: self.is_at_tip
+        )
 
     def wait_until(self, end: int) -> list[tuple[int, str]]:
         """(when, what) it noted on the way."""
@@ -202,7 +204,7 @@ def _desks(voices: Voices, shown: Counter[str]) -> None:
     random, founding = voices.random, voices.founding
     rules, state = {1: RegisterApplication()}, MemoryStateStore()
     state.flush(genesis_flush(rules, founding))
-    executor = Executor(Charters(founding), rules, MemoryLedgerStore(voices.chain, founding.header.hash), state)
+    executor = Executor(EpochConfigs(founding), rules, MemoryLedgerStore(voices.chain, founding.header.hash), state)
     liars = random.sample(range(voices.n), random.randint(1, 2))
     seat = random.randrange(voices.n)
     desk = _Desk(voices, seat, executor)

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterable
 from random import Random
 
-from p2pledger.chain.epoch_config import Charters, first_charter
+from p2pledger.chain.epoch_config import EpochConfigs, first_epoch_config
 from p2pledger.chain.genesis import Parameters
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
@@ -71,7 +71,7 @@ class Solo:
         self.timers: dict[str, int] = {}
         self.fired: list[on.TimerFired] = []
         self.has_work = False
-        self.replica = Replica(first_charter(voices.founding), self.id)
+        self.replica = Replica(first_epoch_config(voices.founding), self.id)
         self.witness = Witness(self)
         self._begin()
 
@@ -79,7 +79,7 @@ class Solo:
 
     def _begin(self) -> None:
         self.pending, self.syncs, self.timers, self.fired = [], [], {}, []
-        self.replica = Replica(first_charter(self.voices.founding), self.id)
+        self.replica = Replica(first_epoch_config(self.voices.founding), self.id)
         tip = self.store.tip()
         self.replica.restore(self.store.journal(), self.store.block(tip) if tip else None)
         self.witness.started(is_empty=not self.store.journal() and not tip)
@@ -134,7 +134,7 @@ class Solo:
         """If it wants it at all (P23), through the real door."""
         if self.replica.wants_message(signed):
             founding = self.voices.founding
-            verified = verify_message(signed, Charters(founding), self.voices.signatures.verify)
+            verified = verify_message(signed, EpochConfigs(founding), self.voices.signatures.verify)
             self.happens(on.Received(verified))
 
     def happens(self, event: on.Event) -> None:

@@ -8,9 +8,9 @@ from random import Random
 
 from msgspec.structs import replace
 
-from p2pledger.chain.epoch_config import Charter, Charters
+from p2pledger.chain.epoch_config import EpochConfig, EpochConfigs
 from p2pledger.chain.validators import ValidatorSet
-from p2pledger.consensus.epoch_change import Passage, RivalPassage, follow
+from p2pledger.consensus.epoch_change import EpochChangeProof, RivalPassage, follow
 from p2pledger.primitives.errors import Code, ProofError
 from p2pledger.primitives.ids import Epoch
 from tests.rules.test_adoption import Chain
@@ -33,7 +33,7 @@ def run_seed(seed: int, n: int) -> Counter[str]:
 
 
 def _read(random: Random, shown: Counter[str]) -> None:
-    charters, known = Charters(FOUNDING), [FIRST]
+    charters, known = EpochConfigs(FOUNDING), [FIRST]
     for _ in range(STEPS):
         kind = random.choice(["next", "next", "known", "rival", "skipped", "usurped"])
         offered, wanted = _offer(random, kind, known)
@@ -52,7 +52,7 @@ def _read(random: Random, shown: Counter[str]) -> None:
         shown[kind] += 1
 
 
-def _offer(random: Random, kind: str, known: list[Charter]) -> tuple[Passage, str]:
+def _offer(random: Random, kind: str, known: list[EpochConfig]) -> tuple[EpochChangeProof, str]:
     """A passage, and what an honest reader says to it."""
     members = random.choice(SETS)
     match kind:
@@ -72,7 +72,7 @@ def _offer(random: Random, kind: str, known: list[Charter]) -> tuple[Passage, st
             ), "refused"
 
 
-def _usurped(true: Passage, members: ValidatorSet) -> Passage:
+def _usurped(true: EpochChangeProof, members: ValidatorSet) -> EpochChangeProof:
     """With others in the place of those whom the last block names."""
     return replace(true, charter=replace(true.charter, validators=members.members))
 

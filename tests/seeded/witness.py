@@ -7,7 +7,7 @@ from collections import Counter
 from typing import TYPE_CHECKING
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
 from p2pledger.consensus.journal import LockRecord, ViewRecord, VoteRecord
@@ -271,7 +271,7 @@ class Witness:
     def _passes(self, message: Message) -> None:
         founding, voices = self.solo.voices.founding, self.solo.voices
         try:
-            verify_message(voices.said(message), Charters(founding), voices.signatures.verify)
+            verify_message(voices.said(message), EpochConfigs(founding), voices.signatures.verify)
         except InvalidInput as refusal:
             raise InvariantBroken(f"P11: it says what nobody can take: {refusal}") from refusal
 

@@ -11,8 +11,8 @@ from typing import cast
 import structlog
 import trio
 
-from p2pledger.chain.epoch_config import NextCharter
-from p2pledger.chain.new_member import Newcomer
+from p2pledger.chain.epoch_config import NextEpochConfig
+from p2pledger.chain.new_member import CandidateValidator
 from p2pledger.chain.validators import quorum
 from p2pledger.client.members import membership
 from p2pledger.execution.contract import Application
@@ -39,7 +39,7 @@ class Members:
         self.world, self.running = world, running
         self.seated = list(running.homes)
         self.dead: set[str] = set()
-        self.charter: NextCharter | None = None
+        self.charter: NextEpochConfig | None = None
         """Of the newest epoch that was proven."""
 
     async def decide(self, change: Change, *voters: Home) -> None:
@@ -67,7 +67,7 @@ class Members:
             homes.append(self.world.home(name))
             await self.running.start(homes[-1])
         cards = (card_from_json(home.layout.card.read_text(), "card.json") for home in homes)
-        await self.decide(SeatsChange((), tuple(map(Newcomer.of, cards))), *self.seated[:3])
+        await self.decide(SeatsChange((), tuple(map(CandidateValidator.of, cards))), *self.seated[:3])
         self.seated += homes
 
     async def remove(self, home: Home) -> None:

@@ -11,7 +11,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.health import state_keys, trials, vitals
 from p2pledger.health.medicines import contracts as medicines_contracts
 from p2pledger.health.medicines import stock
@@ -31,7 +31,7 @@ PRODUCT = id16("product")
 class WithProduct(type(one.RULES)):
     """Simulated founders are all hospitals, so the first one has its product from the genesis."""
 
-    def genesis_writes(self, founding: Founding) -> Writes:
+    def genesis_writes(self, founding: VerifiedGenesis) -> Writes:
         return {**super().genesis_writes(founding), state_keys.product(PRODUCT): founding.genesis.cards[0].organisation}
 
 

@@ -13,7 +13,7 @@ import trio
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.client.links import Node
 from p2pledger.engine.events import Now
-from p2pledger.node.environment import Surroundings
+from p2pledger.node.environment import NodeEnvironment
 from p2pledger.node.genesis.ceremony import create_consortium
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.stores import opened_stores
@@ -57,7 +57,7 @@ class Running:
         host = home.card.name
         with opened_stores(home) as stores:
             transport = MemoryTransport(self.network, host, home.node)
-            node = MemberNode(home, stores, Surroundings(self.now, self.disk, transport))
+            node = MemberNode(home, stores, NodeEnvironment(self.now, self.disk, transport))
             try:
                 with trio.CancelScope() as self.scopes[host]:
                     task_status.started()

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from p2pledger.engine.events import EngineEvent, LinkDown, LinkUp, ObserverLinked, Woke
 from p2pledger.messages import Certified, RangeReply, parse_message
-from p2pledger.observers import Guests, ObserverPass, Reception, ServingNode, Sources, is_stale
+from p2pledger.observers import ObserverPass, ObserverSources, Reception, ServedObservers, ServingNode, is_stale
 from p2pledger.sim.adversaries import Adversary
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.node import SimNode
@@ -53,8 +53,8 @@ class Mute(Adversary):
 class _Part:
     """One life of a node in the overlay."""
 
-    guests: Guests
-    sources: Sources
+    guests: ServedObservers
+    sources: ObserverSources
 
 
 @dataclass
@@ -83,11 +83,11 @@ class ObservedWorld(World):
         return index >= self.n
 
     def _join(self, node: SimNode) -> None:
-        guests = Guests(self.consortium.founding.chain, node.key)
+        guests = ServedObservers(self.consortium.founding.chain, node.key)
         guests.places = self.places
         if not self.is_observer(node.index):
             guests.listed = frozenset(one.id for one in self.nodes if self.is_observer(one.index))
-        sources = Sources(node.id, self.chance[f"sources of {node.index}"].randrange)
+        sources = ObserverSources(node.id, self.chance[f"sources of {node.index}"].randrange)
         if self.is_observer(node.index):
             sources.settle({self.nodes[i].id: str(i) for i in self._settings(node.index)})
         self._parts[node.index] = _Part(guests, sources)

@@ -13,11 +13,11 @@ import structlog
 import trio
 
 from p2pledger.chain.continuation import NextGenesis, SignedNextGenesis
-from p2pledger.chain.epoch_config import Charters
-from p2pledger.chain.genesis import Founding, encode, parse_genesis
+from p2pledger.chain.epoch_config import EpochConfigs
+from p2pledger.chain.genesis import VerifiedGenesis, encode, parse_genesis
 from p2pledger.consensus.chain_recovery import rival_tip, voters_of
 from p2pledger.node.chain_recovery import new_chain
-from p2pledger.node.chain_recovery.closing_statement import ClosingPaper, close
+from p2pledger.node.chain_recovery.closing_statement import ClosingStatementFile, close
 from p2pledger.node.genesis.ceremony import combine_signatures, init_member
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.errors import InvalidInput
@@ -69,10 +69,10 @@ def refound(world: World, left: Sequence[Home], new: Sequence[str], begins_ms: i
     return made.genesis, [world.home(name, names) for name in names]
 
 
-def is_offered(genesis: NextGenesis, old: Founding, organisation: bytes) -> bool:
+def is_offered(genesis: NextGenesis, old: VerifiedGenesis, organisation: bytes) -> bool:
     """Whether a wallet that is known at this organisation may follow."""
     try:
-        check_offer(genesis, Charters(old), organisation)
+        check_offer(genesis, EpochConfigs(old), organisation)
     except InvalidInput:
         return False
     return True
@@ -88,7 +88,7 @@ async def all_is_kept(world: World, genesis: NextGenesis, running: Running) -> i
         return int((await ledger.status()).height)
 
 
-def goes_on_in_secret(world: World, copies: Path, burnt: Sequence[str], liar: str) -> ClosingPaper:
+def goes_on_in_secret(world: World, copies: Path, burnt: Sequence[str], liar: str) -> ClosingStatementFile:
     """Those who were not dead, with one who has closed and votes on by a copy of its home; what they can show."""
     homes = [world.home(name, NAMES, copies) for name in (*burnt, liar)]
 

@@ -7,17 +7,17 @@ from pathlib import Path
 import pytest
 import trio
 
-from p2pledger.client.doctor import Diagnosis
-from p2pledger.client.node_survey import VISIT_S_MAX, visit_all
+from p2pledger.client.doctor import ConsortiumDiagnosis
+from p2pledger.client.node_survey import VISIT_S_MAX, survey_nodes
 from p2pledger.sim.whole.machine import Hazards, Machine
 from tests.simulation.ward import HOUR_MS, NAMED_S, Ward, running
 
 pytestmark = pytest.mark.slow
 
 
-async def diagnosis(ward: Ward, *asked: int) -> Diagnosis:
+async def diagnosis(ward: Ward, *asked: int) -> ConsortiumDiagnosis:
     async with ward.ledger(*(asked or (0,))) as ledger:
-        return Diagnosis(await visit_all(ledger))
+        return ConsortiumDiagnosis(await survey_nodes(ledger))
 
 
 def names(ward: Ward) -> list[str]:
@@ -110,7 +110,7 @@ def test_a_lost_quorum_is_everybodys_trouble(tmp_path: Path) -> None:
         everybody, *others = standing.findings
         assert not standing.moves and everybody.member is None and "2 of 4 validators" in everybody.reason
         assert {one.member for one in others} == set(names(ward)[2:])
-        old = Diagnosis([replace(one, condition=None) for one in standing.visits])
+        old = ConsortiumDiagnosis([replace(one, condition=None) for one in standing.visits])
         assert (old.moves, old.findings) == (False, standing.findings)
 
     ward.lives(story)

@@ -7,10 +7,10 @@ import pytest
 from p2pledger.chain.genesis import Parameters
 from p2pledger.consensus.journal import EvidenceRecord
 from p2pledger.consensus.messages import Prepare, Signed, same_statement, slot, statement
-from p2pledger.consensus.recovery import Mark
+from p2pledger.consensus.recovery import HighWaterMark
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import FromPeer, Now
-from p2pledger.execution.evidence import Caught, caught
+from p2pledger.execution.evidence import RecordedEvidence, caught
 from p2pledger.messages import Agreement
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import BlockHash, Epoch, Height, ValidatorId, View
@@ -51,7 +51,7 @@ def seat_of(world: World, seat: int) -> int:
     return next(node.index for node in world.nodes if validators.index(node.validator) == seat)
 
 
-def caught_by(world: World, liar: ValidatorId) -> set[Caught | None]:
+def caught_by(world: World, liar: ValidatorId) -> set[RecordedEvidence | None]:
     """What the executed states of the honest nodes hold against a validator."""
     return {caught(liar, node.engine.executor.state) for node in world.nodes if node.is_honest and node.engine}
 
@@ -109,7 +109,7 @@ def test_a_key_with_a_lost_journal_stays_silent_and_the_others_go_on() -> None:
         life=1,
     )
     replica = node.engine.replica
-    replica.recall(Mark(Height(500), Epoch(0), View(0)), None)
+    replica.recall(HighWaterMark(Height(500), Epoch(0), View(0)), None)
     node.engine.start()
     for _ in range(20):
         world.submit(1)

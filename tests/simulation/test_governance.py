@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.chain.genesis import Card, Parameters, sign_card
-from p2pledger.chain.new_member import Newcomer
+from p2pledger.chain.new_member import CandidateValidator
 from p2pledger.execution import proposals, readiness
 from p2pledger.execution.contract import Call
 from p2pledger.execution.governance import CastVote, Periods, Propose
@@ -92,7 +92,7 @@ class Members(Workload):
                 world.submit_signed(node.index if is_seated else world.seated[0], key, [word], cosigners)
 
 
-def newcomers(world: World, members: Iterable[int]) -> tuple[Newcomer, ...]:
+def newcomers(world: World, members: Iterable[int]) -> tuple[CandidateValidator, ...]:
     """The cards of candidates."""
     consortium = world.consortium
     cards = [
@@ -108,7 +108,9 @@ def newcomers(world: World, members: Iterable[int]) -> tuple[Newcomer, ...]:
         )
         for i in members
     ]
-    return tuple(Newcomer.of(sign_card(card, consortium.accounts[i])) for card, i in zip(cards, members, strict=True))
+    return tuple(
+        CandidateValidator.of(sign_card(card, consortium.accounts[i])) for card, i in zip(cards, members, strict=True)
+    )
 
 
 UNKIND = Faults(loss=0.02, partition=0.05, crash=0.0003, skew_ms=50, delay_ms=(1, 30))

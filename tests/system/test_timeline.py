@@ -19,7 +19,7 @@ from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.cluster import Cluster
 from p2pledger.demo.gateway import RULES
 from p2pledger.demo.participants import DAY_MS, MEMBERS, A, B, now_ms
-from p2pledger.demo.service import Served, vault_service
+from p2pledger.demo.service import DemoVaultService, vault_service
 from p2pledger.gateway.access.query import WHOLE, Enquiry
 from p2pledger.gateway.auth.scopes import Scopes
 from p2pledger.gateway.auth.tokens import Bearer
@@ -116,7 +116,7 @@ def make_gateway(cluster: Cluster, name: str, folder: Path) -> str:
     return create(folder, WHERE, layout.genesis.read_bytes(), cluster.wallet(name).organisation).hex()
 
 
-async def setup_of(cluster: Cluster, name: str, folder: Path, service: Served) -> GatewaySetup:
+async def setup_of(cluster: Cluster, name: str, folder: Path, service: DemoVaultService) -> GatewaySetup:
     """A gateway in front of the member's vault."""
     config = replace(load_config(folder), mode="vault", overlay=None, vault=VaultsSection(people=name))
     card = next(card for card in cluster.founding.genesis.cards if card.name == name)

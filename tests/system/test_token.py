@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from p2pledger.node.home.home import Home
-from p2pledger.node.keys.hsm import TokenKey
+from p2pledger.node.keys.hsm import HsmKey
 from p2pledger.primitives.crypto import SigningKey, verify
 from p2pledger.primitives.errors import ConfigError
 from tests.unit.node.lone import home_of_one
@@ -44,7 +44,7 @@ def test_a_key_moves_into_the_device_and_signs_the_same(home: Path) -> None:
         Home.load(home, {})
     (home / "keys" / "pin").write_text(f"{PIN}\n")
     found = Home.load(home, {}).keys.consensus
-    assert isinstance(found, TokenKey)
+    assert isinstance(found, HsmKey)
     assert found.public == key.public
     assert found.sign(b"vote") == key.sign(b"vote")
     assert verify(key.public, b"vote", found.sign(b"vote"))

@@ -12,13 +12,13 @@ from p2pledger.cli.common.connection import FILE, Connection, cosigner, with_con
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.scopes import scope_options
-from p2pledger.cli.common.values import CompartmentValue, Hex, Span, ref_of
+from p2pledger.cli.common.values import CompartmentValue, DurationValue, Hex, ref_of
 from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient, Receipt
-    from p2pledger.health.access.break_glass import BrokenGlass
+    from p2pledger.health.access.break_glass import EmergencyAccess
     from p2pledger.wallet.consents import Compartment, ConsentCard, Scope
 
 DENIED = 4
@@ -60,7 +60,7 @@ def access() -> None:
 @click.option(
     "--for",
     "span_ms",
-    type=Span(),
+    type=DurationValue(),
     default="1h",
     show_default=True,
     help="How long the access stays valid, such as 30m or 1h.",
@@ -115,7 +115,7 @@ def request(
       p2pledger access request --wallet doctor.wallet --at "City Hospital" \\
           --card consent.card --purpose treatment
     """
-    from p2pledger.audit.disclosures import Slip
+    from p2pledger.audit.disclosures import AccessStatement
     from p2pledger.cli.consents.consent import purpose_of, read_card
     from p2pledger.cli.governance.tx import make_draft
     from p2pledger.health.records.commitments import SALT_BYTES, record_handle
@@ -146,7 +146,7 @@ def request(
     )
     # Write the statement first. Without it, nobody could ever disclose what the logged access covered.
     if slip_file is not None:
-        write_new(slip_file, Slip(operation.access_id, salt, tuple(records), reason).dump().encode(), 0o600)
+        write_new(slip_file, AccessStatement(operation.access_id, salt, tuple(records), reason).dump().encode(), 0o600)
 
     if colleague is not None:
         make_draft(connection, reader.signing, operation, [cosigner(connection, colleague)], target)
@@ -234,7 +234,7 @@ def unreviewed(connection: Connection, overdue: bool) -> None:
     from p2pledger.audit import words
     from p2pledger.cli.common.clock import now_ms
 
-    async def work(ledger: "LedgerClient") -> "list[BrokenGlass]":
+    async def work(ledger: "LedgerClient") -> "list[EmergencyAccess]":
         return await ledger.reviews()
 
     cards, now = connection.members(), now_ms()

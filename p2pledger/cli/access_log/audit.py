@@ -19,9 +19,9 @@ from p2pledger.primitives.errors import InvalidInput, ProofError
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.client.threshold_keys import Audited
+    from p2pledger.client.threshold_keys import AuditedRelease
     from p2pledger.client.verify import VerifiedLog
-    from p2pledger.execution.evidence import Caught
+    from p2pledger.execution.evidence import RecordedEvidence
     from p2pledger.health.access.log import LogLine
     from p2pledger.health.records.integrity import Alert
 
@@ -155,7 +155,7 @@ def export(
     Example:
       p2pledger audit export log.json --pid $PID
     """
-    from p2pledger.cli.access_log.audit_details import PatientPapers
+    from p2pledger.cli.access_log.audit_details import PatientLogExport
     from p2pledger.node.home.home import write_new
 
     if subjects := (study is not None) + (package is not None) + vitals:
@@ -170,7 +170,7 @@ def export(
         write_extract(connection, file, kind, proofs_of(connection, study, package, since_ms))
         return
     asking, patient = connection.about(pid)
-    papers = PatientPapers(connection, patient, cards, slips, Language(language or "en"))
+    papers = PatientLogExport(connection, patient, cards, slips, Language(language or "en"))
     chain = connection.founding().chain
     if kind == "json":
         data, found = connection.ask(asking, papers.proofs)
@@ -228,7 +228,7 @@ def validators(connection: Connection) -> None:
     connection.session.show_all(connection.ask(connection.organisation().account, work), _VERDICT)
 
 
-def _verdict(organisation: str, height: int, held: "Caught | None") -> dict[str, Any]:
+def _verdict(organisation: str, height: int, held: "RecordedEvidence | None") -> dict[str, Any]:
     """Return a validator's row. The columns that describe the evidence are empty if it was never caught."""
     from p2pledger.chain.statement import place_of
 
@@ -263,19 +263,19 @@ def releases(connection: Connection) -> None:
     Exits with status 5 if a share was released for an access that the chain does not know or did not allow.
     """
     from p2pledger.client.threshold_keys import audit_releases
-    from p2pledger.storage.release_entries import ReleaseEntries
+    from p2pledger.storage.release_entries import ReleaseLog
 
     home = connection.home()
     counts: Counter[bytes] = Counter()
     if home.releases.is_dir():
-        entries = ReleaseEntries(home.releases, home.founding.chain, home.node)
+        entries = ReleaseLog(home.releases, home.founding.chain, home.node)
         try:
             # Reading every entry also detects a damaged one.
             counts = Counter(entry.access.access_id for entry in entries)
         finally:
             entries.close()
 
-    async def work(ledger: "LedgerClient") -> "list[Audited]":
+    async def work(ledger: "LedgerClient") -> "list[AuditedRelease]":
         return await audit_releases(ledger, counts, home.validator)
 
     audited = connection.ask(connection.organisation().account, work)

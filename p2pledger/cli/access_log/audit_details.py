@@ -13,14 +13,14 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from p2pledger.audit.accounting import Suspension
-    from p2pledger.audit.disclosures import Named
+    from p2pledger.audit.disclosures import DescribedLine
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.client.verify import VerifiedLog
     from p2pledger.records.manifest import Manifest
 
 
 @dataclass(frozen=True, slots=True)
-class PatientPapers:
+class PatientLogExport:
     """The files and settings that are available for exporting one patient's log."""
 
     connection: Connection
@@ -37,17 +37,17 @@ class PatientPapers:
         data = await ledger.export_log(self.pid)
         return data, verify_export(data, ledger.founding.chain)
 
-    async def rows(self, ledger: "LedgerClient") -> "tuple[VerifiedLog, list[Named]]":
+    async def rows(self, ledger: "LedgerClient") -> "tuple[VerifiedLog, list[DescribedLine]]":
         """Return the verified log and its lines with all known details. Raise InvalidInput for an unusable file."""
-        from p2pledger.audit.disclosures import SLIP_CHARACTERS_MAX, Openings, Slip, named
+        from p2pledger.audit.disclosures import SLIP_CHARACTERS_MAX, AccessStatement, LogContext, named
         from p2pledger.audit.readers import roles_of
         from p2pledger.cli.consents.consent import read_card
         from p2pledger.node.home.home import read_text
 
-        openings = Openings.of(
+        openings = LogContext.of(
             [read_card(path) for path in self.cards],
             self._manifests(),
-            [Slip.load(read_text(path, SLIP_CHARACTERS_MAX)) for path in self.slips],
+            [AccessStatement.load(read_text(path, SLIP_CHARACTERS_MAX)) for path in self.slips],
         )
         log = await ledger.log(self.pid)
         openings = replace(openings, people={**await roles_of(ledger, log.lines), **openings.people})
@@ -88,7 +88,7 @@ class PatientPapers:
         self,
         form: str,
         log: "VerifiedLog",
-        rows: "list[Named]",
+        rows: "list[DescribedLine]",
         since_ms: int | None,
         addresses: Path | None,
         suspensions: tuple[Path, ...],
@@ -108,18 +108,18 @@ class PatientPapers:
         self,
         form: str,
         log: "VerifiedLog",
-        rows: "list[Named]",
+        rows: "list[DescribedLine]",
         since_ms: int | None,
         addresses: Path | None,
         suspensions: tuple[Path, ...],
         font: Path | None,
     ) -> bytes:
-        from p2pledger.audit.accounting import Proven, account
+        from p2pledger.audit.accounting import ProvenLog, account
         from p2pledger.audit.report import html_in, pdf_in
         from p2pledger.cli.common.clock import now_ms
 
         custodian = rows[0].custodian if rows else self.language.say("accounting.custodian")
-        proven = Proven(log.pid, custodian, self.connection.founding().chain, log.height, log.proven_ms, rows)
+        proven = ProvenLog(log.pid, custodian, self.connection.founding().chain, log.height, log.proven_ms, rows)
         found = account(
             proven,
             now_ms(),

@@ -15,7 +15,7 @@ from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.records.emergency import EmergencyCapsule, EmergencyShelf
+    from p2pledger.records.emergency import EmergencyCapsule, EmergencyStore
 
 
 @click.group(cls=CommandGroup)
@@ -143,9 +143,9 @@ def status(connection: Connection) -> None:
     )
 
 
-def _summary_store(connection: Connection) -> "EmergencyShelf":
-    from p2pledger.records.emergency import EmergencyShelf
+def _summary_store(connection: Connection) -> "EmergencyStore":
+    from p2pledger.records.emergency import EmergencyStore
 
     keys = connection.organisation()
     folder = connection.session.home / "emergency"
-    return EmergencyShelf(folder, connection.founding().chain, keys.organisation, keys.custodian.box)
+    return EmergencyStore(folder, connection.founding().chain, keys.organisation, keys.custodian.box)

@@ -12,7 +12,7 @@ from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import ConfigError
 
 if TYPE_CHECKING:
-    from p2pledger.chain.epoch_config import Charters
+    from p2pledger.chain.epoch_config import EpochConfigs
     from p2pledger.health.access.log import LogLine
     from p2pledger.primitives.ids import ChainId
 
@@ -94,7 +94,7 @@ def _say_line(session: CommandContext, line: "LogLine", chain: "ChainId") -> Non
     say(f"this is line {line.sequence} of the patient's access log. It proves nothing about the other lines")
 
 
-def _chain_before(known: "Charters") -> "ChainId | None":
+def _chain_before(known: "EpochConfigs") -> "ChainId | None":
     """Return the id of the chain that this one continues after a recovery, if any. All members signed that id."""
     from p2pledger.chain.continuation import NextGenesis
 
@@ -102,7 +102,7 @@ def _chain_before(known: "Charters") -> "ChainId | None":
     return genesis.continues.chain if isinstance(genesis, NextGenesis) else None
 
 
-def _trusted(session: CommandContext, genesis: str | None) -> "tuple[ChainId, Charters | None]":
+def _trusted(session: CommandContext, genesis: str | None) -> "tuple[ChainId, EpochConfigs | None]":
     """Return the chain id to trust and its known epoch configurations. Raise ConfigError if no chain is given."""
     from p2pledger.cli.common.connection import Connection
     from p2pledger.primitives.ids import ChainId

@@ -7,7 +7,7 @@ import click
 
 from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.output import say
-from p2pledger.cli.common.values import Hex, Place
+from p2pledger.cli.common.values import CursorValue, Hex
 from p2pledger.primitives.errors import InvalidInput
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ _COLUMNS = ["next", "what", "about", "says", "proven"]
 @click.option(
     "--from",
     "start",
-    type=Place(),
+    type=CursorValue(),
     metavar="HEIGHT:INDEX",
     help="The position to start from, as in the 'next' column of an earlier run. [default: now]",
 )

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.health.medicines.stock import Fate
     from p2pledger.medicines.client import PackageCheck, PackageNames, Trader
-    from p2pledger.medicines.epcis.gs1 import Printed
+    from p2pledger.medicines.epcis.gs1 import Gs1Code
     from p2pledger.medicines.order_execution import OrderExecutor
     from p2pledger.primitives.codec import Record
 
@@ -146,14 +146,14 @@ def address(connection: Connection) -> None:
 
     Send it through other members' nodes with --node, because your own node would reveal whose address it is.
     """
-    from p2pledger.medicines.client import active_members, next_key, opening
+    from p2pledger.medicines.client import active_members, new_trade_key, next_key
 
     trader, own = _trader(connection), _own_node(connection)
     now_ms = own.time_ms(trader.wallet.account)
 
     async def prepare(ledger: "LedgerClient") -> Any:
         period, number, _ = await next_key(ledger, trader, now_ms)
-        return opening(trader, await active_members(ledger), connection.founding().chain, period, number)
+        return new_trade_key(trader, await active_members(ledger), connection.founding().chain, period, number)
 
     key, operation = own.ask(trader.wallet.account, prepare)
     connection.ask(key, lambda ledger: ledger.submit(operation))
@@ -257,13 +257,13 @@ def check(connection: Connection, codes: tuple[str, ...]) -> None:
         raise Refused(bad)
 
 
-def _checked(connection: Connection, codes: tuple[str, ...]) -> "list[tuple[Printed, PackageCheck]]":
+def _checked(connection: Connection, codes: tuple[str, ...]) -> "list[tuple[Gs1Code, PackageCheck]]":
     from p2pledger.medicines.client import check as check_package
 
     trader, naming, own = _trader(connection), _names(connection), _own_node(connection)
     printed, now_ms = [_printed(code) for code in codes], own.time_ms(trader.wallet.account)
 
-    async def work(ledger: "LedgerClient") -> "list[tuple[Printed, PackageCheck]]":
+    async def work(ledger: "LedgerClient") -> "list[tuple[Gs1Code, PackageCheck]]":
         return [(one, await check_package(ledger, naming, one, trader, now_ms)) for one in printed]
 
     return own.ask(trader.wallet.account, work)
@@ -374,7 +374,7 @@ def holders(connection: Connection, gtin: str, lot: str) -> None:
 # Helpers for codes, keys and transactions
 
 
-def _printed(text: str) -> "Printed":
+def _printed(text: str) -> "Gs1Code":
     from p2pledger.medicines.epcis.gs1 import read_code
 
     return read_code(text)
@@ -430,12 +430,12 @@ def _as_holder(
     is_receiver: bool = False,
 ) -> None:
     """Submit an operation on a pack, signed by our key that holds the pack or that it was shipped to."""
-    from p2pledger.medicines.client import whole_pack
+    from p2pledger.medicines.client import outermost_pack
 
     handle, trader = _names(connection).pack(_pack_name(pack)), _trader(connection)
     own = _own_node(connection)
     now_ms = own.time_ms(trader.wallet.account)
-    found = own.ask(trader.wallet.account, lambda ledger: whole_pack(ledger, handle))
+    found = own.ask(trader.wallet.account, lambda ledger: outermost_pack(ledger, handle))
     owner = found.to if is_receiver else found.owner
     key = None if owner is None else trader.key_of(owner, now_ms)
     if key is None:

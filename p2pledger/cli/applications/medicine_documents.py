@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from p2pledger.custodian.service.database import Tables
-    from p2pledger.medicines.capture import Unsaid
+    from p2pledger.medicines.capture import CaptureOptions
     from p2pledger.medicines.capture_job import CaptureJob
     from p2pledger.medicines.epcis.events import Event
     from p2pledger.medicines.event_store import CapturedEvents
@@ -45,13 +45,13 @@ def capture(
 
     Each event is carried out only once. After a failure, run the command again and it resumes where it stopped.
     """
-    from p2pledger.medicines.capture import Unsaid, read_partners
+    from p2pledger.medicines.capture import CaptureOptions, read_partners
     from p2pledger.node.home.home import read_text
     from p2pledger.primitives.ids import AccountKey
 
     case, receiver = None if pack is None else commands._pack_name(pack), None if to is None else AccountKey(to)
     known = {} if partners is None else read_partners(read_text(partners), partners.name)
-    unsaid = None if keep_only else Unsaid(case, receiver, units, contacts(connection, tell), known)
+    unsaid = None if keep_only else CaptureOptions(case, receiver, units, contacts(connection, tell), known)
     rows: list[dict[str, object]] = []
     for done in capture_job(connection, _read(file), unsaid).run():
         if isinstance(done.result, Refused):
@@ -63,7 +63,7 @@ def capture(
     connection.session.show_all(rows, ["time", "place", "step", "result", "note"])
 
 
-def capture_job(connection: Connection, events: "Sequence[Event]", unsaid: "Unsaid | None") -> "CaptureJob":
+def capture_job(connection: Connection, events: "Sequence[Event]", unsaid: "CaptureOptions | None") -> "CaptureJob":
     """Prepare the capture of some events, which are only stored if `unsaid` is None. Raises InvalidInput."""
     from p2pledger.medicines.capture_job import CaptureJob
 
@@ -120,12 +120,12 @@ def document(connection: Connection, code: str, xml: bool) -> None:
     from p2pledger.medicines.epcis.documents import write_document
     from p2pledger.medicines.epcis.event_hash import with_ids
     from p2pledger.medicines.epcis.xml import write_xml
-    from p2pledger.medicines.history import known_as, way_of
+    from p2pledger.medicines.history import known_as, package_history
 
     name = known_as(commands._printed(code))
     if name is None:
         raise InvalidInput("the code has no serial number (21): scan the square code on the package itself")
-    events = way_of(name, _captured(connection).about)
+    events = package_history(name, _captured(connection).about)
     if not events:
         raise InvalidInput(f"no captured event mentions {name}")
     write = write_xml if xml else write_document

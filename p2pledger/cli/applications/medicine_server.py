@@ -12,7 +12,7 @@ from p2pledger.primitives.errors import ConfigError, InvalidInput
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from p2pledger.medicines.capture import Unsaid
+    from p2pledger.medicines.capture import CaptureOptions
     from p2pledger.medicines.epcis.events import Event
     from p2pledger.medicines.server.capture import Steps
 
@@ -41,22 +41,22 @@ def serve(
     import trio
 
     from p2pledger.cli.applications import medicine_documents as documents
-    from p2pledger.medicines.capture import Unsaid, read_partners
+    from p2pledger.medicines.capture import CaptureOptions, read_partners
     from p2pledger.node.config import Address
     from p2pledger.node.home.home import read_text
 
     try:
         from p2pledger.medicines.server.app import epcis_app, serve_epcis
-        from p2pledger.medicines.server.capture import CaptureDesk
-        from p2pledger.medicines.server.query import QueryDesk
+        from p2pledger.medicines.server.capture import EpcisCaptureHandler
+        from p2pledger.medicines.server.query import EpcisQueryHandler
     except ImportError as error:
         raise ConfigError("the EPCIS server needs optional libraries: pip install 'p2pledger[gateway]'") from error
     if certificate is None and Address.parse(listen).host not in ("127.0.0.1", "::1", "localhost"):
         raise ConfigError(f"the token would cross the network in the clear: {listen} needs --certificate")
     known = {} if partners is None else read_partners(read_text(partners), partners.name)
-    unsaid = Unsaid(contacts=documents.contacts(connection, tell), partners=known)
-    capture = CaptureDesk(partial(plan, connection, unsaid), documents.now)
-    app = epcis_app(capture, QueryDesk(documents.tables(connection), documents.now), _token(token))
+    unsaid = CaptureOptions(contacts=documents.contacts(connection, tell), partners=known)
+    capture = EpcisCaptureHandler(partial(plan, connection, unsaid), documents.now)
+    app = epcis_app(capture, EpcisQueryHandler(documents.tables(connection), documents.now), _token(token))
 
     async def main() -> None:
         async with trio.open_nursery() as nursery:
@@ -66,7 +66,9 @@ def serve(
     trio.run(main)
 
 
-def plan(connection: Connection, unsaid: "Unsaid", events: "Sequence[Event]", given: "Mapping[str, str]") -> "Steps":
+def plan(
+    connection: Connection, unsaid: "CaptureOptions", events: "Sequence[Event]", given: "Mapping[str, str]"
+) -> "Steps":
     """Validate a request's events and parameters, and return the steps that capture them. Raises InvalidInput."""
     import re
     from dataclasses import replace

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.health.trials import Study
     from p2pledger.primitives.codec import Record
-    from p2pledger.trials.design import DesignPaper
+    from p2pledger.trials.design import DesignVersion
     from p2pledger.trials.history import StudyHistory
     from p2pledger.trials.study_folder import StudyFolder
     from p2pledger.trials.verification import StudyVerdict
@@ -47,7 +47,7 @@ def register(connection: Connection, folder: Path) -> None:
     say(f"participants consent to this study with: consent grant --actor group:{study.hex()} --purpose CLINTRCH …")
 
 
-def _begun(connection: Connection, files: "StudyFolder") -> "tuple[bytes, DesignPaper]":
+def _begun(connection: Connection, files: "StudyFolder") -> "tuple[bytes, DesignVersion]":
     """Return the id and design of a new study, after saving both in its folder.
 
     After a failed attempt, reuse the same id and design unless study.json has changed. That way the study is not
@@ -174,14 +174,14 @@ def analyse(
     from p2pledger.node.home.home import read_text
     from p2pledger.primitives.ids import Bytes16, Bytes32
     from p2pledger.trials.design import document_hash, read_object
-    from p2pledger.trials.study_folder import RUN_CHARACTERS_MAX, RunPaper, code_hash
+    from p2pledger.trials.study_folder import RUN_CHARACTERS_MAX, AnalysisSummary, code_hash
 
     files = _folder(folder)
     run = _study(connection, files).analyses + 1
     output = read_object(read_text(output_file, RUN_CHARACTERS_MAX), "a results file", RUN_CHARACTERS_MAX)
     if not output:
         raise InvalidInput(f"{output_file} has no results; it must map outcome ids to their results")
-    paper = RunPaper(number, code_hash(code), document_hash(environment), output, secrets.token_bytes(32))
+    paper = AnalysisSummary(number, code_hash(code), document_hash(environment), output, secrets.token_bytes(32))
     files.keep_run(run, paper)
     program, environment_hash = (Bytes32(bytes.fromhex(one)) for one in (paper.code, paper.environment))
     _submit(connection, AnalysisRun(Bytes16(files.study), number, program, environment_hash, Bytes32(paper.committed)))
@@ -201,13 +201,13 @@ def analyse(
 def prove(connection: Connection, folder: Path, participants: tuple[str, ...]) -> None:
     """Save the study's history with proofs in STUDY, so that anybody can verify its report offline."""
     from p2pledger.storage.files import put_private
-    from p2pledger.trials.row_proofs import show_rows
+    from p2pledger.trials.row_proofs import write_row_proofs
 
     files = _folder(folder)
     text, history = _evidence(connection, files)
     put_private(files.papers / "chain.json", text.encode())
     if participants:
-        shown = [show_rows(files, number, participants) for number in range(1, history.study.cuts + 1)]
+        shown = [write_row_proofs(files, number, participants) for number in range(1, history.study.cuts + 1)]
         if absent := set(participants).difference(*shown):
             raise InvalidInput(f"no data cut has any rows for participant {min(absent)!r}")
         say("papers/rows-*.json contain these participants' data. Do not share papers/cut-*, which contain everybody's")
@@ -308,10 +308,10 @@ def _folder(folder: Path) -> "StudyFolder":
 
 
 def _evidence(connection: Connection, files: "StudyFolder") -> "tuple[str, StudyHistory]":
-    from p2pledger.trials.history import ask_history, read_history, write_history
+    from p2pledger.trials.history import fetch_study_history, read_history, write_history
 
     async def work(ledger: "LedgerClient") -> str:
-        return write_history(await ask_history(ledger, files.study))
+        return write_history(await fetch_study_history(ledger, files.study))
 
     text = connection.ask(connection.organisation().account, work)
     return text, read_history(text)

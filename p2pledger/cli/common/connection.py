@@ -19,13 +19,13 @@ from p2pledger.cli.common.output import CommandContext, with_session
 from p2pledger.primitives.errors import ConfigError, InvalidInput, Rejected, Unavailable, Unreachable
 
 if TYPE_CHECKING:
-    from p2pledger.chain.epoch_config import Charters
-    from p2pledger.chain.genesis import Founding
+    from p2pledger.chain.epoch_config import EpochConfigs
+    from p2pledger.chain.genesis import VerifiedGenesis
     from p2pledger.chain.member_names import NamedMember
     from p2pledger.client.epochs import Epochs
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.client.links import Node
-    from p2pledger.client.organisations import Everybody, KeyedMember, LaterMember
+    from p2pledger.client.organisations import AllMembers, KeyedMember, LaterMember
     from p2pledger.node.home.home import Home
     from p2pledger.primitives.crypto import SigningKey
     from p2pledger.primitives.ids import AccountKey
@@ -41,7 +41,7 @@ _TIME_S_MAX = 2.0
 """How long to wait for optional information from the nodes, such as the ledger's time, before doing without it."""
 
 
-class NodePlaces(click.types.StringParamType):
+class NodeAddressValue(click.types.StringParamType):
     """The type of --node. P2PLEDGER_NODES lists several nodes, and member names may contain spaces."""
 
     def split_envvar_value(self, rv: str) -> list[str]:
@@ -62,13 +62,13 @@ class Connection:
     """Caches the wallet, so that the passphrase is asked for only once."""
     _epochs: "list[Epochs]" = field(default_factory=list, compare=False, repr=False)
     """Caches what is known about the chain's epochs."""
-    _members: "list[Everybody]" = field(default_factory=list, compare=False, repr=False)
+    _members: "list[AllMembers]" = field(default_factory=list, compare=False, repr=False)
 
     # The chain and its nodes
 
-    def founding(self) -> "Founding":
+    def founding(self) -> "VerifiedGenesis":
         """Load the genesis from --genesis or from the home. Raise ConfigError if it is unusable."""
-        from p2pledger.chain.genesis import GENESIS_BYTES_MAX, Founding, parse_genesis
+        from p2pledger.chain.genesis import GENESIS_BYTES_MAX, VerifiedGenesis, parse_genesis
         from p2pledger.node.home.home import Layout, load_founding, read_bounded
         from p2pledger.wallet.chain_recovery import require_consent
 
@@ -76,7 +76,7 @@ class Connection:
             founding = load_founding(Layout(self._home_folder()))
         else:
             try:
-                founding = Founding(parse_genesis(read_bounded(self.genesis_file, GENESIS_BYTES_MAX)))
+                founding = VerifiedGenesis(parse_genesis(read_bounded(self.genesis_file, GENESIS_BYTES_MAX)))
             except (FileNotFoundError, InvalidInput) as error:
                 raise ConfigError(f"genesis {self.genesis_file}: {error}") from error
         if self.wallet_file is not None:
@@ -140,12 +140,12 @@ class Connection:
         former = [member for member in genesis.continues.members if member.organisation not in present]
         return (*genesis.cards, *former)
 
-    def members(self) -> "Everybody":
+    def members(self) -> "AllMembers":
         """Return all organisations. The nodes are asked for members admitted after the genesis only when needed."""
-        from p2pledger.client.organisations import Everybody
+        from p2pledger.client.organisations import AllMembers
 
         if not self._members:
-            self._members.append(Everybody(self.founders(), self._later_members))
+            self._members.append(AllMembers(self.founders(), self._later_members))
         return self._members[0]
 
     def _later_members(self) -> "list[LaterMember]":
@@ -186,13 +186,13 @@ class Connection:
 
     def places(self) -> "Callable[[OpenAs, Wallet], Awaitable[list[bytes]]]":
         """Return a function that lists where a wallet's owner may be registered: at --at if given, else anywhere."""
-        from p2pledger.wallet.identities import with_later
+        from p2pledger.wallet.identities import with_later_members
 
         at = None if self.at is None else self.organisation_id(self.at)
         founders = [member.organisation for member in self.founders()]
 
         async def places(open_as: "OpenAs", held: "Wallet") -> list[bytes]:
-            return await with_later(open_as, held, founders) if at is None else [at]
+            return await with_later_members(open_as, held, founders) if at is None else [at]
 
         return places
 
@@ -334,7 +334,7 @@ def with_connection(command: Callable[..., Any]) -> Callable[..., Any]:
         "--node",
         "node_texts",
         multiple=True,
-        type=NodePlaces(),
+        type=NodeAddressValue(),
         metavar=NODE_FORM,
         envvar="P2PLEDGER_NODES",
         help=(
@@ -376,7 +376,7 @@ def ask_passphrase(path: Path) -> str:
     return str(click.prompt(f"Passphrase of {path}", hide_input=True, err=True))
 
 
-def node_at(text: str, charters: "Charters", what: str = "node") -> "Node":
+def node_at(text: str, charters: "EpochConfigs", what: str = "node") -> "Node":
     """Parse HOST:PORT=NODE, where NODE is a member's name or a node id. Raise InvalidInput if it is malformed.
 
     `what` names the service in error messages, since a vault service uses its node's key too. A founder's name resolves

@@ -37,7 +37,7 @@ def explainer_for(connection: Connection, language: str | None) -> "Explainer | 
     return Explainer(Language(language), connection.members(), now_ms())
 
 
-def show_told(
+def show_translated(
     connection: Connection, language: Language, rows: Sequence[Mapping[str, object]], columns: Sequence[str]
 ) -> None:
     """Show a table with translated headings. A column without a translation keeps its name."""

@@ -9,13 +9,13 @@ from p2pledger.cli.common.connection import Connection, own_node
 from p2pledger.primitives.errors import Unreachable
 
 if TYPE_CHECKING:
-    from p2pledger.client.doctor import Diagnosis
+    from p2pledger.client.doctor import ConsortiumDiagnosis
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.client.links import Node
-    from p2pledger.client.node_survey import Visit
+    from p2pledger.client.node_survey import NodeSurvey
     from p2pledger.node.home.home import Home
 
-Shown = Callable[["Diagnosis", "LedgerClient | None"], Awaitable[None]]
+Shown = Callable[["ConsortiumDiagnosis", "LedgerClient | None"], Awaitable[None]]
 
 
 def diagnose(connection: Connection, show: Shown, rounds: int | None = 1, every_s: float = 0.0) -> None:
@@ -25,18 +25,18 @@ def diagnose(connection: Connection, show: Shown, rounds: int | None = 1, every_
     """
     import trio
 
-    from p2pledger.client.doctor import Diagnosis
+    from p2pledger.client.doctor import ConsortiumDiagnosis
     from p2pledger.client.ledger import open_ledger
-    from p2pledger.client.node_survey import visit_all
+    from p2pledger.client.node_survey import survey_nodes
 
     home = connection.home() if connection.genesis_file is None else None
     nodes, failure = _nodes(connection, home)
     founding, epochs, account = connection.founding(), connection.epochs(), connection.anybody()
 
-    def diagnosis_of(visits: "list[Visit]") -> "Diagnosis":
+    def diagnosis_of(visits: "list[NodeSurvey]") -> "ConsortiumDiagnosis":
         known = {one.node.key for one in visits}
         silent = [one for one in failure if one.node.key not in known]
-        return Diagnosis([_with_local_cause(home, one) for one in (*silent, *visits)], founding.names)
+        return ConsortiumDiagnosis([_with_local_cause(home, one) for one in (*silent, *visits)], founding.names)
 
     async def main() -> None:
         if not nodes:
@@ -45,7 +45,7 @@ def diagnose(connection: Connection, show: Shown, rounds: int | None = 1, every_
         async with open_ledger(founding, nodes, account, epochs=epochs) as ledger:
             done = 0
             while True:
-                visits = await visit_all(ledger)
+                visits = await survey_nodes(ledger)
                 await show(diagnosis_of(visits), ledger)
                 done += 1
                 if done == rounds:
@@ -55,10 +55,10 @@ def diagnose(connection: Connection, show: Shown, rounds: int | None = 1, every_
     trio.run(main)
 
 
-def _nodes(connection: Connection, home: "Home | None") -> "tuple[list[Node], list[Visit]]":
+def _nodes(connection: Connection, home: "Home | None") -> "tuple[list[Node], list[NodeSurvey]]":
     """Return the nodes to query, and a failed visit for the home's own node if its port is not known."""
     from p2pledger.client.links import Node
-    from p2pledger.client.node_survey import Visit
+    from p2pledger.client.node_survey import NodeSurvey
 
     nodes = connection.nodes() if connection.node_texts or home is None else []
     if home is None or home.node in {node.key for node in nodes}:
@@ -66,43 +66,43 @@ def _nodes(connection: Connection, home: "Home | None") -> "tuple[list[Node], li
     try:
         return [own_node(home), *nodes], []
     except Unreachable as error:
-        return nodes, [Visit(Node("localhost", 0, home.node, home.card.name), failure=str(error))]
+        return nodes, [NodeSurvey(Node("localhost", 0, home.node, home.card.name), failure=str(error))]
 
 
-def _with_local_cause(home: "Home | None", visit: "Visit") -> "Visit":
+def _with_local_cause(home: "Home | None", visit: "NodeSurvey") -> "NodeSurvey":
     """If the home's own node did not answer, add the likely cause and remedy to its visit."""
     from dataclasses import replace
 
-    from p2pledger.node.monitoring.offline_diagnosis import why_absent
+    from p2pledger.node.monitoring.offline_diagnosis import diagnose_offline
 
     if home is None or visit.node.key != home.node or visit.status is not None:
         return visit
-    failure, remedy = why_absent(home, visit.failure)
+    failure, remedy = diagnose_offline(home, visit.failure)
     return replace(visit, failure=failure, remedy=remedy)
 
 
-def show_members(connection: Connection, found: "Diagnosis") -> None:
+def show_members(connection: Connection, found: "ConsortiumDiagnosis") -> None:
     """Show a row for each member, followed by a line for each problem."""
     from dataclasses import asdict
 
     session, rows = connection.session, list(member_rows(found))
     if session.form != "table":
         findings = [asdict(one) for one in found.findings]
-        session.show({"chain": chain_in_short(found), "members": rows, "findings": findings})
+        session.show({"chain": chain_status_phrase(found), "members": rows, "findings": findings})
         return
     session.show_all(rows, list(rows[0]) if rows else ["member"])
     click.echo()
-    session.show({"chain": chain_in_short(found)})
+    session.show({"chain": chain_status_phrase(found)})
     for one in found.findings:
         session.show({"wrong": f"{one.member or 'everybody'}: {one.reason}"})
 
 
-def chain_in_short(found: "Diagnosis") -> str:
+def chain_status_phrase(found: "ConsortiumDiagnosis") -> str:
     """Summarise whether the chain is making progress. The phrases are JSON values, so they must not change."""
     return "nobody answers" if not found.answers else "moves" if found.moves else "does not move"
 
 
-def member_rows(found: "Diagnosis") -> Iterator[dict[str, Any]]:
+def member_rows(found: "ConsortiumDiagnosis") -> Iterator[dict[str, Any]]:
     """Yield a row for each member. Unknown values are None, such as `answers` for a node that was not queried."""
     answers = {name: (status, condition) for name, status, condition in found.answers}
     silent = {found.name(one.node) for one in found.visits if one.status is None}

@@ -69,7 +69,7 @@ class LabelValue(click.ParamType[bytes | str]):
         return code
 
 
-class Span(click.ParamType[int]):
+class DurationValue(click.ParamType[int]):
     """A duration such as 30m, 24h, 7d, 1y or "2 weeks", in milliseconds. A month is 30 days and a year is 365."""
 
     name = "span"
@@ -108,7 +108,7 @@ class Instant(click.ParamType[int]):
         return int(found.timestamp() * 1000)
 
 
-class Place(click.ParamType["Cursor"]):
+class CursorValue(click.ParamType["Cursor"]):
     """A position in the chain, written as HEIGHT:INDEX."""
 
     name = "place"

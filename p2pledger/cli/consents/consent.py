@@ -10,9 +10,17 @@ from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.scopes import scope_options
-from p2pledger.cli.common.values import ACTOR_KINDS, CompartmentValue, Hex, Instant, LabelValue, RecordName, Span
+from p2pledger.cli.common.values import (
+    ACTOR_KINDS,
+    CompartmentValue,
+    DurationValue,
+    Hex,
+    Instant,
+    LabelValue,
+    RecordName,
+)
 from p2pledger.cli.consents.consent_documents import end_of, import_, names
-from p2pledger.cli.consents.earlier_consents import submit_after
+from p2pledger.cli.consents.earlier_consents import grant_and_supersede
 from p2pledger.cli.consents.proxies import deceased, proxy
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
@@ -21,7 +29,7 @@ from p2pledger.primitives.errors import InvalidInput, Refused, Rejected
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient, Receipt
     from p2pledger.health.consent.contracts import Consent, ConsentGrant
-    from p2pledger.wallet.consents import Compartment, ConsentCard, Represented, Scope
+    from p2pledger.wallet.consents import Compartment, ConsentCard, RepresentedPatient, Scope
     from p2pledger.wallet.keyring import Persona
 
 REASONS = ("withdrawn", "error", "expired", "superseded", "other")
@@ -61,7 +69,7 @@ consent.add_command(deceased)
     help="A compartment (part) of the chart that the consent covers. Can be repeated.",
 )
 @click.option("--everything", is_flag=True, help="Cover the whole chart.")
-@click.option("--for", "span_ms", type=Span(), help="How long the consent lasts, such as 24h or 1y.")
+@click.option("--for", "span_ms", type=DurationValue(), help="How long the consent lasts, such as 24h or 1y.")
 @click.option(
     "--until",
     "until_ms",
@@ -222,7 +230,7 @@ def _submit_grant(
         write_new(target, card.dump().encode(), 0o600)
 
     async def work(ledger: "LedgerClient") -> "Receipt":
-        return await submit_after(ledger, connection, operation, None, is_kept=False)
+        return await grant_and_supersede(ledger, connection, operation, None, is_kept=False)
 
     try:
         receipt = connection.ask(owner.signing, work)
@@ -299,9 +307,11 @@ def read_card(path: Path) -> "ConsentCard":
     return ConsentCard.load(read_text(path, CARD_CHARACTERS_MAX))
 
 
-def _grantor(owner: "Persona", pid: bytes | None, capacity: str | None, at: str | None) -> "Persona | Represented":
+def _grantor(
+    owner: "Persona", pid: bytes | None, capacity: str | None, at: str | None
+) -> "Persona | RepresentedPatient":
     """Return the patient who consents: the wallet's owner, or with --as the patient in --pid."""
-    from p2pledger.wallet.consents import Represented
+    from p2pledger.wallet.consents import RepresentedPatient
 
     if capacity is None:
         if pid not in (None, owner.did):
@@ -312,7 +322,7 @@ def _grantor(owner: "Persona", pid: bytes | None, capacity: str | None, at: str 
         return owner
     if pid is None:
         raise InvalidInput(f"--as {capacity} needs the patient: --pid HEX")
-    return Represented(pid, owner.organisation)
+    return RepresentedPatient(pid, owner.organisation)
 
 
 def _row(connection: Connection, found: "Consent", card: "ConsentCard | None") -> dict[str, Any]:

@@ -8,7 +8,7 @@ import click
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.output import progress_bar, say
 from p2pledger.cli.common.values import Hex
-from p2pledger.cli.consents.earlier_consents import end_versions, submit_after
+from p2pledger.cli.consents.earlier_consents import end_versions, grant_and_supersede
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import InvalidInput, Refused, Rejected
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient, Receipt
     from p2pledger.fhir.pcf import EndedConsent
     from p2pledger.health.consent.contracts import Consent, ConsentGrant
-    from p2pledger.records.consent_documents import ConsentingPatient, Granted
+    from p2pledger.records.consent_documents import ConsentingPatient, PreparedConsent
 
 
 @click.command("import")
@@ -104,7 +104,7 @@ def end_of(connection: Connection, terms: "ConsentGrant") -> str:
 
 def _grant_from_document(
     connection: Connection, data: bytes, whose: "ConsentingPatient", names_file: Path | None, *, is_guardian: bool
-) -> "Granted":
+) -> "PreparedConsent":
     from p2pledger.node.home.home import read_text
     from p2pledger.records.consent_documents import grant_of_document
     from p2pledger.records.consent_names import NAMES_CHARACTERS_MAX, Names
@@ -114,7 +114,7 @@ def _grant_from_document(
     return grant_of_document(data, whose, names, policy, is_guardian=is_guardian, secret=secret)
 
 
-def _write_cards(made: "Granted", folder: Path | None) -> list[Path]:
+def _write_cards(made: "PreparedConsent", folder: Path | None) -> list[Path]:
     """Write the consent cards and return their paths. Do this first: a consent is useless without its card."""
     from p2pledger.node.home.home import write_new
     from p2pledger.storage.files import make_folder
@@ -131,9 +131,9 @@ def _write_cards(made: "Granted", folder: Path | None) -> list[Path]:
     return paths
 
 
-def _submit_grant(connection: Connection, made: "Granted", cards: list[Path], *, is_kept: bool) -> "Receipt":
+def _submit_grant(connection: Connection, made: "PreparedConsent", cards: list[Path], *, is_kept: bool) -> "Receipt":
     async def work(ledger: "LedgerClient") -> "Receipt":
-        return await submit_after(ledger, connection, made.operation, made.name, is_kept=is_kept)
+        return await grant_and_supersede(ledger, connection, made.operation, made.name, is_kept=is_kept)
 
     try:
         return connection.ask(connection.persona().signing, work)

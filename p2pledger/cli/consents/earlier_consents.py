@@ -26,7 +26,7 @@ _OPENS_MORE = (
 )
 
 
-async def submit_after(
+async def grant_and_supersede(
     ledger: "LedgerClient", connection: Connection, new: "ConsentGrant", name: str | None, *, is_kept: bool
 ) -> "Receipt":
     """Grant a consent, and revoke the consents that it replaces or contradicts.
@@ -73,10 +73,10 @@ async def end_versions(
     return found, await ledger.submit(*(revoke_consent(one.terms.consent_id, reason) for one in found))
 
 
-def tell_outgrown(connection: Connection, vault: "Vault", patients: "Iterable[bytes]") -> None:
+def warn_about_outdated_consents(connection: Connection, vault: "Vault", patients: "Iterable[bytes]") -> None:
     """As the custodian, warn about consents that name records of which there are now newer copies."""
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.custodian.ingest.exclusions import names_records, outgrown
+    from p2pledger.custodian.ingest.exclusions import consents_missing_copies, names_records
 
     async def work(ledger: "LedgerClient") -> "dict[bytes, list[Consent]]":
         return {pid: await ledger.consents(pid) for pid in patients}
@@ -84,7 +84,7 @@ def tell_outgrown(connection: Connection, vault: "Vault", patients: "Iterable[by
     for pid, held in connection.ask(connection.organisation().account, work).items():
         if not any(names_records(one.terms) for one in held):
             continue
-        for consent in outgrown(held, list(vault.chart(pid)), now_ms()):
+        for consent in consents_missing_copies(held, list(vault.chart(pid)), now_ms()):
             say(
                 f"warning: consent {consent.hex()} names records that now have newer copies, and does not cover those "
                 "copies. Run 'consent names' again, and ask the patient to import the consent again"

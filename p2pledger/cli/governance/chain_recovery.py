@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     from p2pledger.chain.genesis import SignedCard
     from p2pledger.chain.validators import ValidatorSet
     from p2pledger.consensus.messages import Certificate
-    from p2pledger.health.chain_recovery import Shut
-    from p2pledger.node.chain_recovery.closing_statement import ClosingPaper
+    from p2pledger.health.chain_recovery import UnreadableRecords
+    from p2pledger.node.chain_recovery.closing_statement import ClosingStatementFile
     from p2pledger.primitives.ids import ChainId
 
 PROOF_BYTES_MAX = 256 * 1024 * 1024
@@ -140,7 +140,7 @@ def assemble(
     """
     from p2pledger.cli.common.clock import machine_ms
     from p2pledger.cli.governance.genesis_options import parse_pairs
-    from p2pledger.node.chain_recovery.new_chain import prepare, shut_in
+    from p2pledger.node.chain_recovery.new_chain import prepare, unreadable_records_in
     from p2pledger.node.home.home import write_new
     from p2pledger.primitives.codec import encode
 
@@ -150,7 +150,7 @@ def assemble(
     prepared = prepare(home, closings, cards, name, begins_ms, parse_pairs(parameters), shown)
     prepared.write_inheritance(file)
     write_new(target, encode(prepared.genesis))
-    _show(session, prepared.genesis, shut_in(prepared.end.rows))
+    _show(session, prepared.genesis, unreadable_records_in(prepared.end.rows))
     say(
         f"written to {target} and {file}. Next: send both files to each member of the new chain, who runs 'chain "
         "recover sign'"
@@ -171,15 +171,15 @@ def sign(session: CommandContext, genesis: Path, file: Path, target: Path | None
     """
     from p2pledger.cli.common.clock import machine_ms
     from p2pledger.node.chain_recovery import state_handover
-    from p2pledger.node.chain_recovery.new_chain import shut_in
     from p2pledger.node.chain_recovery.new_chain import sign as sign_refounding
+    from p2pledger.node.chain_recovery.new_chain import unreadable_records_in
     from p2pledger.node.genesis.ceremony import signature_to_json
     from p2pledger.node.home.home import write_new
 
     made = read_next(genesis)
     _, rows = state_handover.read(file, made.continues.chain)
     signature = sign_refounding(session.home, made, file, machine_ms(), session.organisation_keys)
-    for line in lines_about(made, shut_in(rows), session.layout().genesis.exists()):
+    for line in signing_notes(made, unreadable_records_in(rows), session.layout().genesis.exists()):
         say(line)
     if not yes and not click.confirm("Sign the new genesis?", err=True):
         raise InvalidInput("cancelled; nothing was signed")
@@ -276,7 +276,7 @@ def read_next(path: Path) -> "NextGenesis":
 
 def _read_by_kind(
     papers: tuple[Path, ...], chain: "ChainId"
-) -> "tuple[list[ClosingPaper], list[SignedCard], list[Certificate]]":
+) -> "tuple[list[ClosingStatementFile], list[SignedCard], list[Certificate]]":
     from p2pledger.client.export import commit_in
     from p2pledger.node.chain_recovery.closing_statement import FORMAT, closing_from_json
     from p2pledger.node.genesis.ceremony import CARD_FORMAT, card_from_json
@@ -294,7 +294,7 @@ def _read_by_kind(
     return closings, cards, shown
 
 
-def _show(session: CommandContext, made: "NextGenesis", shut: "Shut | None") -> None:
+def _show(session: CommandContext, made: "NextGenesis", shut: "UnreadableRecords | None") -> None:
     continued = made.continues
     session.show(
         {
@@ -311,11 +311,11 @@ def _show(session: CommandContext, made: "NextGenesis", shut: "Shut | None") -> 
     )
 
 
-def _lost(shut: "Shut") -> dict[str, Any]:
+def _lost(shut: "UnreadableRecords") -> dict[str, Any]:
     return {"records shut": shut.records, "in batches": shut.batches, "joint keys lost": shut.joint_keys}
 
 
-def lines_about(made: "NextGenesis", shut: "Shut", has_executed: bool) -> list[str]:
+def signing_notes(made: "NextGenesis", shut: "UnreadableRecords", has_executed: bool) -> list[str]:
     """Return what a member should know before signing. `has_executed` is true if this home has the old ledger."""
     continued = made.continues
     return [

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from p2pledger.chain.member_names import NamedMember
-    from p2pledger.chain.new_member import Newcomer
+    from p2pledger.chain.new_member import CandidateValidator
     from p2pledger.chain.validators import Validator
     from p2pledger.client.members import Membership
     from p2pledger.execution.proposals import Change
@@ -244,9 +244,9 @@ def _ids(seats: "Sequence[Validator]") -> "tuple[ValidatorId, ...]":
     return tuple(sorted(seat.id for seat in seats))
 
 
-def _newcomer(path: Path) -> "Newcomer":
-    from p2pledger.chain.new_member import Newcomer
+def _newcomer(path: Path) -> "CandidateValidator":
+    from p2pledger.chain.new_member import CandidateValidator
     from p2pledger.node.genesis.ceremony import card_from_json
     from p2pledger.node.home.home import read_text
 
-    return Newcomer.of(card_from_json(read_text(path), str(path)))
+    return CandidateValidator.of(card_from_json(read_text(path), str(path)))

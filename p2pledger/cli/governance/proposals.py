@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from p2pledger.client.ledger import LedgerClient, Receipt
-    from p2pledger.client.members import Membership, StillMissing
+    from p2pledger.client.members import Membership, ProposalProgress
     from p2pledger.execution.proposals import Change, Proposal, SeatsChange
     from p2pledger.health.key_release.lost_shares import LostShares
 
@@ -183,7 +183,7 @@ def _row(found: "Membership", proposal: "Proposal", time_ms: int) -> dict[str, A
     }
 
 
-def _waits_for(found: "Membership", wait: "StillMissing", time_ms: int, lost: "LostShares | None") -> str:
+def _waits_for(found: "Membership", wait: "ProposalProgress", time_ms: int, lost: "LostShares | None") -> str:
     """Describe the next thing that a proposal is waiting for, and who can provide it."""
     if not wait.nodes:
         return "nothing: another change has made it impossible"

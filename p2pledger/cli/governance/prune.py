@@ -5,7 +5,7 @@ from pathlib import Path
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.values import Hex, Span
+from p2pledger.cli.common.values import DurationValue, Hex
 
 
 @click.command()
@@ -26,7 +26,7 @@ from p2pledger.cli.common.values import Hex, Span
 @click.option(
     "--valid-for",
     "valid_ms",
-    type=Span(),
+    type=DurationValue(),
     default="12h",
     show_default=True,
     help="How long the draft stays valid; less than 24h.",

@@ -10,7 +10,7 @@ from p2pledger.cli.common.output import say
 from p2pledger.primitives.errors import InvalidInput, Unavailable, Unreachable
 
 if TYPE_CHECKING:
-    from p2pledger.client.threshold_keys import KeysStanding
+    from p2pledger.client.threshold_keys import ThresholdKeyStatus
     from p2pledger.storage.share_files import ShareFiles
     from p2pledger.threshold.dkg import Ceremony
 
@@ -117,9 +117,9 @@ def refresh(connection: Connection) -> None:
 
 
 def _request_ceremony(connection: Connection, key_epoch: int, share_epoch: int) -> None:
-    from p2pledger.health.threshold_key.key_keeper import Wish
+    from p2pledger.health.threshold_key.key_keeper import CeremonyRequest
 
-    _files(connection).wish(Wish(key_epoch, share_epoch))
+    _files(connection).wish(CeremonyRequest(key_epoch, share_epoch))
     connection.session.show({"key epoch": key_epoch, "share epoch": share_epoch, "wished": True})
     say(
         "this home's node will start the key ceremony, now or when it next runs. 'p2pledger chain threshold-key "
@@ -127,13 +127,13 @@ def _request_ceremony(connection: Connection, key_epoch: int, share_epoch: int) 
     )
 
 
-def _proven_keys(connection: Connection) -> "KeysStanding":
+def _proven_keys(connection: Connection) -> "ThresholdKeyStatus":
     """Fetch the state of the threshold keys, as proven by the last checkpoint.
 
     Before the first checkpoint, report that there is no key: activating a key always triggers a checkpoint. If a key
     does exist by then, the node ignores a request to create the first one.
     """
-    from p2pledger.client.threshold_keys import KeysStanding, standing
+    from p2pledger.client.threshold_keys import ThresholdKeyStatus, standing
 
     try:
         return connection.ask(connection.organisation().account, standing)
@@ -141,7 +141,7 @@ def _proven_keys(connection: Connection) -> "KeysStanding":
         raise
     except Unavailable as error:
         say(f"nothing is proven yet: {error}")
-        return KeysStanding(0, None, None, None)
+        return ThresholdKeyStatus(0, None, None, None)
 
 
 def _files(connection: Connection) -> "ShareFiles":

@@ -217,7 +217,7 @@ def make_draft(
         chain, nonce = ledger.founding.chain, Nonce(await ledger.next_nonce() + skipped)
         return Draft.new(chain, ledger.account, nonce, Millis(ledger.time.now_ms() + valid_ms), [operation], others)
 
-    skipped = room if room is not None else 0 if valid_ms <= 10 * 60_000 else rooms(1)[0]
+    skipped = room if room is not None else 0 if valid_ms <= 10 * 60_000 else draft_nonce_offsets(1)[0]
     draft = connection.ask(author, work)
     for key in (author, *also):
         draft = draft.signed(key)
@@ -225,7 +225,7 @@ def make_draft(
     say(f"next: the others run 'tx sign', then one runs 'tx submit', before {moment(draft.body.expires_ms)}")
 
 
-def rooms(drafts: int) -> list[int]:
+def draft_nonce_offsets(drafts: int) -> list[int]:
     """Return a distinct random nonce offset for each of several drafts.
 
     A draft may circulate for hours, so it skips some nonces and leaves them to the author's other programs. Random

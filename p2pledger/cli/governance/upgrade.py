@@ -13,14 +13,14 @@ import click
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
-from p2pledger.cli.common.values import Span
+from p2pledger.cli.common.values import DurationValue
 from p2pledger.cli.governance.proposals import propose
 from p2pledger.primitives.errors import ConfigError, InvalidInput, Unavailable
 
 if TYPE_CHECKING:
     from p2pledger.client.drafts import Draft
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.engine.diagnosis import Seen
+    from p2pledger.engine.diagnosis import ValidatorHealth
     from p2pledger.network.status_api import StatusReply
     from p2pledger.node.home.home import Home
     from p2pledger.primitives.crypto import SigningKey
@@ -56,7 +56,7 @@ def status(connection: Connection) -> None:
     if rules is None:
         say(NOTHING_NEWER)
         return
-    found, seen = look(connection)
+    found, seen = fetch_validator_status(connection)
     has_begun = found.epoch > 0
     members = [readiness(one, rules, has_begun) for one in seen]
     ready = sum(one.is_ready for one in members)
@@ -103,7 +103,7 @@ def promise(connection: Connection, yes: bool) -> None:
 @click.option(
     "--valid-for",
     "valid_ms",
-    type=Span(),
+    type=DurationValue(),
     default="23h",
     show_default=True,
     help="How long the draft stays valid; less than 24h.",
@@ -116,14 +116,14 @@ def adopt(connection: Connection, valid_ms: int, target: Path | None) -> None:
     A majority of the members and a quorum of the nodes must sign. 'tx sign' signs for both a member and its node. With
     more than 13 members this takes several drafts, and all of them must be submitted.
     """
-    from p2pledger.cli.governance.tx import make_draft, rooms
+    from p2pledger.cli.governance.tx import draft_nonce_offsets, make_draft
     from p2pledger.client.upgrade import readiness, signers
     from p2pledger.health.upgrade import marker
     from p2pledger.primitives.limits import PRUNE_DISTANCE_HEIGHTS
 
     number, home = _require_next_version(connection), connection.home()
     _require_promise(home)  # Check our own home rather than trusting the node's reply.
-    found, seen = look(connection)
+    found, seen = fetch_validator_status(connection)
     if found.epoch:
         raise InvalidInput(f"the chain has already adopted protocol version {number}")
     if found.height <= PRUNE_DISTANCE_HEIGHTS:
@@ -138,7 +138,7 @@ def adopt(connection: Connection, valid_ms: int, target: Path | None) -> None:
     if target is None and len(parts) > 1:
         raise InvalidInput(f"{len(parts)} drafts are needed, so they cannot go to stdout. Use --to FILE")
     account, operation = connection.organisation().account, marker(connection.founding().chain, number)
-    for at, (part, room) in enumerate(zip(parts, rooms(len(parts)), strict=True), start=1):
+    for at, (part, room) in enumerate(zip(parts, draft_nonce_offsets(len(parts)), strict=True), start=1):
         file = target if target is None or at == 1 else target.with_name(f"{target.name}.{at}")
         also = [home.keys.node] if home.node in part.nodes else []
         make_draft(connection, account, operation, [*part.organisations, *part.nodes], file, valid_ms, also, room)
@@ -202,10 +202,10 @@ def next_rules(connection: Connection) -> int | None:
     return founded + 1 if founded == 1 < PROTOCOL_VERSION else None
 
 
-def look(connection: Connection) -> "tuple[StatusReply, tuple[Seen, ...]]":
+def fetch_validator_status(connection: Connection) -> "tuple[StatusReply, tuple[ValidatorHealth, ...]]":
     """Fetch a node's status and its view of the validators. Raise Unavailable if it runs release 0.1.0."""
 
-    async def work(ledger: "LedgerClient") -> "tuple[StatusReply, tuple[Seen, ...]]":
+    async def work(ledger: "LedgerClient") -> "tuple[StatusReply, tuple[ValidatorHealth, ...]]":
         found = await ledger.status()
         asked = next((node for node in ledger.nodes if node.key == found.node), ledger.nodes[0])
         condition = await ledger.condition(asked)

@@ -8,18 +8,18 @@ import click
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
-from p2pledger.cli.common.values import Instant, Span
+from p2pledger.cli.common.values import DurationValue, Instant
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 
 if TYPE_CHECKING:
-    from p2pledger.client.guardian_status import Guarding
+    from p2pledger.client.guardian_status import GuardianStatus
     from p2pledger.client.ledger import Receipt
     from p2pledger.primitives.codec import Record
     from p2pledger.wallet.guardian_cards import GuardianCards
-    from p2pledger.wallet.guardians import GuardianApproval, GuardianCard, GuardianNaming
-    from p2pledger.wallet.identities import Known, OpenAs
+    from p2pledger.wallet.guardians import GuardianAppointment, GuardianApproval, GuardianCard
+    from p2pledger.wallet.identities import OpenAs, RegisteredIdentity
 
 FOLDER = click.Path(file_okay=False, path_type=Path)
 _TO = click.option("--to", "target", type=FILE, required=True, help="Write the result to this file.")
@@ -77,7 +77,12 @@ def accept(connection: Connection, invitation: Path, target: Path) -> None:
     "--needed", "threshold", type=click.IntRange(2, 16), required=True, help="How many guardians must approve."
 )
 @click.option(
-    "--delay", "delay_ms", type=Span(), default="3d", show_default=True, help="How long you have to veto a recovery."
+    "--delay",
+    "delay_ms",
+    type=DurationValue(),
+    default="3d",
+    show_default=True,
+    help="How long you have to veto a recovery.",
 )
 @click.option("--cards", "folder", type=FOLDER, required=True, help="Write the guardian cards to this new folder.")
 @click.option(
@@ -107,7 +112,7 @@ def set_(
     found, held = _patient_identities(connection), connection.wallet()
     terms = Terms(threshold, delay_ms, has_escrow=not without_boxes)
 
-    async def prepare(open_as: "OpenAs") -> "list[GuardianNaming]":
+    async def prepare(open_as: "OpenAs") -> "list[GuardianAppointment]":
         return await name_everywhere(open_as, held, found, read, terms)
 
     named = connection.ask_as_many(prepare)
@@ -235,7 +240,7 @@ def status(connection: Connection, card: Path | None) -> None:
     now = now_ms()
     if card is None:
         rows = [
-            {**place_row(connection, organisation, pid), **standing(found, now)}
+            {**place_row(connection, organisation, pid), **describe_guardianship(found, now)}
             for organisation, pid, found in guarded_places(connection)
         ]
     else:
@@ -246,7 +251,9 @@ def status(connection: Connection, card: Path | None) -> None:
             for place in own.places:
                 async with open_as(guardians.guardian_key(place, held)) as ledger:
                     found = await ledger.guardian_status(place.pid, place.salt)
-                rows.append({**place_row(connection, place.organisation, place.pid), **standing(found, now)})
+                rows.append(
+                    {**place_row(connection, place.organisation, place.pid), **describe_guardianship(found, now)}
+                )
             return rows
 
         rows = connection.ask_as_many(work)
@@ -265,22 +272,22 @@ def cards_in(connection: Connection) -> "GuardianCards":
     return GuardianCards(connection.session.home / "guardian-cards", connection.home().card.organisation)
 
 
-def guarded_places(connection: Connection) -> "list[tuple[bytes, bytes, Guarding]]":
+def guarded_places(connection: Connection) -> "list[tuple[bytes, bytes, GuardianStatus]]":
     """Return (organisation, pid, status) wherever the wallet's owner has guardians or is recovering a wallet.
 
     If --at is given, look only at that organisation.
     """
-    from p2pledger.wallet.recoveries import guardings
+    from p2pledger.wallet.recoveries import guardian_statuses
 
     held, places = connection.wallet(), connection.places()
 
-    async def work(open_as: "OpenAs") -> "list[tuple[bytes, bytes, Guarding]]":
-        return [one async for one in guardings(open_as, held, await places(open_as, held))]
+    async def work(open_as: "OpenAs") -> "list[tuple[bytes, bytes, GuardianStatus]]":
+        return [one async for one in guardian_statuses(open_as, held, await places(open_as, held))]
 
     return connection.ask_as_many(work)
 
 
-def standing(found: "Guarding", now_ms: int) -> dict[str, Any]:
+def describe_guardianship(found: "GuardianStatus", now_ms: int) -> dict[str, Any]:
     """Describe a patient's guardians, pending recovery and freeze as table cells."""
     from p2pledger.primitives.ids import Height
 
@@ -321,7 +328,7 @@ def read_file(kind: Any, path: Path, connection: Connection) -> Any:
         raise InvalidInput(f"{path}: {error}") from error
 
 
-def by_anybody(connection: Connection, *operations: "Record") -> "list[Receipt]":
+def submit_anonymously(connection: Connection, *operations: "Record") -> "list[Receipt]":
     """Submit each operation with a throwaway key. The guardians' signatures inside the operation authorise it."""
     import secrets
 
@@ -347,7 +354,7 @@ def place_row(connection: Connection, organisation: bytes, pid: bytes) -> dict[s
 def _send_freeze(connection: Connection, card: "GuardianCard", files: "list[GuardianApproval]") -> list[dict[str, Any]]:
     from p2pledger.wallet import guardians
 
-    receipts = by_anybody(connection, *(guardians.freezing(place.pid, files) for place in card.places))
+    receipts = submit_anonymously(connection, *(guardians.freezing(place.pid, files) for place in card.places))
     return [
         {
             **place_row(connection, place.organisation, place.pid),
@@ -358,13 +365,13 @@ def _send_freeze(connection: Connection, card: "GuardianCard", files: "list[Guar
     ]
 
 
-def _patient_identities(connection: Connection) -> "list[Known]":
+def _patient_identities(connection: Connection) -> "list[RegisteredIdentity]":
     """Return the identities under which the wallet's owner is a patient. Raise Rejected(E_NOT_FOUND) if none."""
     from p2pledger.wallet.identities import known
 
     held, places = connection.wallet(), connection.places()
 
-    async def work(open_as: "OpenAs") -> "list[Known]":
+    async def work(open_as: "OpenAs") -> "list[RegisteredIdentity]":
         return await known(open_as, held, await places(open_as, held))
 
     found = [one for one in connection.ask_as_many(work) if one.kind == "patient"]

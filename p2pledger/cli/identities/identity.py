@@ -9,7 +9,7 @@ import click
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
-from p2pledger.cli.common.values import Hex, Span
+from p2pledger.cli.common.values import DurationValue, Hex
 from p2pledger.cli.identities.patient_identifiers import import_identifiers
 from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import Code, InvalidInput, Refused, Rejected
@@ -47,7 +47,7 @@ def identity() -> None:
 @click.option(
     "--valid-for",
     "valid_ms",
-    type=Span(),
+    type=DurationValue(),
     default="12h",
     show_default=True,
     help="How long the draft stays valid; less than 24h.",
@@ -105,7 +105,9 @@ def _with_keys(members: "Sequence[KeyedMember]", persona: "Persona") -> "KeyedMe
     "--subject", required=True, type=Hex(16), help="The id of a person who is registered with this organisation."
 )
 @click.option("--role", required=True, type=click.Choice(ROLES), help="The role to grant.")
-@click.option("--for", "span_ms", type=Span(), default="365d", show_default=True, help="How long the role is valid.")
+@click.option(
+    "--for", "span_ms", type=DurationValue(), default="365d", show_default=True, help="How long the role is valid."
+)
 @click.option(
     "--group",
     "groups",
@@ -323,7 +325,7 @@ def revoke_key(connection: Connection, subject: bytes, key: bytes) -> None:
 @click.option(
     "--valid-for",
     "valid_ms",
-    type=Span(),
+    type=DurationValue(),
     default="12h",
     show_default=True,
     help="How long the draft stays valid; less than 24h.",

@@ -8,14 +8,21 @@ import click
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
 from p2pledger.cli.common.groups import CommandGroup
 from p2pledger.cli.common.output import say
-from p2pledger.cli.common.values import Span
-from p2pledger.cli.identities.guardian import by_anybody, guarded_places, place_row, read_file, standing, write_file
+from p2pledger.cli.common.values import DurationValue
+from p2pledger.cli.identities.guardian import (
+    describe_guardianship,
+    guarded_places,
+    place_row,
+    read_file,
+    submit_anonymously,
+    write_file,
+)
 from p2pledger.client.plurals import counted
 from p2pledger.client.time_display import moment
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 
 if TYPE_CHECKING:
-    from p2pledger.client.guardian_status import Guarding
+    from p2pledger.client.guardian_status import GuardianStatus
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.health.identity.guardian_state import RecoveryStart
     from p2pledger.wallet.guardians import RecoveryRequest, RequestedPlace
@@ -39,7 +46,7 @@ def recovery() -> None:
 @click.option(
     "--for",
     "span_ms",
-    type=Span(),
+    type=DurationValue(),
     default="30d",
     show_default=True,
     help="How long the guardians' approvals stay valid.",
@@ -159,7 +166,7 @@ def finalize(connection: Connection) -> None:
     if early:
         raise Rejected(Code.E_TIMELOCK, _too_early(early))
     operations = [RecoveryFinalize(pid, _pending(guarding)) for _, pid, guarding in found]
-    receipts = by_anybody(connection, *operations)
+    receipts = submit_anonymously(connection, *operations)
     rows = [
         {**place_row(connection, organisation, pid), "height": receipt.executed.receipt.height}
         for (organisation, pid, _), receipt in zip(found, receipts, strict=True)
@@ -178,7 +185,7 @@ def status(connection: Connection) -> None:
     from p2pledger.cli.common.clock import now_ms
 
     rows = [
-        {**place_row(connection, organisation, pid), **standing(found, now_ms())}
+        {**place_row(connection, organisation, pid), **describe_guardianship(found, now_ms())}
         for organisation, pid, found in guarded_places(connection)
     ]
     connection.session.show_all(rows, ["organisation", "pid", "recovery", "vetoes", "frozen"])
@@ -271,12 +278,12 @@ def _at(connection: Connection) -> bytes:
     return connection.member(connection.at).organisation
 
 
-def _pending(found: "Guarding") -> bytes:
+def _pending(found: "GuardianStatus") -> bytes:
     assert found.guardianship.pending is not None
     return found.guardianship.pending
 
 
-def _too_early(early: "list[tuple[bytes, bytes, Guarding]]") -> str:
+def _too_early(early: "list[tuple[bytes, bytes, GuardianStatus]]") -> str:
     due = max(found.recovery.due_ms for _, _, found in early if found.recovery is not None)
     return (
         f"the delay is not over: try again from {moment(due)} on. The current key can veto until the recovery is "

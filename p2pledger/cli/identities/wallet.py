@@ -19,7 +19,7 @@ from p2pledger.primitives.errors import ConfigError, InvalidInput
 from p2pledger.primitives.json_text import read_json
 
 if TYPE_CHECKING:
-    from p2pledger.wallet.identities import Known, OpenAs
+    from p2pledger.wallet.identities import OpenAs, RegisteredIdentity
     from p2pledger.wallet.keyring import Wallet
 
 PATIENT_CARD = "p2pledger/patient-card/1"
@@ -99,19 +99,19 @@ def restore(connection: Connection, file: Path, n_former: int, no_passphrase: bo
     Example:
       p2pledger wallet restore alice.wallet
     """
-    from p2pledger.wallet.identities import recognised, with_later
+    from p2pledger.wallet.identities import recognised, with_later_members
     from p2pledger.wallet.keyring import Wallet, create_wallet
 
     names = ["Phrase", *(f"Former phrase {number}" for number in range(1, n_former + 1))]
     words = [click.prompt(name, hide_input=True, err=True) for name in names]
     restored = Wallet.of_phrases(*words)
     passphrase = None if no_passphrase else _new_passphrase()
-    found: list[Known] = []
+    found: list[RegisteredIdentity] = []
     if not offline:
         organisations = [card.organisation for card in connection.founders()]
 
-        async def work(open_as: "OpenAs") -> "tuple[Wallet, list[Known]]":
-            return await recognised(open_as, restored, await with_later(open_as, restored, organisations))
+        async def work(open_as: "OpenAs") -> "tuple[Wallet, list[RegisteredIdentity]]":
+            return await recognised(open_as, restored, await with_later_members(open_as, restored, organisations))
 
         restored, found = connection.ask_as_many(work)
     create_wallet(file, restored, passphrase)
@@ -136,7 +136,7 @@ def rotate(connection: Connection, yes: bool) -> None:
     because they decrypt the records that were encrypted to the old keys.
     """
     from p2pledger.wallet.identities import rotate as rotate_everywhere
-    from p2pledger.wallet.identities import with_later
+    from p2pledger.wallet.identities import with_later_members
     from p2pledger.wallet.phrase import phrase_of
 
     file = connection.wallet_to_change()
@@ -156,7 +156,9 @@ def rotate(connection: Connection, yes: bool) -> None:
 
     async def work(open_as: "OpenAs") -> list[dict[str, Any]]:
         rows = []
-        async for step in rotate_everywhere(open_as, file, await with_later(open_as, file.wallet, organisations)):
+        async for step in rotate_everywhere(
+            open_as, file, await with_later_members(open_as, file.wallet, organisations)
+        ):
             height = None if step.receipt is None else step.receipt.executed.receipt.height
             rows += [{**row, "height": height} for row in known_rows(connection, [step.known])]
         return rows
@@ -215,7 +217,7 @@ def read_patient_card(path: Path) -> tuple[bytes, bytes]:
     return pid, box
 
 
-def known_rows(connection: Connection, found: "list[Known]") -> list[dict[str, Any]]:
+def known_rows(connection: Connection, found: "list[RegisteredIdentity]") -> list[dict[str, Any]]:
     """Return a row for each organisation where the wallet's owner is registered."""
     from p2pledger.audit import words
 

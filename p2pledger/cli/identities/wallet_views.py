@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from p2pledger.cli.common.connection import FILE, Connection, with_connection
-from p2pledger.cli.common.languages import explainer_for, language_option, show_told
+from p2pledger.cli.common.languages import explainer_for, language_option, show_translated
 from p2pledger.cli.common.output import say
 from p2pledger.client.plurals import counted, for_people
 from p2pledger.client.time_display import moment
@@ -18,12 +18,12 @@ from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 
 if TYPE_CHECKING:
     from p2pledger.audit.sentences import Explainer
-    from p2pledger.client.guardian_status import Guarding
+    from p2pledger.client.guardian_status import GuardianStatus
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.health.consent.contracts import Consent
     from p2pledger.health.records.erasure import Erasure
     from p2pledger.wallet.consents import ConsentCard
-    from p2pledger.wallet.identities import Known, OpenAs
+    from p2pledger.wallet.identities import OpenAs, RegisteredIdentity
 
 T = TypeVar("T")
 
@@ -81,7 +81,7 @@ def _show_translated_consents(
     for number, (one, consent) in enumerate(found, start=1):
         card = _checked(opened.get(consent.terms.consent_id), consent)
         rows.append({"number": number, "at": _name(connection, one), **explainer.permission(consent, card)})
-    show_told(connection, explainer.language, rows, ["number", "at", "who", "what", "why", "now"])
+    show_translated(connection, explainer.language, rows, ["number", "at", "who", "what", "why", "now"])
     if any(is_partial(consent.terms) for _, consent in found):
         say(explainer.language.say("wallet.details"))
     if rows:
@@ -110,7 +110,7 @@ def log(connection: Connection, cards: tuple[Path, ...], language: str | None) -
     if explainer := explainer_for(connection, language):
         told = [*_translated_accesses(connection, explainer, names), *_translated_erasures(connection, explainer)]
         told.sort(key=lambda row: row["time"])
-        show_told(connection, explainer.language, told, ["when", "at", "who", "what", "why"])
+        show_translated(connection, explainer.language, told, ["when", "at", "who", "what", "why"])
         return
     rows = sorted([*_decisions(connection, names), *_erasure_rows(connection)], key=lambda row: row["time"])
     connection.session.show_all(
@@ -168,7 +168,7 @@ def _translated_accesses(
             say(f"{at}: {note}")
 
 
-async def _log_and_warnings(ledger: "LedgerClient", one: "Known") -> Any:
+async def _log_and_warnings(ledger: "LedgerClient", one: "RegisteredIdentity") -> Any:
     """Fetch the log, the roles of its readers, the guardian status and the integrity alerts."""
     from p2pledger.audit.readers import roles_of
     from p2pledger.records.integrity import alerts_about
@@ -201,7 +201,7 @@ def _erasure_rows(connection: Connection) -> Iterator[dict[str, Any]]:
             yield {**when, **about, "because": "-", "released": "-", "proven": False}
 
 
-async def _erasures(ledger: "LedgerClient", one: "Known") -> "list[Erasure]":
+async def _erasures(ledger: "LedgerClient", one: "RegisteredIdentity") -> "list[Erasure]":
     return await ledger.erasures(one.persona.did)
 
 
@@ -247,14 +247,14 @@ def revoke(connection: Connection, number: int, yes: bool, language: str | None)
     show_receipt(connection, connection.ask(one.persona.signing, work).executed)
 
 
-async def _guarding(ledger: "LedgerClient", one: "Known") -> "Guarding | None":
+async def _guarding(ledger: "LedgerClient", one: "RegisteredIdentity") -> "GuardianStatus | None":
     try:
         return await ledger.guardian_status(one.persona.did)
     except Rejected:
         return None
 
 
-def _warnings(found: "Guarding | None") -> list[str]:
+def _warnings(found: "GuardianStatus | None") -> list[str]:
     """Return warnings about recoveries, guardian changes and freezes, which the owner may need to contest in time."""
     from p2pledger.cli.common.clock import now_ms
 
@@ -280,10 +280,10 @@ def _warnings(found: "Guarding | None") -> list[str]:
     return told
 
 
-def _numbered(connection: Connection) -> "list[tuple[Known, Consent]]":
+def _numbered(connection: Connection) -> "list[tuple[RegisteredIdentity, Consent]]":
     """Return the owner's consents at all custodians, oldest first, so that a new one never renumbers the others."""
 
-    async def all_of(ledger: "LedgerClient", one: "Known") -> "list[Consent]":
+    async def all_of(ledger: "LedgerClient", one: "RegisteredIdentity") -> "list[Consent]":
         return await ledger.consents(one.persona.did)
 
     found = [(one, consent) for one, held in _at_each_organisation(connection, all_of, "patient") for consent in held]
@@ -291,8 +291,8 @@ def _numbered(connection: Connection) -> "list[tuple[Known, Consent]]":
 
 
 def _at_each_organisation(
-    connection: Connection, work: "Callable[[LedgerClient, Known], Awaitable[T]]", kind: str | None = None
-) -> "list[tuple[Known, T]]":
+    connection: Connection, work: "Callable[[LedgerClient, RegisteredIdentity], Awaitable[T]]", kind: str | None = None
+) -> "list[tuple[RegisteredIdentity, T]]":
     """Run `work` at each organisation where the owner is registered (as `kind`, if given), and return the results.
 
     Raise Rejected(E_NOT_FOUND) if there is no such organisation.
@@ -301,7 +301,7 @@ def _at_each_organisation(
 
     held, places = connection.wallet(), connection.places()
 
-    async def each(open_as: "OpenAs") -> "list[tuple[Known, T]]":
+    async def each(open_as: "OpenAs") -> "list[tuple[RegisteredIdentity, T]]":
         found = await known(open_as, held, await places(open_as, held))
         answers = []
         for one in found:
@@ -337,7 +337,7 @@ def _checked(card: "ConsentCard | None", consent: "Consent") -> "ConsentCard | N
     return card
 
 
-def _name(connection: Connection, one: "Known") -> str:
+def _name(connection: Connection, one: "RegisteredIdentity") -> str:
     from p2pledger.audit import words
 
     return words.organisation(one.persona.organisation, connection.members())

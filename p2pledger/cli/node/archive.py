@@ -83,8 +83,8 @@ def import_(session: CommandContext, files: tuple[Path, ...]) -> None:
     settings beforehand, or the node will archive them again.
     """
     from p2pledger.node.home.home import Home
-    from p2pledger.node.maintenance.archives import take_back
+    from p2pledger.node.maintenance.archives import restore_archives
 
     home = Home.load(session.home, os.environ)
-    session.show({"first": take_back(home, files)})
+    session.show({"first": restore_archives(home, files)})
     say("this node now has every block from that height on")

@@ -29,12 +29,12 @@ def backup(session: CommandContext, folder: Path, mib_per_s: int) -> None:
     """
     import os
 
-    from p2pledger.cli.node.resync import progress_shown
-    from p2pledger.node.home.backup import CopyPace, copy_home
+    from p2pledger.cli.node.resync import step_progress_bar
+    from p2pledger.node.home.backup import CopyRateLimiter, copy_home
 
     os.nice(10)
-    with progress_shown() as progress:
-        made = copy_home(session.load_home(), folder.absolute(), CopyPace(mib_per_s << 20), progress)
+    with step_progress_bar() as progress:
+        made = copy_home(session.load_home(), folder.absolute(), CopyRateLimiter(mib_per_s << 20), progress)
     proven = made.proven
     shown = {"folder": made.folder, "bytes": made.bytes, "height": proven.height, "keys of the state": proven.keys}
     session.show({**shown, "seconds": round(made.seconds, 1)})

@@ -8,12 +8,12 @@ import click
 
 from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.exit_statuses import FAILURE, UNREACHABLE
-from p2pledger.cli.common.node_survey import chain_in_short, diagnose, member_rows
+from p2pledger.cli.common.node_survey import chain_status_phrase, diagnose, member_rows
 from p2pledger.cli.common.output import say
 from p2pledger.primitives.errors import P2PLedgerError
 
 if TYPE_CHECKING:
-    from p2pledger.client.doctor import Ailment, Diagnosis
+    from p2pledger.client.doctor import ConsortiumDiagnosis, DoctorFinding
     from p2pledger.client.ledger import LedgerClient
 
 _COLUMNS = ["member", "answers", "version", "height", "votes", "clock_offset_s"]
@@ -32,8 +32,8 @@ class _Certificates:
     """The results of checking the certificates in --certificate."""
 
     rows: list[dict[str, Any]] = field(default_factory=list)
-    findings: "list[Ailment]" = field(default_factory=list)
-    remarks: "list[Ailment]" = field(default_factory=list)
+    findings: "list[DoctorFinding]" = field(default_factory=list)
+    remarks: "list[DoctorFinding]" = field(default_factory=list)
 
 
 @click.command()
@@ -51,7 +51,7 @@ def doctor(connection: Connection, certificates: tuple[str, ...]) -> None:
     """
     status, checked = [0], _check_certificates(connection, certificates)
 
-    async def show(found: "Diagnosis", ledger: "LedgerClient | None") -> None:
+    async def show(found: "ConsortiumDiagnosis", ledger: "LedgerClient | None") -> None:
         decisions = [] if ledger is None or not found.answers else await _visible_proposals(connection, ledger)
         _show(connection, found, decisions, checked)
         if found.findings or checked.findings:
@@ -85,7 +85,7 @@ def _check_certificates(connection: Connection, places: Sequence[str]) -> _Certi
         return checked
 
     from p2pledger.cli.common.clock import now_ms
-    from p2pledger.client.expiry import expiry_of, troubles_of
+    from p2pledger.client.expiry import expiry_findings, expiry_of
     from p2pledger.client.times import day
 
     found, now = [expiry_of(place) for place in places], now_ms()
@@ -93,7 +93,7 @@ def _check_certificates(connection: Connection, places: Sequence[str]) -> _Certi
         ends = None if one.until_ms is None else day(one.until_ms)
         checked.rows.append({"certificate": one.place, "ends": ends, "days_left": one.days_left(now)})
     member = connection.home().card.name if connection.genesis_file is None else None
-    for is_fault, finding in troubles_of(found, member, now):
+    for is_fault, finding in expiry_findings(found, member, now):
         (checked.findings if is_fault else checked.remarks).append(finding)
     return checked
 
@@ -103,7 +103,7 @@ def examine(connection: Connection, certificates: Sequence[str] = ()) -> dict[st
     report: dict[str, Any] = {}
     checked = _check_certificates(connection, certificates)
 
-    async def keep(found: "Diagnosis", ledger: "LedgerClient | None") -> None:
+    async def keep(found: "ConsortiumDiagnosis", ledger: "LedgerClient | None") -> None:
         decisions = [] if ledger is None or not found.answers else await _visible_proposals(connection, ledger)
         report.update(_report(found, decisions, checked))
 
@@ -111,7 +111,7 @@ def examine(connection: Connection, certificates: Sequence[str] = ()) -> dict[st
     return report
 
 
-def _report(found: "Diagnosis", decisions: list[dict[str, Any]], checked: _Certificates) -> dict[str, Any]:
+def _report(found: "ConsortiumDiagnosis", decisions: list[dict[str, Any]], checked: _Certificates) -> dict[str, Any]:
     from dataclasses import asdict
 
     findings = [asdict(one) for one in (*found.findings, *checked.findings)]
@@ -119,12 +119,14 @@ def _report(found: "Diagnosis", decisions: list[dict[str, Any]], checked: _Certi
     told = {"findings": findings, "remarks": remarks, "proposals": decisions}
     if checked.rows:
         told["certificates"] = checked.rows
-    return {"chain": chain_in_short(found), "spare": found.spare, "members": list(member_rows(found)), **told}
+    return {"chain": chain_status_phrase(found), "spare": found.spare, "members": list(member_rows(found)), **told}
 
 
-def _show(connection: Connection, found: "Diagnosis", decisions: list[dict[str, Any]], checked: _Certificates) -> None:
+def _show(
+    connection: Connection, found: "ConsortiumDiagnosis", decisions: list[dict[str, Any]], checked: _Certificates
+) -> None:
     session, members = connection.session, list(member_rows(found))
-    chain = chain_in_short(found)
+    chain = chain_status_phrase(found)
     if session.form != "table":
         session.show(_report(found, decisions, checked))
     else:
@@ -152,7 +154,7 @@ def _show(connection: Connection, found: "Diagnosis", decisions: list[dict[str, 
         )
 
 
-def _show_one(connection: Connection, what: str, one: "Ailment") -> None:
+def _show_one(connection: Connection, what: str, one: "DoctorFinding") -> None:
     click.echo()
     told = {"told by": one.told_by} if one.told_by else {}
     connection.session.show({"who": one.member or "everybody", what: one.reason, "to do": one.remedy, **told})

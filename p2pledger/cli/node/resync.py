@@ -40,7 +40,7 @@ def resync(session: CommandContext, yes: bool) -> None:
         _explain(node)
         _confirm(yes)
         try:
-            with progress_shown() as progress:
+            with step_progress_bar() as progress:
                 rebuilt = node.rebuild(progress)
         except RootMismatch as error:
             _advise(error)
@@ -94,7 +94,7 @@ def _advise(error: "RootMismatch") -> None:
 
 
 @contextmanager
-def progress_shown() -> "Iterator[Progress]":
+def step_progress_bar() -> "Iterator[Progress]":
     """Show a progress bar on stderr, if stderr is a terminal."""
     if not sys.stderr.isatty():
         yield lambda what, done, total: None

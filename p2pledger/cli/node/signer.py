@@ -22,10 +22,10 @@ def signer(session: CommandContext, accept_resign_risk: bool) -> None:
 
     from p2pledger.node.monitoring.logs import configure_logs
     from p2pledger.node.process import become_daemon
-    from p2pledger.node.standby.signer_daemon import opened_register, serve_signer
+    from p2pledger.node.standby.signer_daemon import opened_signer_store, serve_signer
 
     become_daemon()
     home = session.load_home()
     configure_logs(home.config.node.log_level, home.config.node.log_format)
-    with opened_register(home, accept_resign_risk) as register:
+    with opened_signer_store(home, accept_resign_risk) as register:
         trio.run(serve_signer, home, register)

@@ -40,7 +40,7 @@ def start(session: CommandContext, accept_resign_risk: bool) -> None:
     import trio
 
     from p2pledger.node.home.home import Home
-    from p2pledger.node.maintenance.compaction import compact_between_lives
+    from p2pledger.node.maintenance.compaction import compact_between_runs
     from p2pledger.node.monitoring.logs import configure_logs
     from p2pledger.node.node import opened, serve
     from p2pledger.node.process import become_daemon
@@ -58,5 +58,5 @@ def start(session: CommandContext, accept_resign_risk: bool) -> None:
             should_restart = trio.run(serve, node)
         home, accept_resign_risk = node.home.spared or node.home, False
         if node.compaction_due.is_set():
-            compact_between_lives(home)
+            compact_between_runs(home)
         gc.unfreeze()

@@ -12,9 +12,9 @@ from p2pledger.primitives.errors import Unreachable
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from p2pledger.client.doctor import Diagnosis
+    from p2pledger.client.doctor import ConsortiumDiagnosis
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.engine.diagnosis import Seen
+    from p2pledger.engine.diagnosis import ValidatorHealth
     from p2pledger.network.status_api import (
         ConditionReply,
         Equivocation,
@@ -44,7 +44,7 @@ def status(connection: Connection, shows_all: bool) -> None:
 def _show_all(connection: Connection) -> None:
     from p2pledger.cli.common.node_survey import diagnose, show_members
 
-    async def show(found: "Diagnosis", _: "LedgerClient | None") -> None:
+    async def show(found: "ConsortiumDiagnosis", _: "LedgerClient | None") -> None:
         show_members(connection, found)
         if not found.answers:
             raise Unreachable("no node answers. Run 'p2pledger doctor' to find out why")
@@ -116,7 +116,7 @@ def _record(found: "StatusReply") -> dict[str, Any]:
     }
 
 
-def _peer(peer: "ValidatorStatus", seen: "Seen | None") -> dict[str, Any]:
+def _peer(peer: "ValidatorStatus", seen: "ValidatorHealth | None") -> dict[str, Any]:
     """Return a peer's row. `votes` and the clock offset are None if the queried node or the peer does
     not report them.
     """

@@ -8,7 +8,7 @@ from p2pledger.cli.common.connection import Connection, with_connection
 from p2pledger.cli.common.node_survey import diagnose, show_members
 
 if TYPE_CHECKING:
-    from p2pledger.client.doctor import Diagnosis
+    from p2pledger.client.doctor import ConsortiumDiagnosis
     from p2pledger.client.ledger import LedgerClient
 
 
@@ -28,7 +28,7 @@ def top(connection: Connection, every_s: float, looks: int | None) -> None:
       p2pledger node top --every 5
     """
 
-    async def show(found: "Diagnosis", _: "LedgerClient | None") -> None:
+    async def show(found: "ConsortiumDiagnosis", _: "LedgerClient | None") -> None:
         if connection.session.form == "table":
             click.clear()
         show_members(connection, found)

@@ -7,7 +7,7 @@ import click
 
 from p2pledger.cli.common.connection import FILE, Connection, vault_of, with_connection
 from p2pledger.cli.common.groups import CommandGroup
-from p2pledger.cli.common.languages import explainer_for, language_option, show_told
+from p2pledger.cli.common.languages import explainer_for, language_option, show_translated
 from p2pledger.cli.common.output import say
 from p2pledger.cli.common.values import Hex
 from p2pledger.cli.records.erase_request import ERASURE, decide, erasures_of, request, submit
@@ -17,7 +17,7 @@ from p2pledger.primitives.errors import Code, InvalidInput, Refused, Unavailable
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient, Receipt
     from p2pledger.custodian.backup import Backups
-    from p2pledger.custodian.erasure import EraseOrder, EraseReport, House, Papers
+    from p2pledger.custodian.erasure import EraseOrder, EraseReport, ErasureContext, ErasureFiles
     from p2pledger.health.records.erasure import ErasedPart, Erasure
     from p2pledger.wallet.keyring import Patient
 
@@ -219,7 +219,7 @@ def status(connection: Connection, pid: bytes | None, language: str | None) -> N
             {"erasure": one.request.erase_id, "when": moment(one.requested_ms), **explainer.deletion(one)}
             for one in erasures_of(connection, pid)
         ]
-        show_told(connection, explainer.language, told, ["erasure", "when", "who", "what", "now"])
+        show_translated(connection, explainer.language, told, ["erasure", "when", "who", "what", "now"])
         return
     cards = connection.members()
     rows = [
@@ -263,12 +263,12 @@ def holder(connection: Connection, name: str, leave: bool) -> None:
         say(f"{name} is already registered")
 
 
-def _erasure_context(connection: Connection) -> "House":
-    from p2pledger.custodian.erasure import House
+def _erasure_context(connection: Connection) -> "ErasureContext":
+    from p2pledger.custodian.erasure import ErasureContext
 
     organisation = connection.organisation()
     vault, chain = vault_of(connection, organisation), connection.founding().chain
-    return House(vault, chain, organisation.custodian, backups_of(connection), _erasure_files(connection))
+    return ErasureContext(vault, chain, organisation.custodian, backups_of(connection), _erasure_files(connection))
 
 
 def backups_of(connection: Connection) -> "Backups":
@@ -278,13 +278,13 @@ def backups_of(connection: Connection) -> "Backups":
     return Backups(connection.session.home / "vault-backups")
 
 
-def _erasure_files(connection: Connection) -> "Papers":
-    from p2pledger.custodian.erasure import Papers
+def _erasure_files(connection: Connection) -> "ErasureFiles":
+    from p2pledger.custodian.erasure import ErasureFiles
 
-    return Papers(connection.session.home / "erasures")
+    return ErasureFiles(connection.session.home / "erasures")
 
 
-def _erase_copies(connection: Connection, context: "House", order: "EraseOrder") -> None:
+def _erase_copies(connection: Connection, context: "ErasureContext", order: "EraseOrder") -> None:
     """Delete the copies at the replicas that are reachable. Every holder must still receive the order as a file."""
     import trio
 

@@ -17,7 +17,7 @@ from p2pledger.primitives.errors import Code, InvalidInput, Rejected, Unavailabl
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient, Receipt
     from p2pledger.custodian.erasure import EraseLetter
-    from p2pledger.custodian.erasure_versions import Plans
+    from p2pledger.custodian.erasure_versions import ErasurePlans
     from p2pledger.health.records.commitments import RecordRef
     from p2pledger.health.records.erasure import Erasure
     from p2pledger.primitives.codec import Record
@@ -131,7 +131,7 @@ def decide(
     Once you accept it, no reader can decrypt the records any more. Members in vault.replicas are first registered as
     holders of copies, if they are not yet. If the command is interrupted, run it again with the same decision.
     """
-    from p2pledger.cli.records.vault import enter_keepers
+    from p2pledger.cli.records.vault import register_replica_holders
     from p2pledger.custodian.erasure import EraseLetter, letters_of, parts_of
     from p2pledger.health.records.erasure import EraseDecision
     from p2pledger.node.home.home import read_bounded
@@ -157,7 +157,7 @@ def decide(
     unknown = staying - set(opened.refs)
     if unknown:
         raise InvalidInput(f"the request does not include record {min(map(str, unknown))}")
-    connection.ask(connection.organisation().account, partial(enter_keepers, connection))
+    connection.ask(connection.organisation().account, partial(register_replica_holders, connection))
     leaving = [ref for ref in opened.refs if ref not in staying]
     versions = Lineage(vault_of(connection, connection.organisation()).chart(asked.request.pid)).others(leaving)
     _warn_about_other_copies(connection, asked.request.pid, [*leaving, *versions])
@@ -206,10 +206,10 @@ def _resume_decision(connection: Connection, erase_id: bytes) -> bool:
     return True
 
 
-def _plans(connection: Connection) -> "Plans":
-    from p2pledger.custodian.erasure_versions import Plans
+def _plans(connection: Connection) -> "ErasurePlans":
+    from p2pledger.custodian.erasure_versions import ErasurePlans
 
-    return Plans(connection.session.home / "erasures")
+    return ErasurePlans(connection.session.home / "erasures")
 
 
 def _warn_about_other_copies(connection: Connection, pid: bytes, refs: "list[RecordRef]") -> None:

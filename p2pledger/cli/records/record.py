@@ -50,7 +50,7 @@ def list_(connection: Connection, batch: bytes | None, compartments: bool) -> No
       p2pledger record list
       p2pledger record list $BATCH --compartments
     """
-    from p2pledger.custodian.ingest.labelling import Judges
+    from p2pledger.custodian.ingest.labelling import LabellingPolicy
     from p2pledger.records.version_history import Lineage
 
     vault = vault_of(connection, connection.organisation())
@@ -58,7 +58,7 @@ def list_(connection: Connection, batch: bytes | None, compartments: bool) -> No
     if batch is None:
         rows = [_batch_row(vault.manifest(one)) for one in vault.batches()]
         session.show_all(rows, ["batch", "pid", "records", "months", "compartments"])
-        today = list(Judges.of_folder(connection.home().layout.labels).names)
+        today = list(LabellingPolicy.of_folder(connection.home().layout.labels).names)
         before = sum(row["records"] > 0 and row["judged by"] != today for row in rows)
         if before:
             say(

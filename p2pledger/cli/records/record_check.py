@@ -12,7 +12,7 @@ from p2pledger.primitives.errors import ProofError
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.records.lost_labels import Compared
+    from p2pledger.records.lost_labels import VersionComparison
 
 
 @click.command("check")
@@ -32,7 +32,7 @@ def check(connection: Connection, files: tuple[Path, ...]) -> None:
 
     held = [one for file in files for one in lost_labels.load(read_text(file, lost_labels.CHARACTERS_MAX))]
 
-    async def work(ledger: "LedgerClient") -> "list[Compared]":
+    async def work(ledger: "LedgerClient") -> "list[VersionComparison]":
         return await lost_labels.compare(ledger, held)
 
     compared = connection.ask(connection.signer(), work)

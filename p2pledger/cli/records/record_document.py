@@ -58,16 +58,16 @@ def document(
     FILE can be a PDF, an image, DICOM, C-CDA, CSV or anything else up to 16 MiB. The details that consents depend on
     are not read from the file, so you give the date, labels, authors and encounter as options.
     """
-    from p2pledger.cli.records.vault import enter_keepers
+    from p2pledger.cli.records.vault import register_replica_holders
     from p2pledger.custodian.daemon import replicas_of
     from p2pledger.custodian.ingest import documents
-    from p2pledger.custodian.ingest.reingest import ChartStanding
+    from p2pledger.custodian.ingest.reingest import ChartComparison
     from p2pledger.node.home.home import read_bounded
     from p2pledger.primitives import limits
     from p2pledger.records.media import media_type_of
 
     data = read_bounded(file, limits.FHIR_RESOURCE_BYTES_MAX)
-    stated = documents.Stated(date, [label.upper() for label in labels], authors, encounter, identifier)
+    stated = documents.DocumentMetadata(date, [label.upper() for label in labels], authors, encounter, identifier)
     item = documents.document(data, media_type or media_type_of(data, file.name), stated)
     custodian = connection.organisation()
     vault = vault_of(connection, custodian)
@@ -75,11 +75,11 @@ def document(
     origin, people = origin_of(connection, vault, given, one_time, without_release)
     standing = None
     if origin.tells_reasons:
-        standing = ChartStanding(vault, people[""].pid, origin, knows_versions=True)
+        standing = ChartComparison(vault, people[""].pid, origin, knows_versions=True)
     made = documents.prepare_document(item, origin, people[""], standing)
 
     async def commit(ledger: "LedgerClient") -> "Receipt":
-        await enter_keepers(connection, ledger)
+        await register_replica_holders(connection, ledger)
         return await documents.commit_document(ledger, vault, made, standing, replicas_of(connection.home(), vault))
 
     receipt = connection.ask(custodian.account, commit)

@@ -12,7 +12,7 @@ import click
 from p2pledger.cli.common.connection import FILE, Connection, vault_of, with_connection
 from p2pledger.cli.common.output import progress_bar, say
 from p2pledger.cli.common.values import Hex
-from p2pledger.cli.consents.earlier_consents import tell_outgrown
+from p2pledger.cli.consents.earlier_consents import warn_about_outdated_consents
 from p2pledger.cli.records.patients import Given, patients_given
 from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import InvalidInput, Unavailable
@@ -22,8 +22,8 @@ if TYPE_CHECKING:
 
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.custodian.ingest.deposits import Deposited
-    from p2pledger.custodian.ingest.pipeline import Taking
-    from p2pledger.custodian.ingest.seal import Origin
+    from p2pledger.custodian.ingest.pipeline import IngestRun
+    from p2pledger.custodian.ingest.seal import IngestContext
     from p2pledger.custodian.ingest.split_by_patient import Charts
     from p2pledger.records.vault import Vault
     from p2pledger.wallet.keyring import Patient
@@ -93,9 +93,9 @@ def ingest(
       p2pledger record ingest bundle.json --patient alice.card
       p2pledger record ingest export/ --patients patients.csv
     """
-    from p2pledger.cli.records.vault import enter_keepers
+    from p2pledger.cli.records.vault import register_replica_holders
     from p2pledger.custodian.daemon import replicas_of
-    from p2pledger.custodian.ingest.pipeline import Taking
+    from p2pledger.custodian.ingest.pipeline import IngestRun
     from p2pledger.custodian.ingest.split_by_patient import Charts
     from p2pledger.fhir.identity import server_named
 
@@ -113,17 +113,17 @@ def ingest(
         _confirm_same_patient(_patient_mismatch(vault, pid, name, charts.server(name) or source or ""), yes)
     origin, people = origin_of(connection, vault, chosen, one_time, without_release)
     origin = replace(origin, source=server_named(source) if source else "")
-    taking = Taking(charts, origin, vault, replicas_of(connection.home(), vault))
+    taking = IngestRun(charts, origin, vault, replicas_of(connection.home(), vault))
 
     async def commit(ledger: "LedgerClient") -> None:
-        await enter_keepers(connection, ledger)
+        await register_replica_holders(connection, ledger)
         with progress_bar("sealing") as report:
             await taking.take(ledger, people, report)
 
     connection.ask(custodian.account, commit)
     _show(connection, charts, taking)
     _warn_about_inherited_labels(vault, origin, taking)
-    tell_outgrown(connection, vault, {operation.pid for operation, _ in taking.committed})
+    warn_about_outdated_consents(connection, vault, {operation.pid for operation, _ in taking.committed})
     if one_time:
         deposit_all(connection, vault, [*(one.batch_id for one, _ in taking.committed), *taking.known])
 
@@ -156,7 +156,7 @@ def _is_listing(path: Path) -> bool:
         return file.read(len(_LIST_HEADING)) == _LIST_HEADING.encode()
 
 
-def _warn_about_inherited_labels(vault: "Vault", origin: "Origin", taking: "Taking") -> None:
+def _warn_about_inherited_labels(vault: "Vault", origin: "IngestContext", taking: "IngestRun") -> None:
     """Warn if the new records have made earlier records more sensitive than their labels say."""
     from p2pledger.custodian.ingest.relabelling import may_need_labels
 
@@ -202,17 +202,17 @@ def origin_of(
     given: "Mapping[str, tuple[bytes, bytes | None]]",
     one_time: bool,
     without_release: bool,
-) -> "tuple[Origin, dict[str, Patient]]":
+) -> "tuple[IngestContext, dict[str, Patient]]":
     """Return this custodian's encryption and labelling context, and the given patients as the chain knows them."""
     from p2pledger.custodian.ingest.commit import capsules_of, one_time_of, patient_of
-    from p2pledger.custodian.ingest.context import house_origin
-    from p2pledger.custodian.ingest.labelling import Judges
+    from p2pledger.custodian.ingest.context import ingest_context
+    from p2pledger.custodian.ingest.labelling import LabellingPolicy
 
     _reject_both_modes(one_time, without_release)
     custodian = connection.organisation()
-    judges = Judges.of_folder(connection.home().layout.labels)
+    judges = LabellingPolicy.of_folder(connection.home().layout.labels)
 
-    async def known(ledger: "LedgerClient") -> "tuple[Origin, dict[str, Patient]]":
+    async def known(ledger: "LedgerClient") -> "tuple[IngestContext, dict[str, Patient]]":
         capsules = None if without_release else await (one_time_of if one_time else capsules_of)(ledger)
         if capsules is None and not without_release:
             raise Unavailable(
@@ -220,7 +220,7 @@ def origin_of(
                 "the validators' key ceremony, or use --one-time or --without-release"
             )
         people = {name: await patient_of(ledger, pid, box) for name, (pid, box) in given.items()}
-        return await house_origin(ledger, vault, custodian.custodian, judges, people.values(), capsules), people
+        return await ingest_context(ledger, vault, custodian.custodian, judges, people.values(), capsules), people
 
     return connection.ask(custodian.account, known)
 
@@ -257,7 +257,7 @@ def _chosen(charts: "Charts", given: Given) -> "dict[str, tuple[bytes, bytes | N
     return chosen
 
 
-def _show(connection: Connection, charts: "Charts", taking: "Taking") -> None:
+def _show(connection: Connection, charts: "Charts", taking: "IngestRun") -> None:
     """Show what was ingested, and report everything that was not."""
     rows = []
     for operation, receipt in taking.committed:

@@ -9,7 +9,7 @@ import click
 
 from p2pledger.cli.common.connection import FILE, Connection, cosigner, vault_of, with_connection
 from p2pledger.cli.common.output import progress_bar, say
-from p2pledger.cli.common.values import Hex, Span, ref_of
+from p2pledger.cli.common.values import DurationValue, Hex, ref_of
 from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import Code, InvalidInput
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient, Receipt
     from p2pledger.health.consent.contracts import AccessRequest
     from p2pledger.records.chart_index import ChartIndex
-    from p2pledger.records.reader import Reading, Source
+    from p2pledger.records.reader import ReadResult, Source
     from p2pledger.records.tickets import Ticket, Tickets
     from p2pledger.wallet.keyring import Persona
 
@@ -91,7 +91,7 @@ def _request_options(command: "Callable[..., Any]") -> "Callable[..., Any]":
         click.option(
             "--for",
             "span_ms",
-            type=Span(),
+            type=DurationValue(),
             default="1h",
             show_default=True,
             help="How long the access stays valid, such as 30m or 1h.",
@@ -187,7 +187,7 @@ def get(
     """
     from p2pledger.node.home.home import write_new
     from p2pledger.records.lost_labels import dump
-    from p2pledger.records.reader import Changed, read_records, tell
+    from p2pledger.records.reader import RecordMismatch, read_records, tell
 
     reader, tickets = connection.persona(), _tickets(connection)
     if access_id is None:
@@ -197,12 +197,12 @@ def get(
         wanted = [ref_of(text) for text in refs] or None
     source = source_of(connection, ticket, vault)
 
-    async def work(ledger: "LedgerClient") -> "Reading":
+    async def work(ledger: "LedgerClient") -> "ReadResult":
         try:
             with progress_bar("opening") as report:
                 return await read_records(ledger, source, ticket, wanted, report)
         # Put an alert on the chain, so that the patient hears of it whatever the custodian says.
-        except Changed as error:
+        except RecordMismatch as error:
             await tell(ledger, ticket, error)
             say(f"an integrity alert about record {error.ref} is on the chain")
             raise
@@ -305,7 +305,7 @@ def _request(
     is_declared: bool,
     name_records: bool,
 ) -> "tuple[AccessRequest, Ticket]":
-    from p2pledger.audit.disclosures import Slip
+    from p2pledger.audit.disclosures import AccessStatement
     from p2pledger.cli.consents.consent import purpose_of, read_card
     from p2pledger.node.home.home import write_new
     from p2pledger.records.reader import ask_for
@@ -325,7 +325,7 @@ def _request(
     )
     # Write the statement first. Without it, nobody could ever disclose what the logged access covered.
     if slip_file is not None:
-        slip = Slip(ticket.access_id, ticket.salt, ticket.scope, reason)
+        slip = AccessStatement(ticket.access_id, ticket.salt, ticket.scope, reason)
         write_new(slip_file, slip.dump().encode(), 0o600)
     return operation, ticket
 
@@ -414,7 +414,7 @@ def _submit_request(connection: Connection, reader: "Persona", operation: "Acces
     return decided.decision
 
 
-def _write_records(reading: "Reading", folder: Path | None) -> None:
+def _write_records(reading: "ReadResult", folder: Path | None) -> None:
     from p2pledger.node.home.home import write_new
     from p2pledger.records.media import ending_of, line_of
     from p2pledger.storage.files import make_private_folder

@@ -41,7 +41,7 @@ def relabel(connection: Connection, pid: bytes | None, withhold: bool, renew: bo
     log. 'record handover' still gives withheld records to the patient.
     """
     from p2pledger.custodian.ingest import relabelling
-    from p2pledger.custodian.ingest.labelling import Judges
+    from p2pledger.custodian.ingest.labelling import LabellingPolicy
     from p2pledger.health.records.versions import RecordSupersede
 
     knows_versions = _supports_versions(connection) if renew else connection.epochs().can(RecordSupersede)
@@ -52,7 +52,7 @@ def relabel(connection: Connection, pid: bytes | None, withhold: bool, renew: bo
         )
     vault = vault_of(connection, connection.organisation()).listed()
     layout = connection.home().layout
-    judges, known = Judges.of_folder(layout.labels), vault.withheld()
+    judges, known = LabellingPolicy.of_folder(layout.labels), vault.withheld()
     people = [pid] if pid is not None else sorted({vault.manifest(one).pid for one in vault.batches()})
     found: list[relabelling.Relabelled] = []
     with progress_bar("judging") as report:
@@ -151,7 +151,7 @@ def _new_versions(
     """
     from p2pledger.custodian.daemon import replicas_of
     from p2pledger.custodian.ingest.commit import keep_and_commit
-    from p2pledger.custodian.ingest.resealing import prepared_for, sealed_anew
+    from p2pledger.custodian.ingest.resealing import prepared_for, reseal_records
 
     by_patient: dict[bytes, list[Relabelled]] = {}
     for one in found:
@@ -169,7 +169,7 @@ def _new_versions(
     async def work(ledger: "LedgerClient") -> dict[bytes, int]:
         renewed: dict[bytes, int] = {}
         for pid, some in by_patient.items():
-            for prepared in sealed_anew(vault, some, origin, patients[pid.hex()], also_less=also_less):
+            for prepared in reseal_records(vault, some, origin, patients[pid.hex()], also_less=also_less):
                 await keep_and_commit(ledger, vault, prepared, replicas=replicas)
                 renewed[prepared.operation.batch_id] = len(prepared.manifest.entries)
         return renewed

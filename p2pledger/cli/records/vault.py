@@ -17,7 +17,7 @@ from p2pledger.primitives.ids import Bytes16
 
 if TYPE_CHECKING:
     from p2pledger.client.ledger import LedgerClient
-    from p2pledger.custodian.repair import Restored
+    from p2pledger.custodian.repair import VaultRepairReport
     from p2pledger.node.home.home import Home
     from p2pledger.records.vault import Vault
     from p2pledger.vault.connection import VaultAddress
@@ -176,20 +176,20 @@ def repair(connection: Connection, restore: bool) -> None:
 
     The command first checks each batch on the chain, so erased records stay erased.
     """
-    from p2pledger.custodian.repair import mend, nothing_erased, proven_erased
+    from p2pledger.custodian.repair import nothing_erased, proven_erased, repair_vault
 
     organisation, ours = connection.organisation(), home_vault(connection, connection.home())
     replicas = _replicas(connection)
 
-    async def work(ledger: "LedgerClient") -> "Restored":
-        await enter_keepers(connection, ledger)
+    async def work(ledger: "LedgerClient") -> "VaultRepairReport":
+        await register_replica_holders(connection, ledger)
         known = await replicas.known() if restore else ()
-        return await mend(ours, organisation.custodian, replicas, partial(proven_erased, ledger), known)
+        return await repair_vault(ours, organisation.custodian, replicas, partial(proven_erased, ledger), known)
 
     if replicas.holders:
         done = connection.ask(organisation.account, work)
     else:
-        done = _run(mend, ours, organisation.custodian, replicas, nothing_erased)
+        done = _run(repair_vault, ours, organisation.custodian, replicas, nothing_erased)
     mended = done.mended
     connection.session.show(
         {
@@ -219,12 +219,12 @@ def repair(connection: Connection, restore: bool) -> None:
         )
 
 
-async def enter_keepers(connection: Connection, ledger: "LedgerClient") -> None:
+async def register_replica_holders(connection: Connection, ledger: "LedgerClient") -> None:
     """Register this custodian's replicas as holders of copies, and report those that are new."""
-    from p2pledger.custodian.daemon import keepers_of
+    from p2pledger.custodian.daemon import replica_holder_names
     from p2pledger.custodian.ingest.commit import register_holders
 
-    names = keepers_of(connection.home())
+    names = replica_holder_names(connection.home())
     custodian = connection.organisation().custodian.organisation
     for keeper in await register_holders(ledger, custodian, list(names)):
         say(f"{names[Bytes16(keeper)]} is registered as a holder of copies, and will certify erasures")

@@ -86,7 +86,7 @@ def check(session: CommandContext, folder: Path) -> None:
 
     from p2pledger.gateway.health import check_house
 
-    rows = trio.run(check_house, house_in(session, folder))
+    rows = trio.run(check_house, load_gateway_setup(session, folder))
     session.show_all([{"checked": name, "says": said} for name, said in rows.items()], ["checked", "says"])
     if any(said != "ok" for said in rows.values()):
         raise click.exceptions.Exit(1)
@@ -103,7 +103,7 @@ def store_cards(session: CommandContext, folder: Path, cards: tuple[Path, ...]) 
     from p2pledger.cli.consents.consent import read_card
     from p2pledger.gateway.wiring import hand_over
 
-    trio.run(hand_over, house_in(session, folder), [read_card(path) for path in cards])
+    trio.run(hand_over, load_gateway_setup(session, folder), [read_card(path) for path in cards])
     say(f"{counted(len(cards), 'consent card is', 'consent cards are')} stored")
 
 
@@ -143,7 +143,7 @@ def start(connection: Connection, folder: Path | None, vaults: tuple[str, ...], 
     if folder is None:
         _start_own(connection, vaults, port)
         return
-    setup = house_in(connection.session, folder)
+    setup = load_gateway_setup(connection.session, folder)
     become_daemon()
     configure_logs(setup.config.log_level, setup.config.log_format)
     gc.freeze()  # Otherwise every full garbage collection scans all modules, and delays every response.
@@ -221,7 +221,7 @@ def own_token(path: Path) -> str:
     return read_private(path, 1024).decode().strip().removeprefix(_HEADER)
 
 
-def house_in(session: CommandContext, folder: Path) -> "GatewaySetup":
+def load_gateway_setup(session: CommandContext, folder: Path) -> "GatewaySetup":
     """Load the gateway's settings from a folder, and resolve the members and addresses in them."""
     from p2pledger.cli.records.vault import vault_address
     from p2pledger.gateway.config import load_config

@@ -112,7 +112,7 @@ def _run(connection: Connection, server: "MailServer", head: "Letterhead", bundl
     from p2pledger.client.ledger import LedgerClient
     from p2pledger.portal.app import serve_pages
     from p2pledger.portal.notices.addresses import open_addresses
-    from p2pledger.portal.notices.preferences import WishDesk
+    from p2pledger.portal.notices.preferences import PreferenceHandler
     from p2pledger.portal.notices.sender import NoticeSender
     from p2pledger.portal.notices.server import notices_app
     from p2pledger.storage.home_lock import exclusive_lock
@@ -123,7 +123,7 @@ def _run(connection: Connection, server: "MailServer", head: "Letterhead", bundl
         feed = partial(open_feed, ledger.founding, ledger.nodes, keys.account, ["access"], epochs=ledger.epochs)
         sender = NoticeSender(ledger, feed, book, server, head, bundle_s)
         async with trio.open_nursery() as nursery:
-            desk = WishDesk(keys.organisation, ledger, book, server, head, sender.look_at, nursery)
+            desk = PreferenceHandler(keys.organisation, ledger, book, server, head, sender.look_at, nursery)
             (address, *_) = await nursery.start(serve_pages, notices_app(desk), listen)
             say(f"notices: {address}")
             await sender.run()

@@ -8,8 +8,8 @@ import trio
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.client.plurals import counted
 from p2pledger.client.threshold_keys import newest_table
-from p2pledger.custodian.ingest.reingest import succession_of
-from p2pledger.custodian.ingest.seal import Capsules, Prepared, batch_operation
+from p2pledger.custodian.ingest.reingest import supersede_operations
+from p2pledger.custodian.ingest.seal import Capsules, PreparedBatch, batch_operation
 from p2pledger.health import state_keys
 from p2pledger.health.identity.directory import Identity
 from p2pledger.health.records.batches import RecordedBatch
@@ -69,7 +69,7 @@ async def register_holders(ledger: LedgerClient, custodian: bytes, keepers: Coll
 async def keep_and_commit(
     ledger: LedgerClient,
     vault: Vault,
-    prepared: Prepared,
+    prepared: PreparedBatch,
     progress: Progress = silent,
     replicas: Replicas | None = None,
 ) -> Receipt:
@@ -96,7 +96,7 @@ async def commit_kept(ledger: LedgerClient, vault: Vault, batch_id: bytes, repli
     if replicas is not None:
         names = [name for entry in manifest.entries for name in names_of(entry)]
         await replicas.keep([*names, batch_id])
-    succession = await trio.to_thread.run_sync(lambda: list(succession_of(manifest, vault)))
+    succession = await trio.to_thread.run_sync(lambda: list(supersede_operations(manifest, vault)))
     try:
         return await ledger.submit(batch_operation(manifest), *succession)
     except Refused as error:

@@ -5,28 +5,28 @@ from collections.abc import Iterable
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.ingest.exclusions import excluded, excluded_months
 from p2pledger.custodian.ingest.existing import earlier_identifiers, earlier_records, earlier_stays
-from p2pledger.custodian.ingest.labelling import Judges
-from p2pledger.custodian.ingest.seal import Capsules, Origin
+from p2pledger.custodian.ingest.labelling import LabellingPolicy
+from p2pledger.custodian.ingest.seal import Capsules, IngestContext
 from p2pledger.health.records.versions import RecordSupersede
 from p2pledger.records.vault import Vault
 from p2pledger.wallet.keyring import Custodian, Patient
 
 
-async def house_origin(
+async def ingest_context(
     ledger: LedgerClient,
     vault: Vault,
     custodian: Custodian,
-    judges: Judges,
+    judges: LabellingPolicy,
     patients: Iterable[Patient],
     capsules: Capsules | None,
     source: str = "",
-) -> Origin:
+) -> IngestContext:
     """Return the ingest context for records of these patients. Only members may ask the chain for their consents.
 
     Pass None as `capsules` if nobody but the custodian and the patient may ever read the records.
     """
     consents = {patient.pid: await ledger.consents(patient.pid) for patient in patients}
-    return Origin(
+    return IngestContext(
         custodian,
         capsules=capsules,
         judges=judges,

@@ -38,7 +38,7 @@ _ID = 0
 
 
 @dataclass(frozen=True, slots=True)
-class Custody:
+class ValidatorDeposit:
     """How much of a batch one validator in the deposit table has acknowledged."""
 
     validator: bytes
@@ -56,7 +56,7 @@ class Deposited:
     batch_id: bytes
     records: int
     threshold: int
-    custody: tuple[Custody, ...]
+    custody: tuple[ValidatorDeposit, ...]
     """One entry for each validator in the deposit table, in the table's order."""
     open: int
     """The number of records that too few validators have acknowledged, so that no reader can be given them."""
@@ -159,7 +159,7 @@ async def _wait_for_acknowledgements(
     await ledger.load_member_names()
     names = ledger.epochs.names
     custody = tuple(
-        Custody(one, names.get(one, one.hex()), len(said[one]), _reason(one, len(indices - said[one]), heard))
+        ValidatorDeposit(one, names.get(one, one.hex()), len(said[one]), _reason(one, len(indices - said[one]), heard))
         for one in table.holders
     )
     return Deposited(

@@ -11,12 +11,12 @@ from typing import Any
 
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.custodian.ingest.commit import commit_missing, keep_and_commit
-from p2pledger.custodian.ingest.reingest import ChartStanding
-from p2pledger.custodian.ingest.seal import Origin, Prepared, batch_id_of, judge, prepare_part
-from p2pledger.custodian.ingest.split_by_patient import Part
-from p2pledger.fhir.origins import Origins
+from p2pledger.custodian.ingest.reingest import ChartComparison
+from p2pledger.custodian.ingest.seal import IngestContext, PreparedBatch, batch_id_of, judge, prepare_part
+from p2pledger.custodian.ingest.split_by_patient import ChartPart
+from p2pledger.fhir.origins import OriginResolver
 from p2pledger.fhir.sensitivity import LABELS, coding_of
-from p2pledger.fhir.spans import Extracted
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.health.records.commitments import MEDIA_TYPES
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import sha256
@@ -30,7 +30,7 @@ _NORMAL = re.compile(rb"""\bcode\s*=\s*["'][ULMN]["']""")
 
 
 @dataclass(frozen=True, slots=True)
-class Stated:
+class DocumentMetadata:
     """The metadata that a custodian states for a document."""
 
     date: str
@@ -45,7 +45,7 @@ class Stated:
     """The id of the DocumentReference that represents the document. Consents can name it by this id."""
 
 
-def document(data: bytes, media_type: str, stated: Stated) -> Extracted:
+def document(data: bytes, media_type: str, stated: DocumentMetadata) -> ExtractedResource:
     """Wrap a document for ingestion. Raises InvalidInput for an unknown media type or label, or a wrong size."""
     if media_type not in MEDIA_TYPES:
         raise InvalidInput(f"media type {media_type!r} is not one of {', '.join(MEDIA_TYPES)}")
@@ -67,18 +67,18 @@ def document(data: bytes, media_type: str, stated: Stated) -> Extracted:
         resource["context"] = {"encounter": [{"reference": "Encounter/" + stated.encounter.removeprefix("Encounter/")}]}
     if stated.identifier is not None:
         resource["id"] = stated.identifier
-    return Extracted(0, data, resource, media_type=media_type)
+    return ExtractedResource(0, data, resource, media_type=media_type)
 
 
 def prepare_document(
-    item: Extracted, origin: Origin, patient: Patient, standing: ChartStanding | None = None
-) -> Prepared:
+    item: ExtractedResource, origin: IngestContext, patient: Patient, standing: ChartComparison | None = None
+) -> PreparedBatch:
     """Prepare a batch of one document. Raises Rejected(E_FHIR_INVALID) for an invalid date.
 
     Pass the patient's chart as `standing` if the document may be a new version of one in it. Documents are matched by
     id, or else by their bytes.
     """
-    part = Part((item,), Origins.of(()), sha256(item.data), False)
+    part = ChartPart((item,), OriginResolver.of(()), sha256(item.data), False)
     if standing is not None:
         is_begun = standing.has(batch_id_of(part, origin, patient))  # Also true for a return to an old version.
         part = next(standing.portions(replace(part, judged=judge(part, origin, patient)), is_begun=is_begun), part)
@@ -88,8 +88,8 @@ def prepare_document(
 async def commit_document(
     ledger: LedgerClient,
     vault: Vault,
-    prepared: Prepared,
-    standing: ChartStanding | None = None,
+    prepared: PreparedBatch,
+    standing: ChartComparison | None = None,
     replicas: Replicas | None = None,
 ) -> Receipt:
     """Store a document's batch and commit it. Raises as `keep_and_commit` does.

@@ -20,7 +20,7 @@ def excluded(consents: Sequence[Consent]) -> frozenset[bytes]:
     return frozenset(handle for handles in parts for handle in handles)
 
 
-def outgrown(consents: Sequence[Consent], manifests: Sequence[Manifest], now_ms: int) -> list[bytes]:
+def consents_missing_copies(consents: Sequence[Consent], manifests: Sequence[Manifest], now_ms: int) -> list[bytes]:
     """Return the ids of the consents in force that name a record but do not cover all of its copies."""
     copies: dict[str, set[bytes]] = {}
     marked: dict[bytes, set[bytes]] = {}

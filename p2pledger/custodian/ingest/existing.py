@@ -1,11 +1,13 @@
-"""Look up what a patient's chart already holds, so that new records can be labelled in context (see `seal.Origin`)."""
+"""Look up what a patient's chart already holds, so that new records can be labelled in context (see
+`seal.IngestContext`).
+"""
 
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import chain
 from typing import TypeVar
 
-from p2pledger.fhir.inheritance import Known, identifiers_of
+from p2pledger.fhir.inheritance import EarlierRecord, identifiers_of
 from p2pledger.fhir.sensitivity import plain
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef
 from p2pledger.records.manifest import Manifest, ManifestEntry
@@ -29,23 +31,23 @@ def _of_each_batch(vault: Vault, read: Callable[[Manifest], Iterable[T]]) -> Cal
     return of
 
 
-def earlier_records(vault: Vault) -> Callable[[bytes], Iterator[Known]]:
-    """Return a function that yields a patient's sensitive records by id, for `Origin.earlier`."""
+def earlier_records(vault: Vault) -> Callable[[bytes], Iterator[EarlierRecord]]:
+    """Return a function that yields a patient's sensitive records by id, for `IngestContext.earlier`."""
 
-    def tell(_: Manifest, entry: ManifestEntry) -> Iterator[Known]:
+    def tell(_: Manifest, entry: ManifestEntry) -> Iterator[EarlierRecord]:
         if entry.resource_id is not None:
             yield entry.resource_type, entry.resource_id, plain(entry.labels)
 
     return _of_sensitive(vault, tell)
 
 
-def earlier_identifiers(vault: Vault) -> Callable[[bytes], Iterator[Known]]:
-    """Return a function that yields a patient's sensitive records by identifier, for `Origin.identified`.
+def earlier_identifiers(vault: Vault) -> Callable[[bytes], Iterator[EarlierRecord]]:
+    """Return a function that yields a patient's sensitive records by identifier, for `IngestContext.identified`.
 
     Identifiers are not in the manifest, so this decrypts the records.
     """
 
-    def tell(manifest: Manifest, entry: ManifestEntry) -> Iterator[Known]:
+    def tell(manifest: Manifest, entry: ManifestEntry) -> Iterator[EarlierRecord]:
         if entry.media_type == FHIR_JSON:
             for name in identifiers_of(json.loads(vault.open_entry(manifest, entry))):
                 yield entry.resource_type, name, plain(entry.labels)
@@ -54,17 +56,17 @@ def earlier_identifiers(vault: Vault) -> Callable[[bytes], Iterator[Known]]:
 
 
 def _of_sensitive(
-    vault: Vault, tell: Callable[[Manifest, ManifestEntry], Iterable[Known]]
-) -> Callable[[bytes], Iterator[Known]]:
+    vault: Vault, tell: Callable[[Manifest, ManifestEntry], Iterable[EarlierRecord]]
+) -> Callable[[bytes], Iterator[EarlierRecord]]:
     """Return a function that applies `tell` to the latest version of each sensitive record of a patient."""
 
-    def read(manifest: Manifest) -> Iterator[tuple[RecordRef, Known | None]]:
+    def read(manifest: Manifest) -> Iterator[tuple[RecordRef, EarlierRecord | None]]:
         yield from ((superseded, None) for superseded in manifest.revisions.values())
         for entry in manifest.entries:
             if entry.labels != ("N",):
                 yield from ((manifest.ref(entry.index), known) for known in tell(manifest, entry))
 
-    def of(pid: bytes) -> Iterator[Known]:
+    def of(pid: bytes) -> Iterator[EarlierRecord]:
         found = list(batches(pid))
         gone = {(ref.batch_id, ref.index) for ref, known in found if known is None}
         return (known for ref, known in found if known is not None and (ref.batch_id, ref.index) not in gone)
@@ -74,7 +76,7 @@ def _of_sensitive(
 
 
 def earlier_stays(vault: Vault) -> Callable[[bytes], Mapping[str, str]]:
-    """Return a function that maps a patient's encounters to those they are part of, for `Origin.stays`."""
+    """Return a function that maps a patient's encounters to those they are part of, for `IngestContext.stays`."""
 
     def read(manifest: Manifest) -> Iterator[tuple[str, str]]:
         for entry in manifest.entries:

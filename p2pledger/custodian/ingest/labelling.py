@@ -22,9 +22,9 @@ from pathlib import Path
 from p2pledger.client.plurals import counted
 from p2pledger.fhir.code_tables import CodeTable, Labels, judge, labels_in, read_table, read_value_set
 from p2pledger.fhir.default_codes import DEFAULT_CODES
-from p2pledger.fhir.inheritance import Known, Related, inherited, nothing
+from p2pledger.fhir.inheritance import EarlierRecord, RecordLinks, inherited, nothing
 from p2pledger.fhir.sensitivity import Label, by_reason, marks, restricted
-from p2pledger.fhir.spans import Extracted
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.health.records.commitments import FHIR_JSON
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput
@@ -35,7 +35,7 @@ _BYTES_MAX = 64 * 1024 * 1024
 
 
 @dataclass(frozen=True, slots=True)
-class Judged:
+class LabellingResult:
     """The labels that were found for some records of one chart."""
 
     labels: Sequence[tuple[str, ...]]
@@ -45,30 +45,30 @@ class Judged:
     by_reason: Sequence[tuple[str, ...]] = ()
     """The labels with implied ones marked (`sensitivity.by_reason`), for protocol versions that support this."""
 
-    def between(self, first: int, end: int) -> "Judged":
+    def between(self, first: int, end: int) -> "LabellingResult":
         """Return the results for the records from `first` up to but excluding `end`, renumbered from 0."""
         unjudged = frozenset(place - first for place in self.unjudged if first <= place < end)
-        return Judged(self.labels[first:end], unjudged, self.by_reason[first:end])
+        return LabellingResult(self.labels[first:end], unjudged, self.by_reason[first:end])
 
 
 @dataclass(frozen=True, slots=True)
-class Judges:
+class LabellingPolicy:
     """Code tables in order of precedence, and an optional labelling program."""
 
     tables: tuple[CodeTable, ...] = (DEFAULT_CODES,)
     program: Path | None = None
 
     @staticmethod
-    def of_folder(folder: Path) -> "Judges":
+    def of_folder(folder: Path) -> "LabellingPolicy":
         """Load a `labels` folder, if it exists. Raises InvalidInput for a file that is not a table or the program."""
         if not folder.is_dir():
-            return Judges()
+            return LabellingPolicy()
         paths = [path for path in sorted(folder.iterdir()) if not path.name.startswith(".")]
         tables = [_table(path) for path in paths if path.name != _PROGRAM]
         program = folder / _PROGRAM
         if program in paths and not os.access(program, os.X_OK):
             raise InvalidInput(f"{program} is not executable; run: chmod 700 {program}")
-        return Judges((*tables, DEFAULT_CODES), program if program in paths else None)
+        return LabellingPolicy((*tables, DEFAULT_CODES), program if program in paths else None)
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -80,25 +80,25 @@ class Judges:
 
     def label(
         self,
-        items: Sequence[Extracted],
-        earlier: Callable[[], Iterable[Known]] = nothing,
-        identified: Callable[[], Iterable[Known]] = nothing,
-    ) -> Judged:
+        items: Sequence[ExtractedResource],
+        earlier: Callable[[], Iterable[EarlierRecord]] = nothing,
+        identified: Callable[[], Iterable[EarlierRecord]] = nothing,
+    ) -> LabellingResult:
         """Label records of one chart. `earlier` and `identified` supply the rest of the chart, as for `inherited`.
 
         Raises InvalidInput as `ask` does.
         """
-        own, related, unjudged = list[set[Label]](), list[Related](), set[int]()
+        own, related, unjudged = list[set[Label]](), list[RecordLinks](), set[int]()
         for item, answer in zip(items, self.ask(items), strict=True):
             found, is_unjudged = self.own_labels(item, answer)
             own.append(found)
-            related.append(Related.of(item))
+            related.append(RecordLinks.of(item))
             if is_unjudged:
                 unjudged.add(len(related) - 1)
         judged = inherited(related, own, earlier, identified)
-        return Judged([*map(restricted, judged)], frozenset(unjudged), [*map(by_reason, judged)])
+        return LabellingResult([*map(restricted, judged)], frozenset(unjudged), [*map(by_reason, judged)])
 
-    def own_labels(self, item: Extracted, answer: Labels | None) -> tuple[set[Label], bool]:
+    def own_labels(self, item: ExtractedResource, answer: Labels | None) -> tuple[set[Label], bool]:
         """Return the labels that a record has by its codes, its marks and the program's `answer`.
 
         The second value says whether it has clinical codes that neither a table nor the program knows.
@@ -107,7 +107,7 @@ class Judges:
         marked = marks(item.resource) | marks({"meta": item.around.get("meta")})
         return (found | marked | set(answer or ())) - {"N"}, is_unjudged and answer is None
 
-    def ask(self, items: Sequence[Extracted]) -> Sequence[Labels | None]:
+    def ask(self, items: Sequence[ExtractedResource]) -> Sequence[Labels | None]:
         """Return the program's labels for each record, or None where it does not know. Raises InvalidInput
         if it fails.
         """
@@ -144,7 +144,7 @@ class Judges:
         ]
 
 
-def _line(item: Extracted) -> bytes:
+def _line(item: ExtractedResource) -> bytes:
     """Return a resource as one line. For a document, that is the resource that describes it."""
     data = item.data if item.media_type == FHIR_JSON else json.dumps(item.resource).encode()
     return data.replace(b"\r", b" ").replace(b"\n", b" ") + b"\n"

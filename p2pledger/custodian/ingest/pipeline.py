@@ -9,11 +9,11 @@ import trio
 
 from p2pledger.client.ledger import LedgerClient, Receipt
 from p2pledger.custodian.ingest.commit import commit_kept, commit_missing, keep_and_commit
-from p2pledger.custodian.ingest.labelling import Judged
-from p2pledger.custodian.ingest.reingest import OLDER_VERSION, ChartStanding
-from p2pledger.custodian.ingest.seal import Origin, batch_id_of, batch_operation, judge, prepare_part
-from p2pledger.custodian.ingest.split_by_patient import Charts, Part
-from p2pledger.fhir.spans import Extracted
+from p2pledger.custodian.ingest.labelling import LabellingResult
+from p2pledger.custodian.ingest.reingest import OLDER_VERSION, ChartComparison
+from p2pledger.custodian.ingest.seal import IngestContext, batch_id_of, batch_operation, judge, prepare_part
+from p2pledger.custodian.ingest.split_by_patient import ChartPart, Charts
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.health.records.batches import RecordBatch
 from p2pledger.health.records.versions import RecordSupersede
 from p2pledger.primitives.errors import Code, Refused, Rejected
@@ -23,13 +23,13 @@ from p2pledger.vault.replicas import Replicas
 from p2pledger.wallet.keyring import Patient
 
 
-class Taking:
+class IngestRun:
     """One ingest run, with counts of what it has done so far."""
 
-    def __init__(self, charts: Charts, origin: Origin, vault: Vault, replicas: Replicas | None = None) -> None:
+    def __init__(self, charts: Charts, origin: IngestContext, vault: Vault, replicas: Replicas | None = None) -> None:
         self._charts, self._origin = charts, origin
         self._vault, self._replicas = vault, replicas
-        self._together: tuple[Sequence[Extracted], Judged] | None = None
+        self._together: tuple[Sequence[ExtractedResource], LabellingResult] | None = None
         """The last chart that came in several parts, and its labels."""
         self.committed: list[tuple[RecordBatch, Receipt]] = []
         self._refusal: Refused | Rejected | None = None
@@ -73,11 +73,11 @@ class Taking:
         charts.leave_unnamed()
         charts.leave_missing_pages()
 
-    def _standing(self, patient: Patient, knows_versions: bool) -> ChartStanding:
-        return ChartStanding(self._vault, patient.pid, self._origin, knows_versions=knows_versions)
+    def _standing(self, patient: Patient, knows_versions: bool) -> ChartComparison:
+        return ChartComparison(self._vault, patient.pid, self._origin, knows_versions=knows_versions)
 
     async def _take_part(
-        self, ledger: LedgerClient, part: Part, patient: Patient, standing: ChartStanding, progress: Progress
+        self, ledger: LedgerClient, part: ChartPart, patient: Patient, standing: ChartComparison, progress: Progress
     ) -> None:
         batch_id = batch_id_of(part, self._origin, patient)
         is_begun = await trio.to_thread.run_sync(self._vault.has_batch, batch_id)
@@ -112,7 +112,7 @@ class Taking:
             self._refusal = error
             self.known.append(batch_id)
 
-    def _judged(self, part: Part, patient: Patient) -> Judged:
+    def _judged(self, part: ChartPart, patient: Patient) -> LabellingResult:
         """Return a part's labels. A chart in several parts is labelled as a whole, when its first part comes up."""
         if not part.chart:
             return judge(part, self._origin, patient)
@@ -132,7 +132,7 @@ class Taking:
             self._count(await trio.to_thread.run_sync(self._vault.manifest, batch_id), receipt)
         self.known += sorted(unsure - committed.keys())
 
-    def _add_up(self, standing: ChartStanding) -> None:
+    def _add_up(self, standing: ChartComparison) -> None:
         self.unchanged += standing.unchanged
         self.revised += standing.revised
         self.beside += standing.beside

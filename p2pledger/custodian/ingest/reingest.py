@@ -16,11 +16,11 @@ from datetime import datetime
 from functools import lru_cache, reduce
 from typing import Any
 
-from p2pledger.custodian.ingest.seal import Origin
-from p2pledger.custodian.ingest.split_by_patient import Part
-from p2pledger.fhir.identity import are_several, clearer, is_own, may_be_one, source_of
+from p2pledger.custodian.ingest.seal import IngestContext
+from p2pledger.custodian.ingest.split_by_patient import ChartPart
+from p2pledger.fhir.identity import are_several, clearer, is_server_id, may_be_same_source, source_of
 from p2pledger.fhir.sensitivity import covers
-from p2pledger.fhir.spans import Extracted
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, commit
 from p2pledger.health.records.versions import RecordSupersede, Revision
 from p2pledger.primitives import limits
@@ -52,13 +52,13 @@ class _StoredRecord:
         return self.manifest.ref(self.entry.index)
 
 
-class ChartStanding:
+class ChartComparison:
     """An index of a patient's current records, with counts of how incoming records compared with them.
 
     A chart may have millions of records, so only the location of each is held in memory, in about a hundred bytes.
     """
 
-    def __init__(self, vault: Vault, pid: bytes, origin: Origin, *, knows_versions: bool) -> None:
+    def __init__(self, vault: Vault, pid: bytes, origin: IngestContext, *, knows_versions: bool) -> None:
         """Index the patient's chart. `origin` describes the incoming records."""
         self.unchanged = self.revised = self.beside = 0
         self.unclear = 0
@@ -125,7 +125,7 @@ class ChartStanding:
                 if held is not None and (held.entry.resource_type, held.entry.resource_id) == name:
                     yield held
 
-    def portions(self, part: Part, *, is_begun: bool = False) -> Iterator[Part]:
+    def portions(self, part: ChartPart, *, is_begun: bool = False) -> Iterator[ChartPart]:
         """Yield the records of a part that need ingesting, one batch at a time. `add` each before taking the next.
 
         The first batch gets the digest of the whole part, so that the same files are recognised later. Set `is_begun`
@@ -140,7 +140,7 @@ class ChartStanding:
                 yield replace(part, taken=some, sources=self._sources, digest=digest)
                 is_begun = True
 
-    def _rounds(self, items: Sequence[Extracted]) -> Iterator[Sequence[int]]:
+    def _rounds(self, items: Sequence[ExtractedResource]) -> Iterator[Sequence[int]]:
         """Yield all positions in rounds, so that each version of a record has its own round, oldest first."""
         if not self._knows_versions:
             yield range(len(items))
@@ -149,15 +149,15 @@ class ChartStanding:
         identifiers: Counter[tuple[str, str]] = Counter()
         for place, item in enumerate(items):
             name = self._origin.known_by(item, self._pid)
-            alike[item.resource_type, name if is_own(name) else f"{place}|"].append(place)
-            identifiers[item.resource_type, name] += not is_own(name)
+            alike[item.resource_type, name if is_server_id(name) else f"{place}|"].append(place)
+            identifiers[item.resource_type, name] += not is_server_id(name)
         self._shared = frozenset(name for name, count in identifiers.items() if count > 1)
         for places in alike.values():
             places.sort(key=lambda place: _order(items[place], place))
         for number in range(max(map(len, alike.values()), default=0)):
             yield sorted(places[number] for places in alike.values() if number < len(places))
 
-    def _taken(self, place: int, item: Extracted, labels: Sequence[str]) -> list[Taken]:
+    def _taken(self, place: int, item: ExtractedResource, labels: Sequence[str]) -> list[Taken]:
         """Return what to ingest for one item, which is nothing if the chart already has it.
 
         If an earlier protocol version left several copies of the record in the chart, each copy gets a new version.
@@ -176,7 +176,7 @@ class ChartStanding:
             self.older.append(item.place)
         return [(place, one.ref) for one in earlier] if held else [(place, None)]
 
-    def _earlier(self, place: int, item: Extracted) -> list[_StoredRecord]:
+    def _earlier(self, place: int, item: ExtractedResource) -> list[_StoredRecord]:
         """Return the chart's existing copies of this record."""
         name = self._origin.known_by(item, self._pid)
         named, source = list(self._held((item.resource_type, name))), source_of(item, self._origin.source)
@@ -184,26 +184,26 @@ class ChartStanding:
             found = [one for one in named if one.source == source]
         else:
             found = named
-        if not is_own(name) and found:
+        if not is_server_id(name) and found:
             is_shared = len(found) > 1 or (item.resource_type, name) in self._shared
             if is_shared or not self._is_alike(found[0], item):
                 return [one for one in found if self._is_same(one, item)]
         if found:
             self._sources[place] = reduce(clearer, (one.source for one in found), source)
             return found
-        perhaps = [one for one in named if may_be_one(one.source, source)]
+        perhaps = [one for one in named if may_be_same_source(one.source, source)]
         same = [one for one in perhaps if self._is_same(one, item)]
         self.unclear += bool(perhaps) and not same
         return same
 
-    def _is_alike(self, held: _StoredRecord, item: Extracted) -> bool:
+    def _is_alike(self, held: _StoredRecord, item: ExtractedResource) -> bool:
         """Check whether two records with the same identifier have the same code. All results of one order may share an
         identifier.
         """
         resource = self._read(held)
         return resource is None or resource.get("code") == item.resource.get("code")
 
-    def _is_same(self, held: _StoredRecord, item: Extracted) -> bool:
+    def _is_same(self, held: _StoredRecord, item: ExtractedResource) -> bool:
         entry = held.entry
         if self._origin.capsules is not None and entry.capsule is None:
             return False
@@ -211,7 +211,7 @@ class ChartStanding:
             return True
         return item.media_type == FHIR_JSON and self._read(held) == item.resource
 
-    def _is_newer(self, held: _StoredRecord, item: Extracted) -> bool:
+    def _is_newer(self, held: _StoredRecord, item: ExtractedResource) -> bool:
         resource = self._read(held) if item.media_type == FHIR_JSON else None
         told = _version if _updated(item.resource) == _updated(resource) else _updated
         mine, its = told(item.resource), told(resource)
@@ -243,7 +243,7 @@ def _version(resource: Any) -> int | None:
         return None
 
 
-def _order(item: Extracted, place: int) -> tuple[float, int, int]:
+def _order(item: ExtractedResource, place: int) -> tuple[float, int, int]:
     """Return a key that sorts the versions of a record oldest first. A history Bundle lists the newest first."""
     is_history = item.around.get("type") == "history"
     return _updated(item.resource) or 0.0, _version(item.resource) or 0, -place if is_history else place
@@ -261,13 +261,13 @@ def _cut(taken: list[Taken]) -> Iterator[list[Taken]]:
         yield taken[start:]
 
 
-def _digest(part: Part, taken: Sequence[Taken]) -> bytes:
+def _digest(part: ChartPart, taken: Sequence[Taken]) -> bytes:
     """Return a digest that differs for each selection from the same files."""
     chosen = (f"{place} {earlier}" for place, earlier in taken)
     return sha256(part.digest + "\n".join(chosen).encode())
 
 
-def succession_of(manifest: Manifest, vault: Vault) -> Iterator[RecordSupersede]:
+def supersede_operations(manifest: Manifest, vault: Vault) -> Iterator[RecordSupersede]:
     """Yield the operations that tell the chain which records of a batch are new versions, if any are."""
     leaves = {leaf.index: leaf for leaf in manifest.leaves()}
     revisions = sorted(manifest.revisions.items())

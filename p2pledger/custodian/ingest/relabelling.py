@@ -10,10 +10,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from p2pledger.custodian.ingest.labelling import Judges
-from p2pledger.custodian.ingest.spool import OneByOne
+from p2pledger.custodian.ingest.labelling import LabellingPolicy
+from p2pledger.custodian.ingest.spool import LazySequence
 from p2pledger.fhir.sensitivity import by_reason, coding_of, covers, plain
-from p2pledger.fhir.spans import Extracted
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef
 from p2pledger.primitives.errors import Rejected
 from p2pledger.records.manifest import (
@@ -53,16 +53,16 @@ class Relabelled:
 
 
 def relabelled(
-    vault: Vault, pid: bytes, judges: Judges, *, tells_reasons: bool = False, also_less: bool = False
+    vault: Vault, pid: bytes, judges: LabellingPolicy, *, tells_reasons: bool = False, also_less: bool = False
 ) -> Iterator[Relabelled]:
     """Yield the records that would be more sensitive if the patient's whole chart were ingested today as one file.
 
     With `also_less`, also yield those that would be less sensitive. A person must review these, because a label that
-    was on the Bundle and not on the record is no longer visible. `tells_reasons` is as in `seal.Origin`. Raises as
-    `Vault.open_record` does.
+    was on the Bundle and not on the record is no longer visible. `tells_reasons` is as in `seal.IngestContext`. Raises
+    as `Vault.open_record` does.
     """
     found = last_versions(vault.chart(pid))
-    items = OneByOne(lambda index: _item(index, found[index][1], vault.open_entry(*found[index])), len(found))
+    items = LazySequence(lambda index: _item(index, found[index][1], vault.open_entry(*found[index])), len(found))
     judged = judges.label(items)
     for (manifest, entry), labels, reasons in zip(found, judged.labels, judged.by_reason, strict=True):
         today = reasons if tells_reasons else labels
@@ -70,7 +70,7 @@ def relabelled(
             yield Relabelled(manifest, entry, today)
 
 
-def may_need_labels(vault: Vault, pid: bytes, judges: Judges) -> bool:
+def may_need_labels(vault: Vault, pid: bytes, judges: LabellingPolicy) -> bool:
     """Check whether readers can get a record that would be more sensitive today.
 
     Also returns True if the chart is too long or too damaged to tell.
@@ -84,13 +84,13 @@ def may_need_labels(vault: Vault, pid: bytes, judges: Judges) -> bool:
         return True
 
 
-def _item(index: int, entry: ManifestEntry, data: bytes) -> Extracted:
+def _item(index: int, entry: ManifestEntry, data: bytes) -> ExtractedResource:
     """Rebuild the item that was ingested: the resource, or for a document the labels that its custodian stated."""
     if entry.media_type == FHIR_JSON:
-        return Extracted(index, data, json.loads(data, parse_float=str))
+        return ExtractedResource(index, data, json.loads(data, parse_float=str))
     stated = [coding_of(label) for label in plain(entry.labels)]
     resource = {"resourceType": entry.resource_type, "id": entry.resource_id, "securityLabel": stated}
-    return Extracted(index, data, resource, media_type=entry.media_type)
+    return ExtractedResource(index, data, resource, media_type=entry.media_type)
 
 
 def withhold(path: Path, refs: Sequence[RecordRef], known: frozenset[str]) -> None:

@@ -12,8 +12,8 @@ from p2pledger.custodian.ingest.reingest import REVISIONS_IN_BATCH
 from p2pledger.custodian.ingest.relabelling import Relabelled
 from p2pledger.custodian.ingest.seal import (
     Handles,
-    Origin,
-    Prepared,
+    IngestContext,
+    PreparedBatch,
     Sealed,
     batch_operation,
     compartment_name,
@@ -95,7 +95,7 @@ def lasting_into(vault: Vault, pid: bytes, first: int) -> Iterator[Relabelled]:
             yield Relabelled(manifest, entry, entry.labels)
 
 
-def prepared_for(origin: Origin, people: Iterable[bytes], first: int) -> Origin:
+def prepared_for(origin: IngestContext, people: Iterable[bytes], first: int) -> IngestContext:
     """Return a context in which each of these patients has excluded a period that begins with the month `first`."""
     excluded, months = dict(origin.excluded), dict(origin.excluded_months)
     for pid in people:
@@ -105,9 +105,9 @@ def prepared_for(origin: Origin, people: Iterable[bytes], first: int) -> Origin:
     return replace(origin, excluded=excluded, excluded_months=months)
 
 
-def sealed_anew(
-    vault: Vault, found: Sequence[Relabelled], origin: Origin, patient: Patient, *, also_less: bool = False
-) -> Iterator[Prepared]:
+def reseal_records(
+    vault: Vault, found: Sequence[Relabelled], origin: IngestContext, patient: Patient, *, also_less: bool = False
+) -> Iterator[PreparedBatch]:
     """Yield batches with new versions of one patient's records, under today's labels.
 
     No record loses a label unless `also_less` is set.
@@ -123,8 +123,8 @@ def sealed_anew(
 
 
 def _sealed_anew(
-    vault: Vault, found: Sequence[Relabelled], origin: Origin, patient: Patient, also_less: bool
-) -> Prepared:
+    vault: Vault, found: Sequence[Relabelled], origin: IngestContext, patient: Patient, also_less: bool
+) -> PreparedBatch:
     custodian, handles = origin.custodian, Handles(origin.custodian, patient.pid)
     labelled = [(one, one.labels if also_less else one.joined) for one in found]
     digest = sha256("\n".join(f"{one.ref} {labels}" for one, labels in labelled).encode())
@@ -165,7 +165,7 @@ def _sealed_anew(
         schema=found[0].batch.schema,
         key_epoch=0 if origin.capsules is None else origin.capsules.key_epoch,
     )
-    return Prepared(batch_operation(manifest), manifest, seal_manifest(manifest, custodian, patient), objects)
+    return PreparedBatch(batch_operation(manifest), manifest, seal_manifest(manifest, custodian, patient), objects)
 
 
 @dataclass(frozen=True, slots=True)

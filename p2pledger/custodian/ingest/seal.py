@@ -16,17 +16,17 @@ from functools import cache, partial
 
 from p2pledger.client.encryption import new_key
 from p2pledger.client.plurals import counted
-from p2pledger.custodian.ingest.labelling import Judged, Judges
-from p2pledger.custodian.ingest.split_by_patient import OnLeftOut, Part, Reason
+from p2pledger.custodian.ingest.labelling import LabellingPolicy, LabellingResult
+from p2pledger.custodian.ingest.split_by_patient import ChartPart, LeftOutCount, OnLeftOut
 from p2pledger.fhir.clinical_dates import clinical_date, months_of
 from p2pledger.fhir.compartments import class_of
-from p2pledger.fhir.identity import BY_BYTES, is_own, name_of, source_of
-from p2pledger.fhir.inheritance import Known
-from p2pledger.fhir.origins import Origins
+from p2pledger.fhir.identity import BY_BYTES, is_server_id, name_of, source_of
+from p2pledger.fhir.inheritance import EarlierRecord
+from p2pledger.fhir.origins import OriginResolver
 from p2pledger.fhir.paging import missing_pages
 from p2pledger.fhir.resources import organisation_references
-from p2pledger.fhir.spans import End, Extracted, LeftOut, Resource, Seen, bundle_resources, read_whole
-from p2pledger.fhir.subjects import SEVERAL, UNKNOWN, People, subjects_inside
+from p2pledger.fhir.spans import BundleEnd, ExtractedResource, FileItem, LeftOut, Resource, bundle_resources, read_whole
+from p2pledger.fhir.subjects import SEVERAL, UNKNOWN, PatientResolver, subjects_inside
 from p2pledger.health.key_release.deposits import DepositTable
 from p2pledger.health.key_release.policy import label_of
 from p2pledger.health.records.batches import CompartmentCount, RecordBatch
@@ -54,7 +54,7 @@ from p2pledger.records.manifest import (
 from p2pledger.records.multi_month import excluded_from, marks
 from p2pledger.records.vault import Progress, silent
 from p2pledger.threshold.key_release import KeyRelease
-from p2pledger.threshold.long_term import JointKey, LongTerm
+from p2pledger.threshold.long_term import LongTerm, ThresholdKey
 from p2pledger.threshold.one_time import ONE_TIME_EPOCH
 from p2pledger.wallet.keyring import Custodian, Patient
 
@@ -63,7 +63,7 @@ _SCHEMAS = {"application/dicom": 3, "application/pdf": 4}
 
 
 @dataclass(frozen=True, slots=True)
-class Prepared:
+class PreparedBatch:
     """A batch that is ready to be stored and submitted."""
 
     operation: RecordBatch
@@ -83,7 +83,7 @@ class Capsules:
         self._release = release
 
     @staticmethod
-    def to_key(key: JointKey, chain: ChainId) -> "Capsules":
+    def to_key(key: ThresholdKey, chain: ChainId) -> "Capsules":
         """Encrypt to a threshold key. Raises InvalidInput if one of its commitments is not a curve point."""
         return Capsules(LongTerm(key), key.key_epoch, chain)
 
@@ -103,7 +103,7 @@ class Capsules:
         return self._release.wrap(content_key, label, secrets.token_bytes)
 
 
-def _nothing(pid: bytes) -> tuple[Known, ...]:
+def _nothing(pid: bytes) -> tuple[EarlierRecord, ...]:
     return ()
 
 
@@ -112,7 +112,7 @@ def _no_stays(pid: bytes) -> Mapping[str, str]:
 
 
 @dataclass(frozen=True, slots=True)
-class Origin:
+class IngestContext:
     """The context in which records are ingested: the custodian, how keys are protected, and how labels are found."""
 
     custodian: Custodian
@@ -122,11 +122,11 @@ class Origin:
     """The time whose month undated records are assigned to, or None for now."""
     capsules: Capsules | None = None
     """If None, nobody but the custodian and the patient can ever obtain these records' keys."""
-    judges: Judges = field(default_factory=Judges)
+    judges: LabellingPolicy = field(default_factory=LabellingPolicy)
     """The tables and the program that decide which codes are sensitive."""
-    earlier: Callable[[bytes], Iterable[Known]] = _nothing
+    earlier: Callable[[bytes], Iterable[EarlierRecord]] = _nothing
     """Returns the sensitive records that are already in a patient's chart, by id."""
-    identified: Callable[[bytes], Iterable[Known]] = _nothing
+    identified: Callable[[bytes], Iterable[EarlierRecord]] = _nothing
     """Returns the same records by identifier, which costs more."""
     stays: Callable[[bytes], Mapping[str, str]] = _no_stays
     """Returns, for each encounter already in a patient's chart, the id of the encounter that it is part of."""
@@ -145,7 +145,7 @@ class Origin:
         received = self.received or datetime.now(UTC)
         return received.year * 100 + received.month
 
-    def known_by(self, item: Extracted, pid: bytes) -> str:
+    def known_by(self, item: ExtractedResource, pid: bytes) -> str:
         """Return the name by which a record is recognised when it comes again, or else a keyed hash of its bytes."""
         return name_of(item) or BY_BYTES + self.custodian.derived(b"record" + pid + sha256(item.data)).hex()
 
@@ -166,14 +166,14 @@ def _reporting(on_left_out: OnLeftOut | None) -> Iterator[OnLeftOut]:
     places: dict[str, list[str]] = {}
     yield on_left_out or (lambda why, place: places.setdefault(why, []).append(place))
     for why, found in places.items():
-        message = f"left out: {why}: {Reason(len(found), found[:1])}"
+        message = f"left out: {why}: {LeftOutCount(len(found), found[:1])}"
         warnings.warn(message, LeftOutWarning, stacklevel=4)  # Point at the caller of prepare_*, past contextlib.
 
 
-def _check_complete(files: Mapping[str, Sequence[Seen]], on_left_out: OnLeftOut, allow_partial: bool) -> None:
+def _check_complete(files: Mapping[str, Sequence[FileItem]], on_left_out: OnLeftOut, allow_partial: bool) -> None:
     """Report the entries that hold no record, and refuse a search of which pages are missing."""
     everything = [(name, one) for name, seen in files.items() for one in seen]
-    for message in missing_pages([(name, one) for name, one in everything if isinstance(one, End)]):
+    for message in missing_pages([(name, one) for name, one in everything if isinstance(one, BundleEnd)]):
         if not allow_partial:
             raise Rejected(
                 Code.E_FHIR_INVALID,
@@ -187,13 +187,13 @@ def _check_complete(files: Mapping[str, Sequence[Seen]], on_left_out: OnLeftOut,
 
 def prepare_bundle(
     data: bytes,
-    origin: Origin,
+    origin: IngestContext,
     patient: Patient,
     progress: Progress = silent,
     *,
     allow_partial: bool = False,
     on_left_out: OnLeftOut | None = None,
-) -> Prepared:
+) -> PreparedBatch:
     """Prepare one batch from a Bundle about one patient. Shared resources such as an Organization become records too.
 
     The same bytes for the same patient give the same batch id, so ingesting a file twice ends in E_DUP.
@@ -207,18 +207,18 @@ def prepare_bundle(
     _check_one_patient(items)
     with _reporting(on_left_out) as report:
         _check_complete({"the Bundle": seen}, report, allow_partial)
-    return prepare_part(Part(items, Origins.of(items), sha256(data), True), origin, patient, progress)
+    return prepare_part(ChartPart(items, OriginResolver.of(items), sha256(data), True), origin, patient, progress)
 
 
 def prepare_ndjson(
     files: Sequence[bytes],
-    origin: Origin,
+    origin: IngestContext,
     find: Callable[[str], Patient | None],
     progress: Progress = silent,
     *,
     allow_partial: bool = False,
     on_left_out: OnLeftOut | None = None,
-) -> dict[str, Prepared]:
+) -> dict[str, PreparedBatch]:
     """Prepare one batch per patient from the files of a bulk export, and return the batches by FHIR patient id.
 
     `find` returns the pid and box key for a FHIR patient id, or None to skip that patient. Resources that are about
@@ -229,7 +229,7 @@ def prepare_ndjson(
     """
     read = {f"file {number}": _read_file(data, f"file {number}") for number, data in enumerate(files)}
     found = [item for name, seen in read.items() for item in _resources(name, seen)]
-    origins, batches, done = Origins.of(found), {}, 0
+    origins, batches, done = OriginResolver.of(found), {}, 0
     with _reporting(on_left_out) as report:
         _check_complete(read, report, allow_partial)
         by_patient = _group_by_patient(found, report)
@@ -241,40 +241,40 @@ def prepare_ndjson(
                     report("records about somebody who is not among the given patients", item.place)
             else:
                 digest = sha256(b"\n".join(item.data for item in items))
-                batches[about] = prepare_part(Part(items, origins, digest, False), origin, patient)
+                batches[about] = prepare_part(ChartPart(items, origins, digest, False), origin, patient)
             done += len(items)
             progress(done, total)
     return batches
 
 
-def _read_file(data: bytes, name: str) -> list[Seen]:
+def _read_file(data: bytes, name: str) -> list[FileItem]:
     try:
         return read_whole(data, "file")
     except Rejected as error:
         raise Rejected(error.code, f"{name}, {error.detail}") from error
 
 
-def _resources(name: str, seen: Sequence[Seen]) -> list[Extracted]:
+def _resources(name: str, seen: Sequence[FileItem]) -> list[ExtractedResource]:
     """Return a file's resources, each with its enclosing Bundle, whose security labels apply to it."""
-    found: list[Extracted] = []
+    found: list[ExtractedResource] = []
     around: Resource = {}
     for one in reversed(seen):  # A Bundle's End follows its entries.
-        if isinstance(one, End) and "entry" not in one.place:
+        if isinstance(one, BundleEnd) and "entry" not in one.place:
             around = one.head
-        elif isinstance(one, Extracted):
+        elif isinstance(one, ExtractedResource):
             found.append(replace(one, around=around if "entry" in one.place else {}, place=f"{name}, {one.place}"))
     return found[::-1]
 
 
-def _group_by_patient(items: Sequence[Extracted], on_left_out: OnLeftOut) -> dict[str, list[Extracted]]:
+def _group_by_patient(items: Sequence[ExtractedResource], on_left_out: OnLeftOut) -> dict[str, list[ExtractedResource]]:
     """Group resources by patient. Raises Rejected(E_FHIR_INVALID) if one contains another patient's record."""
-    people, subjects = People(), []
+    people, subjects = PatientResolver(), []
     for item in items:
         try:
             subjects.append(people.add(item.resource, item.full_url))
         except Rejected as error:
             raise Rejected(error.code, f"{item.place}: {error.detail}") from error
-    by_patient: dict[str, list[Extracted]] = {}
+    by_patient: dict[str, list[ExtractedResource]] = {}
     for item, named in zip(items, subjects, strict=True):
         patients = people.who(named) - {SEVERAL}
         if not patients:
@@ -290,9 +290,9 @@ def _group_by_patient(items: Sequence[Extracted], on_left_out: OnLeftOut) -> dic
     return by_patient
 
 
-def _check_one_patient(items: Sequence[Extracted]) -> None:
+def _check_one_patient(items: Sequence[ExtractedResource]) -> None:
     """Check that all entries, and all they contain, are about one patient. Raises Rejected(E_FHIR_INVALID)."""
-    people = People()
+    people = PatientResolver()
     subjects = [people.add(item.resource, item.full_url) for item in items]
     patients = [item for item in items if item.resource_type == "Patient"]
     if len(patients) > 1:
@@ -314,19 +314,21 @@ def _check_one_patient(items: Sequence[Extracted]) -> None:
                 )
 
 
-def batch_id_of(part: Part, origin: Origin, patient: Patient) -> bytes:
+def batch_id_of(part: ChartPart, origin: IngestContext, patient: Patient) -> bytes:
     """Return a batch id that is the same for the same files, so that a repeated ingest is recognised."""
     return origin.custodian.derived(b"batch" + patient.pid + part.digest)
 
 
-def judge(part: Part, origin: Origin, patient: Patient) -> Judged:
+def judge(part: ChartPart, origin: IngestContext, patient: Patient) -> LabellingResult:
     """Label a part's records, taking into account the records that are already in the patient's chart."""
     earlier, identified = partial(origin.earlier, patient.pid), partial(origin.identified, patient.pid)
     judged = origin.judges.label(part.items, earlier, identified)
     return replace(judged, labels=judged.by_reason) if origin.tells_reasons else judged
 
 
-def prepare_part(part: Part, origin: Origin, patient: Patient, progress: Progress = silent) -> Prepared:
+def prepare_part(
+    part: ChartPart, origin: IngestContext, patient: Patient, progress: Progress = silent
+) -> PreparedBatch:
     """Prepare a batch of one patient's records. Raises Rejected(E_FHIR_INVALID) naming the entry and the rule."""
     custodian, items = origin.custodian, part.items
     if len(items) > limits.FHIR_ENTRIES_MAX:
@@ -340,7 +342,9 @@ def prepare_part(part: Part, origin: Origin, patient: Patient, progress: Progres
     for index, (place, earlier) in enumerate(taken):
         item = items[place]
         name = origin.known_by(item, patient.pid)
-        encounter = part.origins.encounter({**item.resource, "id": name} if is_own(name) else item.resource, stays)
+        encounter = part.origins.encounter(
+            {**item.resource, "id": name} if is_server_id(name) else item.resource, stays
+        )
         authors = part.origins.authors(item.resource, AUTHORS_MAX)
         about = _read(item, name, judged.labels[place], authors, encounter, origin.month)
         for kind, named in about.named():
@@ -366,7 +370,9 @@ def prepare_part(part: Part, origin: Origin, patient: Patient, progress: Progres
         key_epoch=0 if origin.capsules is None else origin.capsules.key_epoch,
     )
     unjudged = sum(place in judged.unjudged for place, _ in taken)
-    return Prepared(batch_operation(manifest), manifest, seal_manifest(manifest, custodian, patient), objects, unjudged)
+    return PreparedBatch(
+        batch_operation(manifest), manifest, seal_manifest(manifest, custodian, patient), objects, unjudged
+    )
 
 
 class Handles:
@@ -393,7 +399,7 @@ class Handles:
         return self._custodian.handle(self.pid, kind, name)
 
 
-def _mark(handles: Handles, index: int, about: "_Facts", origin: Origin) -> None:
+def _mark(handles: Handles, index: int, about: "_Facts", origin: IngestContext) -> None:
     """Mark a record that an existing consent excludes: a further copy, or one that lasts into an excluded period."""
     copies = copies_name(f"{about.resource_type}/{about.resource_id or ''}")
     if handles.of("author", copies) in origin.excluded.get(handles.pid, ()):
@@ -401,7 +407,9 @@ def _mark(handles: Handles, index: int, about: "_Facts", origin: Origin) -> None
     mark_lasting(handles, index, (about.month, about.last_month), origin)
 
 
-def mark_lasting(handles: Handles, index: int, lasted: Months, origin: Origin, before: Collection[int] = ()) -> None:
+def mark_lasting(
+    handles: Handles, index: int, lasted: Months, origin: IngestContext, before: Collection[int] = ()
+) -> None:
     """Mark a record for each excluded period that it lasted into. `before` holds its previous version's marks."""
     times, named = origin.excluded_months.get(handles.pid, ()), origin.excluded.get(handles.pid, ())
     into = excluded_from(handles.of("author", LASTING), lasted, times, named)
@@ -419,7 +427,7 @@ class Sealed:
     """The name of its capsule, if it has one."""
 
     @staticmethod
-    def of(data: bytes, ref: RecordRef, origin: Origin, patient: Patient) -> "Sealed":
+    def of(data: bytes, ref: RecordRef, origin: IngestContext, patient: Patient) -> "Sealed":
         """Encrypt a record under a fresh key."""
         key = new_key()
         name, sealed = seal_record(data, ref, origin.custodian, patient, key)
@@ -429,7 +437,7 @@ class Sealed:
         return Sealed(name, {name: sealed, sha256(capsule): capsule}, sha256(capsule))
 
 
-def _entry(index: int, item: Extracted, about: "_Facts", sealed: Sealed, handles: Handles) -> ManifestEntry:
+def _entry(index: int, item: ExtractedResource, about: "_Facts", sealed: Sealed, handles: Handles) -> ManifestEntry:
     salt = secrets.token_bytes(SALT_BYTES)
     return ManifestEntry(
         index=index,
@@ -452,7 +460,7 @@ def _entry(index: int, item: Extracted, about: "_Facts", sealed: Sealed, handles
     )
 
 
-def _schema_of(media_types: Collection[str], part: Part) -> int:
+def _schema_of(media_types: Collection[str], part: ChartPart) -> int:
     kind, *others = media_types
     if kind == FHIR_JSON or others:
         return _BUNDLE_SCHEMA if part.is_bundle else _NDJSON_SCHEMA
@@ -487,7 +495,7 @@ class _Facts:
 
 
 def _read(
-    item: Extracted, name: str, labels: Sequence[str], authors: tuple[str, ...], encounter: str, received: int
+    item: ExtractedResource, name: str, labels: Sequence[str], authors: tuple[str, ...], encounter: str, received: int
 ) -> _Facts:
     try:
         date = clinical_date(item.resource)

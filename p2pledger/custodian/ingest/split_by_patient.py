@@ -16,13 +16,13 @@ from io import BytesIO
 from pathlib import Path
 from typing import Any, BinaryIO, TypeAlias
 
-from p2pledger.custodian.ingest.labelling import Judged
-from p2pledger.custodian.ingest.spool import OneByOne, Spool
+from p2pledger.custodian.ingest.labelling import LabellingResult
+from p2pledger.custodian.ingest.spool import LazySequence, Spool
 from p2pledger.fhir.clinical_dates import months_of
-from p2pledger.fhir.origins import Origins
+from p2pledger.fhir.origins import OriginResolver
 from p2pledger.fhir.paging import missing_pages
-from p2pledger.fhir.spans import End, Extracted, LeftOut, Resource, Seen, read
-from p2pledger.fhir.subjects import SEVERAL, People, Subjects, attached_to, subjects_inside
+from p2pledger.fhir.spans import BundleEnd, ExtractedResource, FileItem, LeftOut, Resource, read
+from p2pledger.fhir.subjects import SEVERAL, PatientResolver, Subjects, attached_to, subjects_inside
 from p2pledger.health.records.commitments import RecordRef
 from p2pledger.health.records.versions import Change
 from p2pledger.primitives import limits
@@ -43,7 +43,7 @@ OnLeftOut: TypeAlias = Callable[[str, str], object]
 
 
 @dataclass(slots=True)
-class Reason:
+class LeftOutCount:
     """How many items were left out for one reason, and where the first few are."""
 
     count: int = 0
@@ -55,12 +55,12 @@ class Reason:
 
 
 @dataclass(frozen=True, slots=True)
-class Part:
+class ChartPart:
     """Records of one patient for one batch."""
 
-    items: Sequence[Extracted]
+    items: Sequence[ExtractedResource]
     """The records. They may be on disk, so read them in order and as seldom as possible."""
-    origins: Origins
+    origins: OriginResolver
     """The authors and encounters of everything that came with these records."""
     digest: bytes
     """The digest of the input, so that the same files give the same batch."""
@@ -69,11 +69,11 @@ class Part:
     """The positions of the items to ingest, each with the record that it supersedes. None means that all are new."""
     sources: Mapping[int, str] = field(default_factory=dict)
     """By position, the server of items that do not state it as clearly themselves (`identity.source_of`)."""
-    judged: Judged | None = None
+    judged: LabellingResult | None = None
     """The items' labels, if they were already computed."""
     change: Change = "revised"
     """Why the new versions are made."""
-    chart: Sequence[Extracted] = ()
+    chart: Sequence[ExtractedResource] = ()
     """All incoming records, if this part has only some. A record inherits the labels of those that it refers to."""
     first: int = 0
     """The position of this part's first item in `chart`."""
@@ -110,12 +110,12 @@ class Charts:
         `on_left_out` is called with the reason and the place of everything that is left out.
         """
         self._on_left_out = on_left_out
-        self.left_out: dict[str, Reason] = {}
-        self._pages: list[tuple[str, End]] = []
+        self.left_out: dict[str, LeftOutCount] = {}
+        self._pages: list[tuple[str, BundleEnd]] = []
         """The Bundles that may be pages of a longer result, each with the name of its file."""
         self._spool = Spool(folder)
         self._around: list[Resource] = []
-        self._people = People()
+        self._people = PatientResolver()
         self._about: dict[Subjects, array[int]] = {}
         """The spool positions of records, grouped by how they refer to their patients."""
         self._inside: list[tuple[str, Subjects, Subjects]] = []
@@ -184,7 +184,7 @@ class Charts:
             self._take(name, seen)
             places += "entry" not in seen.place
             done(file.tell())
-        return hashed.digest() if places == 1 and isinstance(seen, End) else None
+        return hashed.digest() if places == 1 and isinstance(seen, BundleEnd) else None
 
     def _files_in(self, paths: Sequence[Path]) -> Iterator[Path]:
         for path in paths:
@@ -204,23 +204,23 @@ class Charts:
                 elif one.is_symlink() or not one.is_dir():
                     self.leave_out("a link or device, which is not followed", str(one))
 
-    def _take(self, name: str, seen: Seen) -> None:
+    def _take(self, name: str, seen: FileItem) -> None:
         match seen:
             case LeftOut():
                 self.leave_out(seen.reason, f"{name}, {seen.place}")
-            case End():
+            case BundleEnd():
                 if "link" in seen.head or "total" in seen.head:
                     self._pages.append((name, seen))
                 if "entry" not in seen.place:
                     self._around.append({name: seen.head.get(name) for name in ("meta", "link", "type")})
-            case Extracted():
+            case ExtractedResource():
                 try:
                     months_of(seen.resource)  # Find invalid dates before anything is stored.
                     self._keep(seen, f"{name}, {seen.place}")
                 except Rejected as error:
                     raise Rejected(error.code, f"{seen.place}: {error.detail}") from error
 
-    def _keep(self, found: Extracted, place: str) -> None:
+    def _keep(self, found: ExtractedResource, place: str) -> None:
         bundle = len(self._around) if "entry" in found.place else None
         at = self._spool.put(encode(_Kept(place, found.data, found.full_url, bundle)))
         subjects = self._people.add(found.resource, found.full_url)
@@ -258,7 +258,7 @@ class Charts:
     def leave_out(self, why: str, place: str) -> None:
         """Count something as left out."""
         self._on_left_out(why, place)
-        reason = self.left_out.setdefault(why, Reason())
+        reason = self.left_out.setdefault(why, LeftOutCount())
         reason.count += 1
         if len(reason.places) < _PLACES_SHOWN:
             reason.places.append(place)
@@ -274,7 +274,7 @@ class Charts:
 
     # Charts
 
-    def parts(self, patient: str) -> Iterator[Part]:
+    def parts(self, patient: str) -> Iterator[ChartPart]:
         """Yield everything that belongs to a patient, in parts that fit into memory and within the batch limits."""
         own, digest = self._own[patient], hashlib.sha256()
         is_alone = len(self._own) == 1
@@ -290,14 +290,14 @@ class Charts:
         self._wanted |= wanted
         cuts = list(self._cut(sorted([*own, *(self._shared[index].at for index in wanted)])))
         everything = [at for places in cuts for at in places]
-        chart = OneByOne(partial(self._extracted, everything), len(everything))
-        origins, first = Origins.of(chart), 0
+        chart = LazySequence(partial(self._extracted, everything), len(everything))
+        origins, first = OriginResolver.of(chart), 0
         is_cut = len(cuts) > 1 and len(chart) <= _JUDGED_TOGETHER_MAX
         whole = self._bundle if self._bundle is not None and is_alone else digest.digest()
         for number, places in enumerate(cuts):
             part = whole if len(cuts) == 1 else hashlib.sha256(whole + number.to_bytes(4)).digest()
-            items = OneByOne(partial(self._extracted, places), len(places))
-            yield Part(items, origins, part, self._bundle is not None, chart=chart if is_cut else (), first=first)
+            items = LazySequence(partial(self._extracted, places), len(places))
+            yield ChartPart(items, origins, part, self._bundle is not None, chart=chart if is_cut else (), first=first)
             first += len(places)
 
     def leave(self, patient: str, why: str) -> None:
@@ -337,11 +337,11 @@ class Charts:
     def _kept(self, at: int) -> _Kept:
         return decode(_Kept, self._spool.get(at), _KEPT_BYTES_MAX)
 
-    def _extracted(self, places: Sequence[int], index: int) -> Extracted:
+    def _extracted(self, places: Sequence[int], index: int) -> ExtractedResource:
         kept = self._kept(places[index])
         resource: Resource = json.loads(kept.data, parse_float=str)
         around = {} if kept.bundle is None else self._around[kept.bundle]
-        return Extracted(index, kept.data, resource, kept.full_url, around, kept.place)
+        return ExtractedResource(index, kept.data, resource, kept.full_url, around, kept.place)
 
 
 def _added(progress: Progress, before: int, total: int, done: int) -> None:
@@ -354,7 +354,7 @@ def _has_resources(path: Path) -> bool:
         return '"resourceType"' in next(pieces_of(file, str(path)), "")
 
 
-def _names_of(found: Extracted) -> Iterator[str]:
+def _names_of(found: ExtractedResource) -> Iterator[str]:
     """Yield the references by which other resources may refer to this one."""
     kind = found.resource_type
     yield f"{kind}/{found.resource.get('id')}"

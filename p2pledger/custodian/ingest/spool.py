@@ -42,7 +42,7 @@ class Spool:
         return decrypt(self._key, sealed[: self._nonce_bytes], sealed[self._nonce_bytes :], place.to_bytes(_SIZE_BYTES))
 
 
-class OneByOne(Sequence[T]):
+class LazySequence(Sequence[T]):
     """A sequence that loads an item each time it is accessed, so that only that item takes memory."""
 
     def __init__(self, get: Callable[[int], T], size: int) -> None:

@@ -35,7 +35,7 @@ _NOBODY = SigningKey(bytes(32))
 
 
 @dataclass(frozen=True, slots=True)
-class Way:
+class RequestVariant:
     """One way of making a request: the consent card to present, and how much to declare."""
 
     card: ConsentCard | None
@@ -45,16 +45,16 @@ class Way:
 
 
 @dataclass(frozen=True, slots=True)
-class Reach:
+class AllowedGroup:
     """A group of records that one request would be allowed to read."""
 
-    way: Way
+    way: RequestVariant
     places: tuple[int, ...]
     """The records' positions in the chart's index."""
 
 
 @dataclass(frozen=True, slots=True)
-class Question:
+class PreviewQuery:
     """The subject of a preview: the reader's organisation, the purpose and the chart."""
 
     chain: ChainId
@@ -64,12 +64,12 @@ class Question:
     chart: ChartIndex
 
 
-async def allowed(question: Question, ways: Sequence[Way], foresee: Foresee) -> list[Reach]:
+async def allowed(question: PreviewQuery, ways: Sequence[RequestVariant], foresee: Foresee) -> list[AllowedGroup]:
     """Return the groups of records that would be allowed, trying each way on the records that are still left.
 
     Raises the errors of `foresee`.
     """
-    left, found = set(range(len(question.chart.entries))), list[Reach]()
+    left, found = set(range(len(question.chart.entries))), list[AllowedGroup]()
     for way in ways:
         parts = await _Search(question, way, foresee).of(sorted(left))
         found += parts
@@ -81,19 +81,19 @@ async def allowed(question: Question, ways: Sequence[Way], foresee: Foresee) -> 
 
 @dataclass(frozen=True, slots=True)
 class _Search:
-    """The search for allowed records using one `Way`."""
+    """The search for allowed records using one `RequestVariant`."""
 
-    question: Question
-    way: Way
+    question: PreviewQuery
+    way: RequestVariant
     foresee: Foresee
 
-    async def of(self, places: Sequence[int]) -> list[Reach]:
+    async def of(self, places: Sequence[int]) -> list[AllowedGroup]:
         if await self._is_allowed([places]) == [True]:
-            return [Reach(self.way, tuple(places))]
+            return [AllowedGroup(self.way, tuple(places))]
         kinds = list(self._kinds(places))
         judged = await self._is_allowed(kinds)
         halves = await self._halved([kind for kind, is_allowed in zip(kinds, judged, strict=True) if is_allowed])
-        return [Reach(self.way, tuple(part)) for part in await self._joined(halves)]
+        return [AllowedGroup(self.way, tuple(part)) for part in await self._joined(halves)]
 
     async def _halved(self, kinds: Sequence[Sequence[int]]) -> list[list[int]]:
         """Bisect individually allowed groups into allowed unions. A union can match an exception that no group does."""
@@ -160,7 +160,7 @@ class _Search:
             return None
 
 
-def _declaration(entry: IndexEntry, place: int, way: Way) -> object:
+def _declaration(entry: IndexEntry, place: int, way: RequestVariant) -> object:
     if way.by_name:
         return place
     plain = (entry.compartments, entry.labels)

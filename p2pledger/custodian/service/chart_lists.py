@@ -7,12 +7,12 @@ import trio
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.ingest.exclusions import names_records
-from p2pledger.custodian.service.access_preview import Question, Reach, Way, allowed
+from p2pledger.custodian.service.access_preview import AllowedGroup, PreviewQuery, RequestVariant, allowed
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.health.records.erasure import NOTHING, ErasedOf
-from p2pledger.health.records.versions import KEEPING
+from p2pledger.health.records.versions import OLD_VERSION_PURPOSES
 from p2pledger.network.dry_run_api import Foresee, ForeseeReply
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
@@ -63,7 +63,7 @@ class ChartLists:
         Only some purposes see old ones. Raises Unavailable or StoreError.
         """
         async with self._listing:
-            chart, manifests = await self._chart(question.pid, with_earlier=question.purpose in KEEPING)
+            chart, manifests = await self._chart(question.pid, with_earlier=question.purpose in OLD_VERSION_PURPOSES)
             refs = Lineage(manifests).all_of(question.record)[::-1]
             chart = replace(chart, entries=tuple(entry for entry in chart.entries if entry.ref in refs))
             parts = await self._parts(reader, question, chart) if chart.entries else []
@@ -72,14 +72,16 @@ class ChartLists:
         told = tuple(_told(part, chart, entries) for part in parts)
         return VersionsReply(told, tuple(ref for ref in refs if ref in allowed))
 
-    async def _parts(self, reader: AccountKey, question: ListAllowed | ListVersions, chart: ChartIndex) -> list[Reach]:
+    async def _parts(
+        self, reader: AccountKey, question: ListAllowed | ListVersions, chart: ChartIndex
+    ) -> list[AllowedGroup]:
         ledger = self._ledger()
 
         async def foresee(requests: Sequence[AccessRequest]) -> Sequence[int]:
             reply = await ledger.ask_unverified(Foresee(0, reader, tuple(requests)), ForeseeReply)
             return [one.code for one in reply.decisions]
 
-        asked = Question(ledger.founding.chain, question.organisation, question.purpose, chart)
+        asked = PreviewQuery(ledger.founding.chain, question.organisation, question.purpose, chart)
         return await allowed(asked, await self._ways(question.pid), foresee)
 
     async def _chart(self, pid: Bytes16, *, with_earlier: bool = False) -> tuple[ChartIndex, list[Manifest]]:
@@ -131,16 +133,16 @@ class ChartLists:
             self._committed.add(batch_id)
         return True
 
-    async def _ways(self, pid: bytes) -> list[Way]:
+    async def _ways(self, pid: bytes) -> list[RequestVariant]:
         """Return all ways in which a request could be allowed, starting with those that declare the least."""
         cards = [None, *await self._cards.of(pid)]
-        ways = [Way(card, declared) for declared in (False, True) for card in cards]
+        ways = [RequestVariant(card, declared) for declared in (False, True) for card in cards]
         if any(names_records(consent.terms) for consent in await self._ledger().consents(pid)):
-            ways += [Way(card, declared=True, by_name=True) for card in cards]
+            ways += [RequestVariant(card, declared=True, by_name=True) for card in cards]
         return ways
 
 
-def _told(part: Reach, chart: ChartIndex, entries: dict[tuple[bytes, int], ManifestEntry]) -> AllowedPart:
+def _told(part: AllowedGroup, chart: ChartIndex, entries: dict[tuple[bytes, int], ManifestEntry]) -> AllowedPart:
     card = part.way.card
     records = []
     for place in part.places:

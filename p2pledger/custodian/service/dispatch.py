@@ -11,7 +11,7 @@ from p2pledger.custodian.ingest.seal import Handles
 from p2pledger.custodian.service.chart_lists import ChartLists
 from p2pledger.custodian.service.consent_cards import Cards
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.emergency_reasons import Slips
+from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.custodian.service.emergency_summaries import Summaries
 from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.intake import RecordIntake
@@ -32,6 +32,7 @@ from p2pledger.vault.custodian_wire import (
     ChartReply,
     CheckStaffList,
     CosignEmergency,
+    CustodianRequest,
     DescribeChart,
     DescribeChartOf,
     DescribeReader,
@@ -52,7 +53,6 @@ from p2pledger.vault.custodian_wire import (
     ListVersions,
     NameHandles,
     NodeReply,
-    OfficeQuestion,
     OpenSummary,
     PersonReply,
     PrepareOpening,
@@ -79,7 +79,7 @@ _NOBODY = Bytes16(bytes(16))
 """No patient has this pid."""
 
 
-class Desk:
+class CustodianDispatcher:
     """The request dispatcher of one organisation's custodian service."""
 
     def __init__(
@@ -100,7 +100,7 @@ class Desk:
         """
         self._ledger, self._wallet, self._own = ledger, wallet(), own
         tables, custodian = Tables(tables_file, self._wallet.custodian), self._wallet.custodian
-        self._people, self._cards, self._slips = PeopleTable(tables), Cards(tables, ledger), Slips(tables)
+        self._people, self._cards, self._slips = PeopleTable(tables), Cards(tables, ledger), EmergencyReasons(tables)
         self.staff = Staff(ledger, wallet, tables, staff_list)
         self._intake = RecordIntake(ledger, vault, replicas, custodian, self._people, labels)
         self._proposals = Proposals(tables, self._cards, ledger, vault, custodian)
@@ -108,7 +108,7 @@ class Desk:
         self._readers = ReaderDirectory(ledger)
         self.summaries = Summaries(emergency, ledger, self._wallet, self.staff, self._readers)
 
-    async def answer(self, caller: Caller, question: OfficeQuestion) -> Answer:
+    async def answer(self, caller: Caller, question: CustodianRequest) -> Answer:
         """Check that the caller may make this request, and handle it. Raises Rejected, Unavailable or StoreError."""
         is_for_readers = isinstance(question, ListAllowed | ListVersions | KeepSlip)
         if caller.gateway not in self._own and not (caller.gateway is not None and is_for_readers):
@@ -180,7 +180,7 @@ class Desk:
         await self._proposals.settle(pid)
         return tuple(card.dump() for card in await self._cards.of(pid))
 
-    async def _require_own(self, account: AccountKey, question: OfficeQuestion) -> None:
+    async def _require_own(self, account: AccountKey, question: CustodianRequest) -> None:
         """Raise Rejected(E_ROLE) unless the caller is a patient making a permitted request about themselves."""
         pid = _patient_in(question)
         patient = None if pid is None else await self._patient(pid)
@@ -224,7 +224,7 @@ def _asked_of_node(question: AskNode) -> _AboutPatients:
     return decode(_ABOUT_PATIENTS, question.question, limits.CLIENT_FRAME_BYTES_MAX)
 
 
-def _patient_in(question: OfficeQuestion) -> Bytes16 | None:
+def _patient_in(question: CustodianRequest) -> Bytes16 | None:
     """Return the pid that a request is about, or None if patients may not make this kind of request."""
     match question:
         case ListAllowed() | ListVersions() | DescribeChart() | ListCards() | ListSlips():

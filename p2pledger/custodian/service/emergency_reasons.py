@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import trio
 
-from p2pledger.audit.disclosures import Slip
+from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
 from p2pledger.health.consent.contracts import AccessRequest
 from p2pledger.primitives.codec import decode, encode
@@ -18,7 +18,7 @@ TABLE = "slips"
 
 
 @dataclass(frozen=True, slots=True)
-class Slips:
+class EmergencyReasons:
     """The access statements of all patients' emergency accesses."""
 
     tables: Tables
@@ -26,13 +26,13 @@ class Slips:
     async def keep(self, text: str, request: AccessRequest) -> None:
         """Store an access statement durably. Raises Rejected(E_COMMIT_MISMATCH) if it does not match the request."""
         try:
-            slip = Slip.load(text)
+            slip = AccessStatement.load(text)
             slip.check(request)
         except InvalidInput as error:
             raise Rejected(Code.E_COMMIT_MISMATCH, str(error)) from error
         if slip.access_id != request.access_id:
             raise Rejected(Code.E_COMMIT_MISMATCH, f"the access statement is for access {slip.access_id.hex()}")
-        kept = [one for one in await self.of(request.pid) if Slip.load(one).access_id != slip.access_id]
+        kept = [one for one in await self.of(request.pid) if AccessStatement.load(one).access_id != slip.access_id]
         rows = {request.pid: encode((*kept, slip.dump())[-SLIPS_MAX:])}
         await trio.to_thread.run_sync(self.tables.put, TABLE, rows)
 

@@ -18,7 +18,7 @@ from p2pledger.custodian.service.external_readers import ReaderDirectory
 from p2pledger.custodian.service.staff import Staff
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Rejected
 from p2pledger.primitives.ids import Bytes32
-from p2pledger.records.emergency import EmergencyShelf, PreparedOpening
+from p2pledger.records.emergency import EmergencyStore, PreparedOpening
 from p2pledger.vault.custodian_wire import (
     OpenSummary,
     PreparedReply,
@@ -45,10 +45,10 @@ class Summaries:
     readers: ReaderDirectory
 
     @cached_property
-    def shelf(self) -> EmergencyShelf:
+    def shelf(self) -> EmergencyStore:
         """The store of summaries. Raises ConfigError if its directory is not private."""
         chain = self.ledger().founding.chain
-        return EmergencyShelf(self.folder, chain, self.wallet.organisation, self.wallet.custodian.box)
+        return EmergencyStore(self.folder, chain, self.wallet.organisation, self.wallet.custodian.box)
 
     async def answer(self, question: PrepareOpening | OpenSummary | ShowSummary) -> PreparedReply | SummaryReply:
         """Handle a request. Raises Rejected (E_STATE for a journal entry that is out of sequence) or StoreError."""

@@ -34,7 +34,7 @@ from p2pledger.vault.wire import (
 )
 
 
-class StandIn:
+class FailoverReplica:
     """The failover replica for one custodian. Every call may raise StoreError."""
 
     def __init__(self, copies: ObjectStore, tables: Tables, ledger: Callable[[], LedgerClient], judge: Judge) -> None:

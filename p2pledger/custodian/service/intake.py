@@ -15,11 +15,18 @@ import trio
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.times import instant
 from p2pledger.custodian.ingest.commit import capsules_of, commit_missing
-from p2pledger.custodian.ingest.context import house_origin
-from p2pledger.custodian.ingest.labelling import Judges
-from p2pledger.custodian.ingest.reingest import ChartStanding, succession_of
-from p2pledger.custodian.ingest.seal import Origin, Prepared, batch_id_of, batch_operation, judge, prepare_part
-from p2pledger.custodian.ingest.split_by_patient import Charts, Part
+from p2pledger.custodian.ingest.context import ingest_context
+from p2pledger.custodian.ingest.labelling import LabellingPolicy
+from p2pledger.custodian.ingest.reingest import ChartComparison, supersede_operations
+from p2pledger.custodian.ingest.seal import (
+    IngestContext,
+    PreparedBatch,
+    batch_id_of,
+    batch_operation,
+    judge,
+    prepare_part,
+)
+from p2pledger.custodian.ingest.split_by_patient import ChartPart, Charts
 from p2pledger.custodian.service.patient_index import PeopleTable, Person, identifiers_in
 from p2pledger.fhir.meta import with_meta
 from p2pledger.health import state_keys
@@ -44,7 +51,7 @@ class _Found:
     """The batches that a request results in, before anything is stored."""
 
     batches: list[bytes] = field(default_factory=list)
-    fresh: list[Prepared] = field(default_factory=list)
+    fresh: list[PreparedBatch] = field(default_factory=list)
     relied_on: set[bytes] = field(default_factory=set)
     """Existing batches that already contain some of the records."""
     names: dict[tuple[str, str], Person] = field(default_factory=dict)
@@ -102,7 +109,7 @@ class RecordIntake:
             await self._commit(found)
             return TakenReply(await trio.to_thread.run_sync(self._records, found.batches))
 
-    def _revised(self, part: Part, patient: Patient, origin: Origin) -> _Found:
+    def _revised(self, part: ChartPart, patient: Patient, origin: IngestContext) -> _Found:
         """Prepare a new version. Raises Rejected: E_NOT_FOUND for a wrong earlier record, E_STATE if it is outdated."""
         ((_, earlier),) = part.taken or ()
         assert earlier is not None, "a revision names the version before it"
@@ -127,19 +134,19 @@ class RecordIntake:
             raise Rejected(Code.E_NOT_FOUND, f"there is no patient {pid.hex()}")
         return Patient(pid, identity.box)
 
-    async def _origin(self, question: TakeIn, patients: Sequence[Patient]) -> Origin:
+    async def _origin(self, question: TakeIn, patients: Sequence[Patient]) -> IngestContext:
         ledger = self.ledger()
         capsules = await capsules_of(ledger)
         if capsules is None:
             raise Unavailable("there is no threshold key yet, so no reader could decrypt these records; try later")
-        judges = await trio.to_thread.run_sync(Judges.of_folder, self.labels)
-        return await house_origin(ledger, self.vault, self.custodian, judges, patients, capsules, question.source)
+        judges = await trio.to_thread.run_sync(LabellingPolicy.of_folder, self.labels)
+        return await ingest_context(ledger, self.vault, self.custodian, judges, patients, capsules, question.source)
 
-    def _prepared(self, charts: Charts, patients: dict[str, Patient], origin: Origin) -> _Found:
+    def _prepared(self, charts: Charts, patients: dict[str, Patient], origin: IngestContext) -> _Found:
         found = _Found()
         for name in charts.patients:
             patient = patients[name]
-            standing = ChartStanding(self.vault, patient.pid, origin, knows_versions=origin.tells_reasons)
+            standing = ChartComparison(self.vault, patient.pid, origin, knows_versions=origin.tells_reasons)
             parts = list(charts.parts(name))
             if len(parts) > 1:
                 raise Rejected(Code.E_TOO_LARGE, "too many records of one patient for one batch: split the request")
@@ -210,7 +217,7 @@ class RecordIntake:
         manifests = [self.vault.manifest(batch_id) for batch_id in batches]
         operations: list[Record] = [batch_operation(manifest) for manifest in manifests]
         for manifest in manifests:
-            operations += succession_of(manifest, self.vault)
+            operations += supersede_operations(manifest, self.vault)
         return operations, [name for manifest in manifests for entry in manifest.entries for name in names_of(entry)]
 
     def _records(self, batches: Sequence[bytes]) -> tuple[TakenRecord, ...]:

@@ -30,7 +30,7 @@ _log = structlog.get_logger(__name__)
 
 
 @dataclass(slots=True)
-class Briefer:
+class FailoverUpdater:
     """Keeps one failover replica up to date."""
 
     vault: Vault

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from p2pledger.client.drafts import Draft
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.custodian.service.database import ROW_BYTES_MAX, Tables
-from p2pledger.custodian.service.emergency_reasons import Slips
+from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.custodian.service.staff_credentials import StaffCredentials
 from p2pledger.custodian.service.staff_file import StaffListReader, describe_problems
 from p2pledger.custodian.service.staff_list import ListedPerson
@@ -158,7 +158,7 @@ class Staff:
             case (AccessRequest(purpose="BTG") as request,) if known is not None and employee.emergency is not None:
                 if draft.body.sender == known.account and not known.is_suspended:
                     if question.slip is not None:
-                        await Slips(self.tables).keep(question.slip, request)
+                        await EmergencyReasons(self.tables).keep(question.slip, request)
                     return CosignedReply(draft.signed(self.wallet.account).dump())
         raise Rejected(Code.E_ROLE, "the organisation only cosigns break-the-glass requests of authorised staff")
 

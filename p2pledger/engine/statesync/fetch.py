@@ -14,18 +14,18 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charters
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.epoch_config import EpochConfigs
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.engine.dissemination import transmit
-from p2pledger.engine.epochs import charters_of
+from p2pledger.engine.epochs import load_epoch_configs
 from p2pledger.engine.events import EngineEffect, Note, Reopen, Shelve
 from p2pledger.engine.executor import Executor
-from p2pledger.engine.ports import LedgerStore, Shelf
+from p2pledger.engine.ports import LedgerStore, StagingStore
 from p2pledger.engine.rate_limit import ANSWER_BYTES_PER_MS
 from p2pledger.engine.statesync.install import BARE, BLOCK, ROOT, TARGET, at, shelved
-from p2pledger.engine.statesync.missing import WantedState
+from p2pledger.engine.statesync.missing import MissingState
 from p2pledger.engine.statesync.pruned_blocks import check_past
-from p2pledger.engine.statesync.received import HeldState
+from p2pledger.engine.statesync.received import ReceivedState
 from p2pledger.engine.statesync.serve import IDLE_MS
 from p2pledger.engine.timers import Timers
 from p2pledger.gossip import Router
@@ -84,11 +84,17 @@ class _Peer:
     is_faulty: bool = False
 
 
-class StateTaker:
+class StateFetcher:
     """Downloads a state that this node cannot compute."""
 
     def __init__(
-        self, founding: Founding, executor: Executor, ledger: LedgerStore, router: Router, timers: Timers, shelf: Shelf
+        self,
+        founding: VerifiedGenesis,
+        executor: Executor,
+        ledger: LedgerStore,
+        router: Router,
+        timers: Timers,
+        shelf: StagingStore,
     ) -> None:
         self._founding = founding
         self._executor = executor
@@ -97,17 +103,17 @@ class StateTaker:
         self._timers = timers
         self._shelf = shelf
         self._peers: dict[NodeId, _Peer] = {}
-        self._charters: Charters | None = None
+        self._charters: EpochConfigs | None = None
         """The known epochs, including those learned from downloaded blocks. None until state sync starts."""
         self._tip: Header = founding.header
         """The last block in the staging store."""
         self._bare = Height(0)
         """The height up to which the downloaded blocks may be headers only."""
         self._roots: dict[int, bytes] = {}
-        self._held = HeldState(shelf)
+        self._held = ReceivedState(shelf)
         self._recalling: Iterator[None] | None = None
         """The scan of what was downloaded before a restart, while it is in progress."""
-        self._wanted: WantedState | None = None
+        self._wanted: MissingState | None = None
         self._is_done = False
         self._report_at_ms = 0
 
@@ -153,9 +159,9 @@ class StateTaker:
     def _peer(self, node: NodeId) -> _Peer:
         return self._peers.setdefault(node, _Peer())
 
-    def _resume(self) -> Charters:
+    def _resume(self) -> EpochConfigs:
         """Resume from the staging store, unless this node has got further by itself."""
-        charters = charters_of(self._founding, self._ledger)
+        charters = load_epoch_configs(self._founding, self._ledger)
         done = self._executor.durable
         if done > self._founding.header.height:
             record = self._ledger.block(done)
@@ -235,7 +241,7 @@ class StateTaker:
                 yield from self._refuse(node, f"it offers a state at height {goal} that no header lists")
             elif self._wanted is None:
                 own = part_hashes(next(self._executor.checkpoints()).tree)
-                self._wanted = WantedState.beyond(peer.shown, own, self._held)
+                self._wanted = MissingState.beyond(peer.shown, own, self._held)
 
     def _forget_useless(self, peers: list[_Peer]) -> None:
         """Ignore checkpoints too close to header-only blocks, because the executor needs the last blocks' results.
@@ -305,12 +311,12 @@ class StateTaker:
         self._bare = self._bare if is_whole else last
         yield Shelve(shelved(reply))
 
-    def _take_pairs(self, wanted: WantedState, reply: PairsReply) -> Iterator[EngineEffect]:
+    def _take_pairs(self, wanted: MissingState, reply: PairsReply) -> Iterator[EngineEffect]:
         rows = wanted.take_pairs(reply)
         if rows:
             yield Shelve(rows)
 
-    def _take_rows(self, wanted: WantedState, peer: _Peer, reply: RowsReply) -> Iterator[EngineEffect]:
+    def _take_rows(self, wanted: MissingState, peer: _Peer, reply: RowsReply) -> Iterator[EngineEffect]:
         rows, peer.more = wanted.take_rows(reply)
         if rows:
             yield Shelve(rows)

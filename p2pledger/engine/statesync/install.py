@@ -16,7 +16,7 @@ However large the state is, only a small part of it is in memory at a time.
 from collections.abc import Iterable, Iterator
 from itertools import chain
 
-from p2pledger.chain.epoch_config import NextCharter
+from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.chain.pruned import AnyBatch
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.consensus.messages import Certificate
@@ -28,7 +28,7 @@ from p2pledger.engine.ports import (
     LetGo,
     PutBody,
     PutPruned,
-    Shelf,
+    StagingStore,
     StateFlush,
     StateSnapshot,
     StateStore,
@@ -68,7 +68,7 @@ def shelved(reply: PastReply) -> dict[bytes, bytes | None]:
     return {**rows, at(CERTIFICATE, reply.certificate.height): encode(reply.certificate)}
 
 
-def take_in(shelf: Shelf, ledger: LedgerStore, state: StateStore) -> Height | None:
+def install_staged_state(shelf: StagingStore, ledger: LedgerStore, state: StateStore) -> Height | None:
     """Install a complete downloaded state in the stores. Return its checkpoint, or None if nothing was installed.
 
     Votes, the lock and the sign floor are kept. After a crash the staging store is still there, and the next start
@@ -96,7 +96,7 @@ def take_in(shelf: Shelf, ledger: LedgerStore, state: StateStore) -> Height | No
     return target.checkpoint if is_taken else None
 
 
-def _blocks(shelf: Shelf, first: int, last: int) -> Iterator[PastBlock]:
+def _blocks(shelf: StagingStore, first: int, last: int) -> Iterator[PastBlock]:
     for height in range(first, last + 1):
         data = shelf.get(at(BLOCK, height))
         if data is None:
@@ -112,7 +112,7 @@ def batch_writes(ledger: LedgerStore, key: BatchId, batch: AnyBatch) -> Iterator
         yield PutPruned(key, batch)
 
 
-def _append(shelf: Shelf, ledger: LedgerStore, last: Height, bare: Height) -> None:
+def _append(shelf: StagingStore, ledger: LedgerStore, last: Height, bare: Height) -> None:
     """Append the staged blocks to the ledger, many per write, because each write costs an fsync."""
     tip = ledger.tip()
     if bare > ledger.gone():
@@ -128,7 +128,7 @@ def _append(shelf: Shelf, ledger: LedgerStore, last: Height, bare: Height) -> No
         proof = None if certificate is None else decode(Certificate, certificate, limits.FRAME_BYTES_MAX)
         writes.append(AppendBlock(CommittedRecord(block.header, proof)))
         if charter is not None:
-            writes += entering(decode(NextCharter, charter, limits.FRAME_BYTES_MAX), block.header)
+            writes += entering(decode(NextEpochConfig, charter, limits.FRAME_BYTES_MAX), block.header)
         if charter is not None or height == last or height % BLOCKS_EACH == 0 or size > BYTES_EACH:
             ledger.apply(writes)
             writes, size = [], 0
@@ -150,7 +150,7 @@ def _together(rows: Iterable[tuple[bytes, bytes | None]]) -> Iterator[dict[bytes
 class _Taken:
     """The state at a checkpoint, made of the downloaded parts and this node's own copy of the unchanged parts."""
 
-    def __init__(self, shelf: Shelf, own: StateSnapshot, target: StateShown) -> None:
+    def __init__(self, shelf: StagingStore, own: StateSnapshot, target: StateShown) -> None:
         self._shelf = shelf
         self._own = own
         self._target = target

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from itertools import pairwise
 
-from p2pledger.engine.statesync.received import ROW, HeldState
+from p2pledger.engine.statesync.received import ROW, ReceivedState
 from p2pledger.messages import PairsReply, PairsRequest, RowsReply, RowsRequest, StateShown
 from p2pledger.primitives.errors import InvalidInput, ProofError
 from p2pledger.state.tree import PAIR_BYTES, PARTS, key_hash, part_hash, part_of, part_records, value_hash
@@ -21,11 +21,11 @@ Question = PairsRequest | RowsRequest
 
 
 @dataclass(slots=True)
-class WantedState:
+class MissingState:
     """The parts of one checkpoint's state that we still have to download."""
 
     target: StateShown
-    held: HeldState
+    held: ReceivedState
     unknown: set[int] = field(default_factory=set)
     """The parts whose pairs we do not have yet."""
     missing: set[int] = field(default_factory=set)
@@ -35,7 +35,7 @@ class WantedState:
     """The key at which each request's scan began, by its parts. The scan wraps around and ends at that key."""
 
     @classmethod
-    def beyond(cls, target: StateShown, own: bytes, held: HeldState) -> "WantedState":
+    def beyond(cls, target: StateShown, own: bytes, held: ReceivedState) -> "MissingState":
         """Find the parts that differ from both our own state, with part hashes `own`, and the staged ones."""
         unlike = [part for part in range(PARTS) if _hash_of(own, part) != _hash_of(target.parts, part)]
         unknown = {part for part in unlike if held.parts.get(part) != _hash_of(target.parts, part)}

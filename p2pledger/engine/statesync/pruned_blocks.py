@@ -10,12 +10,12 @@ from typing import Protocol
 
 from p2pledger.chain.batch import batch_id
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.pruned import PrunedBatch, check_batches, prunable
 from p2pledger.chain.receipt import Executed, effects_leaves, effects_root
 from p2pledger.chain.transaction import Body
 from p2pledger.consensus.certificates import check_certificate
-from p2pledger.consensus.epoch_change import Passage, follow
+from p2pledger.consensus.epoch_change import EpochChangeProof, follow
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.engine.ports import LedgerStore
 from p2pledger.execution import keys
@@ -62,11 +62,11 @@ class BlockOutcomes(Protocol):
 
 def past_reply(ledger: LedgerStore, outcomes: BlockOutcomes, request: PastRequest) -> PastReply | None:
     """Build the reply to a request for blocks and receipts. Return None if we cannot prove them within one message."""
-    reply = told_from(ledger, outcomes, request.start)
+    reply = build_past_reply(ledger, outcomes, request.start)
     return None if reply is None or len(encode(reply)) >= limits.FRAME_BYTES_MAX - _WRAPPING else reply
 
 
-def told_from(
+def build_past_reply(
     ledger: LedgerStore, outcomes: BlockOutcomes, start: Height, last: Height | None = None
 ) -> PastReply | None:
     """Build a reply with at least one block from `start`, up to `last` at most, even if it exceeds the message size.
@@ -117,14 +117,14 @@ def _proof(ledger: LedgerStore, outcomes: BlockOutcomes, start: Height) -> Commi
     return None
 
 
-def _passages(ledger: LedgerStore, first: int, last: int) -> Iterator[Passage]:
+def _passages(ledger: LedgerStore, first: int, last: int) -> Iterator[EpochChangeProof]:
     """Yield the epoch change proofs in a range. Raise InvalidInput if an epoch's last block lacks its certificate."""
     for charter in ledger.charters():
         if first < charter.first <= last + 1:
             end = _record(ledger, charter.first - 1)
             if end.certificate is None:
                 raise InvalidInput(f"block {charter.first - 1} ends an epoch without a certificate")
-            yield Passage(end.header, end.certificate, charter)
+            yield EpochChangeProof(end.header, end.certificate, charter)
 
 
 def _record(ledger: LedgerStore, height: int) -> CommittedRecord:
@@ -179,7 +179,7 @@ def bodies_of(batches: Sequence[bytes | PrunedBatch]) -> Iterator[tuple[Transact
 # Checking
 
 
-def check_past(reply: PastReply, parent: Header, charters: Charters) -> list[Header]:
+def check_past(reply: PastReply, parent: Header, charters: EpochConfigs) -> list[Header]:
     """Verify a reply that continues from `parent`, and return all its headers. Raise InvalidInput if it is invalid.
 
     The epochs that the reply proves are added to `charters`.
@@ -212,7 +212,7 @@ def check_past(reply: PastReply, parent: Header, charters: Charters) -> list[Hea
     return headers
 
 
-def _check_bodies(block: PastBlock, charters: Charters) -> None:
+def _check_bodies(block: PastBlock, charters: EpochConfigs) -> None:
     header = block.header
     if any(isinstance(batch, PrunedBatch) for batch in block.batches):
         check_batches(charters.chain, header, block.batches)

@@ -12,7 +12,7 @@ The target checkpoint can change during a download, so some staged rows may be o
 from collections import Counter
 from collections.abc import Iterator, Mapping
 
-from p2pledger.engine.ports import Shelf
+from p2pledger.engine.ports import StagingStore
 from p2pledger.state.tree import PAIR_BYTES, bucket_of, buckets_of, key_hash, part_of, value_hash
 
 ROW, BUCKET, PART = b"s", b"k", b"p"
@@ -30,7 +30,7 @@ def part_key(part: int) -> bytes:
     return PART + part.to_bytes(2, "big")
 
 
-def buckets_on(shelf: Shelf, part: int) -> dict[int, bytes]:
+def buckets_on(shelf: StagingStore, part: int) -> dict[int, bytes]:
     """Read all of a part's buckets from the staging store."""
     buckets = dict.fromkeys(buckets_of(part), b"")
     for key, record in shelf.scan(BUCKET, buckets_of(part).start.to_bytes(3, "big")):
@@ -47,10 +47,10 @@ def place_in(record: bytes, hashed: bytes) -> int | None:
     return None if at % PAIR_BYTES else at // PAIR_BYTES
 
 
-class HeldState:
+class ReceivedState:
     """Tracks which rows are in the staging store and which are missing."""
 
-    def __init__(self, shelf: Shelf) -> None:
+    def __init__(self, shelf: StagingStore) -> None:
         self.reached = b""
         """The key that the last scan reached. The next scan starts there, even for a different checkpoint."""
         self.parts: dict[int, bytes] = {}

@@ -69,7 +69,7 @@ class _Scan:
         return RowsReply(request, tuple(rows), self.after)
 
 
-class Showing:
+class StateServer:
     """Holds the snapshot for state sync, and answers requests from it."""
 
     def __init__(self, executor: Executor, ledger: LedgerStore, timers: Timers, limit: RateLimit) -> None:

@@ -2,14 +2,14 @@
 
 from collections.abc import Iterator
 
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.engine.dissemination import transmit
 from p2pledger.engine.events import EngineEffect
 from p2pledger.engine.executor import Executor
-from p2pledger.engine.ports import LedgerStore, Shelf
+from p2pledger.engine.ports import LedgerStore, StagingStore
 from p2pledger.engine.rate_limit import RateLimit
-from p2pledger.engine.statesync.fetch import StateTaker
-from p2pledger.engine.statesync.serve import SCANS_MAX, Showing
+from p2pledger.engine.statesync.fetch import StateFetcher
+from p2pledger.engine.statesync.serve import SCANS_MAX, StateServer
 from p2pledger.engine.timers import Timers
 from p2pledger.gossip import Router
 from p2pledger.messages import (
@@ -27,17 +27,17 @@ class Transfers:
 
     def __init__(
         self,
-        founding: Founding,
+        founding: VerifiedGenesis,
         executor: Executor,
         ledger: LedgerStore,
-        shelf: Shelf | None,
+        shelf: StagingStore | None,
         router: Router,
         timers: Timers,
         limit: RateLimit,
     ) -> None:
         """Without a staging store (`shelf`), the node serves its state but never downloads one."""
-        self._showing = Showing(executor, ledger, timers, limit)
-        self._taking = None if shelf is None else StateTaker(founding, executor, ledger, router, timers, shelf)
+        self._showing = StateServer(executor, ledger, timers, limit)
+        self._taking = None if shelf is None else StateFetcher(founding, executor, ledger, router, timers, shelf)
         self._router = router
         self._limit = limit
 

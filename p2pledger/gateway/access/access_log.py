@@ -6,14 +6,14 @@ from msgspec import structs
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.verify import VerifiedLog, check_log_reply, proven_page
-from p2pledger.custodian.client import HouseOffice
+from p2pledger.custodian.client import CustodianClient
 from p2pledger.health.access.log import EMPTY
 from p2pledger.network.api import GetLog, LogReply
 from p2pledger.primitives.errors import Unavailable
 from p2pledger.primitives.ids import Bytes16
 
 
-async def proven_log(office: HouseOffice, ledger: LedgerClient, pid: bytes) -> VerifiedLog:
+async def proven_log(office: CustodianClient, ledger: LedgerClient, pid: bytes) -> VerifiedLog:
     """Complete up to the last checkpoint, whoever hands it over. Raises ProofError, Unavailable."""
     lines, releases, reached = list[bytes](), list[bytes](), EMPTY
     while True:

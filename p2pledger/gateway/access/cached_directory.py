@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 import structlog
 import trio
 
-from p2pledger.custodian.client import DescribedChart, HouseOffice
+from p2pledger.custodian.client import CustodianClient, DescribedChart
 from p2pledger.primitives.errors import PeerFault, Unavailable
 from p2pledger.vault.custodian_wire import HandleKind
 
@@ -57,20 +57,20 @@ class RememberedAnswers:
 
 
 @dataclass(frozen=True, slots=True)
-class SteadyOffice(HouseOffice):
+class SteadyOffice(CustodianClient):
     """What reading a chart needs is remembered; all else is asked as ever."""
 
     said: RememberedAnswers = field(default_factory=RememberedAnswers)
 
     async def chart(self, pid: bytes) -> DescribedChart:
-        return await self.said.ask(("chart", pid), partial(HouseOffice.chart, self, pid))
+        return await self.said.ask(("chart", pid), partial(CustodianClient.chart, self, pid))
 
     async def chart_of(self, system: str, value: str) -> DescribedChart:
-        return await self.said.ask(("chart", system, value), partial(HouseOffice.chart_of, self, system, value))
+        return await self.said.ask(("chart", system, value), partial(CustodianClient.chart_of, self, system, value))
 
     async def person(self, system: str, value: str) -> tuple[bytes, bytes] | None:
-        return await self.said.ask(("person", system, value), partial(HouseOffice.person, self, system, value))
+        return await self.said.ask(("person", system, value), partial(CustodianClient.person, self, system, value))
 
     async def handles(self, pid: bytes, names: Sequence[tuple[HandleKind, str]]) -> tuple[bytes, ...]:
-        ask = partial(HouseOffice.handles, self, pid, names)
+        ask = partial(CustodianClient.handles, self, pid, names)
         return await (ask() if len(names) > 1 else self.said.ask(("handles", pid, *names), ask))

@@ -19,11 +19,11 @@ from typing import Any, TypeAlias, TypeVar
 import structlog
 import trio
 
-from p2pledger.custodian.ingest.labelling import Judges
+from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.fhir.code_tables import Labels, codings
-from p2pledger.fhir.inheritance import REFERRERS, Link, Related, identifiers_of, inherited, links
+from p2pledger.fhir.inheritance import REFERRERS, Link, RecordLinks, identifiers_of, inherited, links
 from p2pledger.fhir.sensitivity import Label, restricted
-from p2pledger.fhir.spans import Extracted
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.http.errors import NOT_FOUND, Ended
 from p2pledger.gateway.search.definitions import patient_filter, values_at
 from p2pledger.gateway.upstream import SEARCH_REFUSED, Upstream
@@ -69,11 +69,11 @@ class Labeller:
     """Labels the records of one upstream server."""
 
     upstream: Upstream
-    judges: Judges
+    judges: LabellingPolicy
     time_limit_s: float
     """How long the lookups for one answer may take."""
 
-    async def begin(self, patient: str, items: Sequence[Extracted], purpose: str) -> "LabelLookup":
+    async def begin(self, patient: str, items: Sequence[ExtractedResource], purpose: str) -> "LabelLookup":
         """Label a patient's records by their own content, and return the lookup that can complete these labels."""
         limit_s = min(self.time_limit_s, EMERGENCY_S) if purpose == "BTG" else self.time_limit_s
         lookup = LabelLookup(self.judges, _Fetcher(self.upstream, patient, limit_s, _categories(items)), items)
@@ -86,7 +86,7 @@ class _Record:
     """What labelling needs to know about one record."""
 
     key: _Key
-    related: Related
+    related: RecordLinks
     links: Sequence[Link]
     own: set[Label]
     is_unresolved: bool
@@ -96,7 +96,7 @@ class _Record:
 class LabelLookup:
     """The labels of the records that were found for one answer."""
 
-    def __init__(self, judges: Judges, fetcher: "_Fetcher", items: Sequence[Extracted]) -> None:
+    def __init__(self, judges: LabellingPolicy, fetcher: "_Fetcher", items: Sequence[ExtractedResource]) -> None:
         self.items = items
         self._judges, self._fetcher = judges, fetcher
         self._answer: list[_Record] = []
@@ -135,7 +135,7 @@ class LabelLookup:
         labels = _labels(records) if is_quick else await trio.to_thread.run_sync(_labels, records)
         return [labels[record.key] for record in answer]
 
-    async def _judged(self, items: Sequence[Extracted]) -> list[_Record]:
+    async def _judged(self, items: Sequence[ExtractedResource]) -> list[_Record]:
         """Label records by their own content. If the labelling program fails, they are unresolved."""
         answers: Sequence[Labels | None] | None = [None] * len(items)
         if items and self._judges.program is not None:
@@ -147,7 +147,7 @@ class LabelLookup:
             return [
                 _Record(
                     _key(item),
-                    Related.of(item),
+                    RecordLinks.of(item),
                     links(item),
                     self._judges.own_labels(item, answer)[0],
                     is_unresolved=answers is None,
@@ -179,14 +179,14 @@ class _Fetcher:
         self._upstream, self._patient, self._categories = upstream, patient, categories
         self._deadline = trio.current_time() + time_limit_s
         self._requests_left, self._turn = _REQUESTS_MAX, trio.Semaphore(_REQUESTS_AT_ONCE)
-        self._named: dict[_Key, list[Extracted] | None] = {}
+        self._named: dict[_Key, list[ExtractedResource] | None] = {}
         """The records with an id or identifier; None if the lookup has failed."""
-        self._referrers = defaultdict[_Key, list[tuple[str | None, Extracted]]](list)
+        self._referrers = defaultdict[_Key, list[tuple[str | None, ExtractedResource]]](list)
         """The records of a type that refer to a name, each with the type that its reference gives."""
         self._is_listed: dict[str, bool] = {}
         """For each type that was tried, whether all of the patient's records of that type are known."""
 
-    async def sources_of(self, records: Sequence[_Record], known: Collection[_Key]) -> list[Extracted]:
+    async def sources_of(self, records: Sequence[_Record], known: Collection[_Key]) -> list[ExtractedResource]:
         """Return the records that these inherit from directly, and mark those for which some cannot be found."""
         wanted, referred = defaultdict[str, set[str]](set), defaultdict[str, list[_Record]](list)
         for record in records:
@@ -205,7 +205,7 @@ class _Fetcher:
                     nursery.start_soon(self._find_by_identifier, kind, identifiers)
         return [item for record in records for item in (*self._targets(record, known), *self._referring(record))]
 
-    def _targets(self, record: _Record, known: Collection[_Key]) -> Iterator[Extracted]:
+    def _targets(self, record: _Record, known: Collection[_Key]) -> Iterator[ExtractedResource]:
         """Yield the records that this one refers to, and mark it if a reference is left unresolved."""
         for link in record.links:
             keys = _keys(link)
@@ -216,7 +216,7 @@ class _Fetcher:
                 record.is_unresolved = True
             yield from (item for items in found for item in items or ())
 
-    def _referring(self, record: _Record) -> Iterator[Extracted]:
+    def _referring(self, record: _Record) -> Iterator[ExtractedResource]:
         """Yield the records that pass their labels to this one by referring to it."""
         for kind in REFERRERS.get(record.key[0], ()):
             for name in record.related.names:
@@ -236,7 +236,7 @@ class _Fetcher:
                     nursery.start_soon(self._read, kind, name)
 
     async def _read(self, kind: str, name: str) -> None:
-        async def read() -> list[Extracted]:
+        async def read() -> list[ExtractedResource]:
             try:
                 item = await self._upstream.read(kind, name)
             except Ended as ended:
@@ -255,7 +255,7 @@ class _Fetcher:
         else:
             found = await self._search_chart(kind, parameters)
         self.has_failed |= found is None
-        named = defaultdict[str, list[Extracted]](list)
+        named = defaultdict[str, list[ExtractedResource]](list)
         for item in found or ():
             for name in identifiers_of(item.resource):
                 named[name].append(item)
@@ -297,9 +297,9 @@ class _Fetcher:
                 await self._keep(found)
         return True
 
-    async def _keep(self, items: Sequence[Extracted]) -> None:
+    async def _keep(self, items: Sequence[ExtractedResource]) -> None:
         """Index records by their ids and by the names that they refer to."""
-        related = await _computed(lambda: [Related.of(item) for item in items], items)
+        related = await _computed(lambda: [RecordLinks.of(item) for item in items], items)
         for item, record in zip(items, related, strict=True):
             self._named.setdefault(_key(item), [item])
             for kind, name in record.references:
@@ -307,11 +307,11 @@ class _Fetcher:
 
     async def _search_chart(
         self, kind: str, parameters: Sequence[tuple[str, str]], most: int | None = None
-    ) -> list[Extracted] | None:
+    ) -> list[ExtractedResource] | None:
         """Return the patient's matching records, or None if the search fails or finds more than `most`."""
         upstream = self._upstream if most is None else replace(self._upstream, records_max=most)
 
-        async def search() -> list[Extracted]:
+        async def search() -> list[ExtractedResource]:
             try:
                 return await upstream.search((kind,), [patient_filter(kind, self._patient), *parameters])
             except Ended as ended:
@@ -346,7 +346,7 @@ def _keys(link: Link) -> list[_Key]:
     return [(link.kind, link.name)] if is_valid else []
 
 
-def _categories(items: Sequence[Extracted]) -> set[str]:
+def _categories(items: Sequence[ExtractedResource]) -> set[str]:
     observations = (item.resource for item in items if item.resource_type == "Observation")
     return {*_CATEGORIES, *(code for one in observations for _, code in codings(one.get("category")))}
 
@@ -360,7 +360,7 @@ def _any_of(values: Iterable[str]) -> str:
     return ",".join(re.sub(r"[\\,$]", r"\\\g<0>", value) for value in values)
 
 
-def _key(item: Extracted) -> _Key:
+def _key(item: ExtractedResource) -> _Key:
     return item.resource_type, str(item.resource.get("id"))
 
 
@@ -369,7 +369,7 @@ def _batches(names: Iterable[str]) -> Iterator[Sequence[str]]:
     return (ordered[start : start + _NAMES_AT_ONCE] for start in range(0, len(ordered), _NAMES_AT_ONCE))
 
 
-async def _computed(compute: Callable[[], T], items: Sequence[Extracted]) -> T:
+async def _computed(compute: Callable[[], T], items: Sequence[ExtractedResource]) -> T:
     """Return the result of a computation over records, in a thread if it would hold up other requests."""
     is_quick = sum(len(item.data) for item in items) <= _QUICK_BYTES
     return compute() if is_quick else await trio.to_thread.run_sync(compute)

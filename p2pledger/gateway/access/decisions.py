@@ -15,7 +15,7 @@ import structlog
 import trio
 
 from p2pledger.chain.transaction import Transaction, parse
-from p2pledger.client.bulk import Told
+from p2pledger.client.bulk import UnprovenResult
 from p2pledger.client.drafts import Draft
 from p2pledger.client.ledger import LedgerClient, Outcome
 from p2pledger.client.links import Node
@@ -162,7 +162,7 @@ class Decisions:
     def _is_allowed(self, outcome: Outcome) -> bool:
         if isinstance(outcome, Rejected | Unavailable):
             raise outcome
-        if isinstance(outcome, Told) and outcome.node != self._own:
+        if isinstance(outcome, UnprovenResult) and outcome.node != self._own:
             raise Ended(NO_LEDGER)  # our node has just failed; the next request asks for proofs
         return outcome.code == Code.OK and decision_of(outcome.executed).is_allowed
 

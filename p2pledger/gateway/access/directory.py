@@ -3,7 +3,7 @@
 from typing import Protocol
 
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.custodian.client import HouseOffice
+from p2pledger.custodian.client import CustodianClient
 from p2pledger.gateway.access.member_directory import Practitioner
 from p2pledger.gateway.access.precheck import Chart, Colleague
 from p2pledger.gateway.auth.tokens import Bearer
@@ -13,7 +13,7 @@ class PeopleDesk(Protocol):
     """Who asks, who patients are, and what decides about their charts."""
 
     @property
-    def office(self) -> HouseOffice:
+    def office(self) -> CustodianClient:
         """Of the custodian."""
 
     @property

@@ -15,8 +15,8 @@ from p2pledger.custodian.ingest.exclusions import excluded, excluded_months
 from p2pledger.custodian.ingest.seal import compartment_name
 from p2pledger.fhir.clinical_dates import months_of
 from p2pledger.fhir.compartments import class_of
-from p2pledger.fhir.origins import Origins
-from p2pledger.fhir.spans import Extracted
+from p2pledger.fhir.origins import OriginResolver
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.chart_labels import UNRESOLVED
 from p2pledger.health.consent.contracts import Consent, PolicyException
 from p2pledger.health.records.commitments import AUTHORS_MAX, RecordRef
@@ -44,12 +44,16 @@ class Marking:
         """The handles of patients' records, which never change."""
 
     async def index(
-        self, pid: bytes, items: Sequence[Extracted], consents: Sequence[Consent], labels: Sequence[Sequence[str]]
+        self,
+        pid: bytes,
+        items: Sequence[ExtractedResource],
+        consents: Sequence[Consent],
+        labels: Sequence[Sequence[str]],
     ) -> ChartIndex:
         """Return an entry for each record, in order, given their labels. Raises what the custodian service does."""
         handles = self._handles(pid)
         marks = _Marks(
-            handles, set(), excluded(consents), excluded_months(consents), _denials(consents), Origins.of(items)
+            handles, set(), excluded(consents), excluded_months(consents), _denials(consents), OriginResolver.of(items)
         )
         entries = marks.entries(items, labels, self._organisation)
         names = sorted(marks.missing) or [_SOMETHING]
@@ -60,7 +64,7 @@ class Marking:
 
     async def of_type(self, pid: bytes, resource_type: str) -> ChartIndex:
         """Return the index of an imaginary normal record, so that a request that finds nothing can be logged."""
-        item = Extracted(0, resource_type.encode(), {"resourceType": resource_type})
+        item = ExtractedResource(0, resource_type.encode(), {"resourceType": resource_type})
         return await self.index(pid, [item], (), [("N",)])
 
     def _handles(self, pid: bytes) -> dict[Names, bytes]:
@@ -71,7 +75,7 @@ class Marking:
         return found
 
 
-def has_readable_date(item: Extracted) -> bool:
+def has_readable_date(item: ExtractedResource) -> bool:
     """Return False if the record has a clinical date that is malformed or out of range."""
     try:
         months_of(item.resource)
@@ -80,7 +84,7 @@ def has_readable_date(item: Extracted) -> bool:
     return True
 
 
-def _months(item: Extracted) -> tuple[int, int]:
+def _months(item: ExtractedResource) -> tuple[int, int]:
     """Return the record's first and last month. A record without a readable date belongs to the current month."""
     with suppress(Rejected):
         if months := months_of(item.resource):
@@ -103,7 +107,7 @@ class _Marks:
     excluded: Collection[bytes]
     excluded_months: Collection[Months]
     denials: Sequence[PolicyException]
-    origins: Origins
+    origins: OriginResolver
 
     def of(self, kind: HandleKind, name: str) -> bytes:
         if len(name) > HANDLE_NAME_MAX:
@@ -114,12 +118,12 @@ class _Marks:
         return found or bytes(16)
 
     def entries(
-        self, items: Sequence[Extracted], labels: Sequence[Sequence[str]], organisation: bytes
+        self, items: Sequence[ExtractedResource], labels: Sequence[Sequence[str]], organisation: bytes
     ) -> tuple[IndexEntry, ...]:
         """Return the entries in order, and collect all missing names on the way."""
         return tuple(self.entry(item, own, organisation) for item, own in zip(items, labels, strict=True))
 
-    def entry(self, item: Extracted, labels: Sequence[str], organisation: bytes) -> IndexEntry:
+    def entry(self, item: ExtractedResource, labels: Sequence[str], organisation: bytes) -> IndexEntry:
         resource = item.resource
         resource_class = class_of(resource)
         first, last = _months(item)
@@ -141,7 +145,7 @@ class _Marks:
             month=first,
         )
 
-    def _further(self, item: Extracted, first: int, last: int) -> Iterator[bytes]:
+    def _further(self, item: ExtractedResource, first: int, last: int) -> Iterator[bytes]:
         """Yield the extra handles of a record that is excluded by name, or that lasts into an excluded period."""
         if self.excluded:
             name = copies_name(f"{item.resource_type}/{item.resource.get('id') or ''}")

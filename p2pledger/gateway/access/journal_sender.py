@@ -7,7 +7,7 @@ import trio
 
 from p2pledger.chain.transaction import Transaction
 from p2pledger.client.ledger import LedgerClient, Outcome
-from p2pledger.custodian.client import HouseOffice
+from p2pledger.custodian.client import CustodianClient
 from p2pledger.gateway.access.access_log import proven_log
 from p2pledger.gateway.access.decisions import Decisions
 from p2pledger.gateway.access.journal import Journal
@@ -22,7 +22,7 @@ _AT_ONCE = 256
 _log = structlog.get_logger()
 
 
-async def send_always(office: HouseOffice, ledger: LedgerClient, journal: Journal, decisions: Decisions) -> None:
+async def send_always(office: CustodianClient, ledger: LedgerClient, journal: Journal, decisions: Decisions) -> None:
     """For as long as the gateway runs."""
     known = set[AccountKey]()
     while True:
@@ -36,7 +36,7 @@ async def send_always(office: HouseOffice, ledger: LedgerClient, journal: Journa
 
 
 async def send_once(
-    office: HouseOffice,
+    office: CustodianClient,
     ledger: LedgerClient,
     journal: Journal,
     known: set[AccountKey] | None = None,
@@ -68,7 +68,9 @@ async def send_once(
     return is_done
 
 
-async def _entered(office: HouseOffice, waiting: Sequence[Transaction], known: set[AccountKey]) -> list[Transaction]:
+async def _entered(
+    office: CustodianClient, waiting: Sequence[Transaction], known: set[AccountKey]
+) -> list[Transaction]:
     """Those of people whom the chain knows. Who has signed in without a quorum is entered before accesses are sent."""
     strangers = set[AccountKey]()
     for sender in {one.body.sender for one in waiting} - known:
@@ -83,7 +85,7 @@ async def _entered(office: HouseOffice, waiting: Sequence[Transaction], known: s
 
 
 async def _was_allowed(
-    office: HouseOffice, ledger: LedgerClient, transaction: Transaction, outcome: Outcome
+    office: CustodianClient, ledger: LedgerClient, transaction: Transaction, outcome: Outcome
 ) -> bool | None:
     """What the chain says of an access; None while it says nothing."""
     if isinstance(outcome, Unavailable):

@@ -14,12 +14,12 @@ from typing import Generic, TypeVar
 
 import trio
 
-from p2pledger.audit.disclosures import Slip
+from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.drafts import Draft
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.custodian.client import DescribedChart, HouseOffice, StaffKind
+from p2pledger.custodian.client import CustodianClient, DescribedChart, StaffKind
 from p2pledger.fhir.pcf import FOREVER_MS
-from p2pledger.fhir.spans import Extracted
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.cached_directory import ANSWER_S
 from p2pledger.gateway.access.handles import Marking
 from p2pledger.gateway.access.precheck import Chart, Colleague
@@ -28,7 +28,7 @@ from p2pledger.gateway.auth.tokens import Bearer
 from p2pledger.gateway.http.errors import DENIED, NOT_ENROLLED, Ended
 from p2pledger.health import state_keys
 from p2pledger.health.consent.contracts import Consent
-from p2pledger.health.consent.evaluator import Reader, Setting
+from p2pledger.health.consent.evaluator import EvaluationContext, Reader
 from p2pledger.health.identity.directory import Organisation
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
@@ -87,7 +87,7 @@ class FrontDesk:
 
     def __init__(
         self,
-        office: HouseOffice,
+        office: CustodianClient,
         house: AccountKey,
         ledger: LedgerClient,
         staff_keys: StaffKeys,
@@ -170,7 +170,7 @@ class FrontDesk:
     def colleague(self, subject: str) -> Colleague:
         """The house, which signs as well when one of its staff breaks the glass."""
 
-        async def sign(draft: Draft, slip: Slip | None) -> Draft:
+        async def sign(draft: Draft, slip: AccessStatement | None) -> Draft:
             return await self.office.cosign_emergency(subject, draft, None if slip is None else slip.dump())
 
         return Colleague(self.house, sign)
@@ -213,7 +213,11 @@ class FrontDesk:
         return found.pid, deciding(found, self.ledger)
 
     async def index(
-        self, pid: bytes, items: Sequence[Extracted], consents: Sequence[Consent], labels: Sequence[Sequence[str]]
+        self,
+        pid: bytes,
+        items: Sequence[ExtractedResource],
+        consents: Sequence[Consent],
+        labels: Sequence[Sequence[str]],
     ) -> ChartIndex:
         """Return the handles by which consents refer to these records, which have these labels."""
         return await self._marking.index(pid, items, consents, labels)
@@ -235,4 +239,4 @@ class FrontDesk:
 def deciding(found: DescribedChart, ledger: LedgerClient) -> Chart:
     """What decides about a patient now, by what the house's office says."""
     policy = ledger.epochs.charters.newest.parameters.default_policy
-    return Chart(ledger.founding.chain, found.consents, found.cards, Setting(policy, ledger.time.now_ms()))
+    return Chart(ledger.founding.chain, found.consents, found.cards, EvaluationContext(policy, ledger.time.now_ms()))

@@ -7,12 +7,12 @@ allowed together becomes one request, so that mostly one is sent. Nothing here i
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
 
-from p2pledger.audit.disclosures import Slip
+from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.drafts import Draft
 from p2pledger.gateway.auth.role_limits import EVERYTHING, Remit
 from p2pledger.health.consent import evaluator
 from p2pledger.health.consent.contracts import AccessRequest, Consent
-from p2pledger.health.consent.evaluator import Reader, Setting
+from p2pledger.health.consent.evaluator import EvaluationContext, Reader
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, ChainId
@@ -34,7 +34,7 @@ class Colleague:
     """Who signs a request as well."""
 
     account: Callable[[], Awaitable[AccountKey]]
-    sign: Callable[[Draft, Slip | None], Awaitable[Draft]]
+    sign: Callable[[Draft, AccessStatement | None], Awaitable[Draft]]
     """And keeps what opens the reason."""
 
 
@@ -65,7 +65,7 @@ class Request:
     """Which records it is about, by their places in the index."""
     is_foreseen: bool
     """Whether the chain should allow it."""
-    slip: Slip | None = None
+    slip: AccessStatement | None = None
     """What opens the reason for it."""
 
 
@@ -86,7 +86,7 @@ class Chart:
     consents: Sequence[Consent]
     cards: Sequence[ConsentCard]
     """Those that the house has been given: without its card, nobody can show that a consent means them."""
-    setting: Setting
+    setting: EvaluationContext
 
     def is_open_to(self, asker: Requester, ordinary: ChartIndex) -> bool:
         """Whether there may be anything to see. Depends on reader, patient and purpose, and on no record.
@@ -191,10 +191,10 @@ def _parts(places: frozenset[int], most: int) -> Iterator[frozenset[int]]:
         yield frozenset(ordered[start : start + most])
 
 
-def slip_of(ticket: Ticket, reason: bytes | None, *, with_records: bool = True) -> Slip | None:
+def slip_of(ticket: Ticket, reason: bytes | None, *, with_records: bool = True) -> AccessStatement | None:
     """What opens the reason that somebody gives for an access, and the list of its records."""
     records = ticket.scope if with_records else ()
-    return None if reason is None else Slip(ticket.access_id, ticket.salt, records, reason.decode())
+    return None if reason is None else AccessStatement(ticket.access_id, ticket.salt, records, reason.decode())
 
 
 def _declaration(entry: IndexEntry, basis: _Basis) -> object:

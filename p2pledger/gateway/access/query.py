@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol, TypeVar, get_args
 
-from p2pledger.fhir.spans import Extracted
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.member_directory import Practitioner
 from p2pledger.gateway.access.precheck import Requester
 from p2pledger.gateway.auth.tokens import Bearer
@@ -72,13 +72,13 @@ WHOLE = Slice()
 class Visible:
     """What may leave."""
 
-    items: tuple[Extracted, ...]
+    items: tuple[ExtractedResource, ...]
     total: int
     """How many of all that was found may be seen."""
     is_journalled: bool = False
-    provenance: tuple[Extracted, ...] = ()
+    provenance: tuple[ExtractedResource, ...] = ()
     """Of each item, where several custodians may have made them."""
-    remarks: tuple[Extracted, ...] = ()
+    remarks: tuple[ExtractedResource, ...] = ()
     """What is missing: an answer is never partial in silence."""
 
 

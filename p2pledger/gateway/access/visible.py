@@ -8,7 +8,7 @@ import json
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 
-from p2pledger.fhir.spans import Extracted
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.chart_labels import UNRESOLVED, LabelLookup
 from p2pledger.gateway.access.coalescing import Asked
 from p2pledger.gateway.access.handles import has_readable_date
@@ -24,7 +24,7 @@ _ISSUE = {
     "details": {"text": "Records may be missing, because a lookup needed to check them against consent has failed."},
 }
 _OUTCOME = {"resourceType": "OperationOutcome", "id": "labels-unresolved", "issue": [_ISSUE]}
-_WITHHELD = Extracted(0, json.dumps(_OUTCOME).encode(), _OUTCOME)
+_WITHHELD = ExtractedResource(0, json.dumps(_OUTCOME).encode(), _OUTCOME)
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,16 +32,16 @@ class ChartSelection:
     """Before the chain has decided."""
 
     asked: Asked
-    items: Sequence[Extracted] = ()
+    items: Sequence[ExtractedResource] = ()
     """The records that the requests number."""
     page: frozenset[int] = frozenset()
     """Those of them that the answer should have."""
     total: int = 0
     """How many should be allowed on all pages."""
-    remarks: tuple[Extracted, ...] = ()
+    remarks: tuple[ExtractedResource, ...] = ()
     """A warning, if a record is withheld that might have been shown had a lookup of labels not failed."""
 
-    def shown(self, decided: Collection[int]) -> list[Extracted]:
+    def shown(self, decided: Collection[int]) -> list[ExtractedResource]:
         """What may leave, by the numbers that the chain has allowed."""
         return [self.items[number] for number in sorted(decided) if number in self.page]
 
@@ -97,7 +97,7 @@ class PatientChart:
         hidden = {place for number, place in enumerate(sensitive) if number not in allowed}
         return [place for place in decidable(self.rules, asker, lookup.items) if place not in hidden]
 
-    def _page(self, asker: Requester, items: Sequence[Extracted], whole: Asked, part: Slice) -> ChartSelection:
+    def _page(self, asker: Requester, items: Sequence[ExtractedResource], whole: Asked, part: Slice) -> ChartSelection:
         index, foreseen = whole.index, sorted(_foreseen(whole.requests))
         if not foreseen:
             return self.nothing(asker)
@@ -115,7 +115,7 @@ def deciding_consents(chart: Chart, asker: Requester) -> Sequence[Consent]:
     return () if asker.purpose == "BTG" else chart.consents
 
 
-def decidable(chart: Chart, asker: Requester, items: Sequence[Extracted]) -> list[int]:
+def decidable(chart: Chart, asker: Requester, items: Sequence[ExtractedResource]) -> list[int]:
     """Return the places of all records, except those with an unreadable date if a consent depends on dates."""
     terms = [one.terms for one in deciding_consents(chart, asker) if one.revoked is None]
     needs_dates = any(one.months or any(part.months for part in one.exceptions) for one in terms)

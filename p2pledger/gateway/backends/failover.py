@@ -12,7 +12,7 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
 from p2pledger.primitives.ids import ChainId
 from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.links import VaultLinks
+from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.vault.wire import Answer, AskStandIn, Question, ReaderQuestion
 
 R = TypeVar("R", bound=Answer)
@@ -34,7 +34,7 @@ class Failover:
     """When the stand-in has answered last."""
 
 
-class FailoverLinks(VaultLinks):
+class FailoverLinks(VaultConnectionPool):
     """Connections to vaults, some of which have a stand-in."""
 
     def __init__(self, nursery: trio.Nursery, chain: ChainId, account: SigningKey) -> None:

@@ -8,17 +8,17 @@ import json
 from dataclasses import dataclass, replace
 from typing import Any
 
-from p2pledger.audit.accounting import Proven, account
+from p2pledger.audit.accounting import ProvenLog, account
 from p2pledger.audit.balp import audit_events
-from p2pledger.audit.disclosures import Named, Openings, Slip, named
+from p2pledger.audit.disclosures import AccessStatement, DescribedLine, LogContext, named
 from p2pledger.audit.readers import roles_of
 from p2pledger.audit.report import to_html
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.times import instant
 from p2pledger.client.verify import VerifiedLog
-from p2pledger.custodian.client import HouseOffice
+from p2pledger.custodian.client import CustodianClient
 from p2pledger.fhir.pcf import FOREVER_MS
-from p2pledger.fhir.spans import Extracted
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.access_log import proven_log
 from p2pledger.gateway.access.directory import PeopleDesk
 from p2pledger.gateway.access.precheck import Chart
@@ -40,10 +40,10 @@ _CLASS = "urn:p2pledger:compartment"
 class LedgerRecords:
     """Resources that no server behind has."""
 
-    office: HouseOffice
+    office: CustodianClient
     ledger: LedgerClient
 
-    async def of_type(self, resource_type: str, patient: str, pid: bytes, chart: Chart) -> list[Extracted]:
+    async def of_type(self, resource_type: str, patient: str, pid: bytes, chart: Chart) -> list[ExtractedResource]:
         """All of one patient, the newest first."""
         if resource_type == "Consent":
             by_id = {card.consent_id: card for card in chart.cards}
@@ -55,7 +55,7 @@ class LedgerRecords:
             found = [proposed(one) for one in waiting] + found
         else:
             found = await self._events(pid, chart)
-        return [Extracted(0, json.dumps(one, ensure_ascii=False).encode(), one) for one in found]
+        return [ExtractedResource(0, json.dumps(one, ensure_ascii=False).encode(), one) for one in found]
 
     async def _events(self, pid: bytes, chart: Chart) -> list[dict[str, Any]]:
         rows = await self._rows(await proven_log(self.office, self.ledger, pid), chart)
@@ -66,10 +66,12 @@ class LedgerRecords:
         log = await proven_log(self.office, self.ledger, pid)
         custodian, _ = (await self.ledger.organisations())[self.office.organisation]
         rows, chain = await self._rows(log, chart), self.ledger.founding.chain
-        return to_html(account(Proven(pid, custodian, chain, log.height, log.proven_ms, rows), chart.setting.time_ms))
+        return to_html(
+            account(ProvenLog(pid, custodian, chain, log.height, log.proven_ms, rows), chart.setting.time_ms)
+        )
 
-    async def _rows(self, log: VerifiedLog, chart: Chart) -> list[Named]:
-        openings = Openings.of(chart.cards, slips=map(Slip.load, await self.office.slips(log.pid)))
+    async def _rows(self, log: VerifiedLog, chart: Chart) -> list[DescribedLine]:
+        openings = LogContext.of(chart.cards, slips=map(AccessStatement.load, await self.office.slips(log.pid)))
         openings = replace(openings, people={**await roles_of(self.ledger, log.lines), **openings.people})
         names = {identifier: name for identifier, (name, _) in (await self.ledger.organisations()).items()}
         return named(log.lines, names, self.office.organisation, openings, chart.consents, log.released)

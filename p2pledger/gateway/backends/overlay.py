@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 import trio
 
 from p2pledger.custodian.service.patient_index import identifiers_in
-from p2pledger.fhir.spans import Extracted
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.break_glass import refusal, requester
 from p2pledger.gateway.access.chart_labels import Labeller
 from p2pledger.gateway.access.coalescing import Asked, SharedAccesses
@@ -72,7 +72,9 @@ class OverlayReading:
             await self._chart_of(member, None, path[0])
         return await self._of_owner(enquiry, member, items)
 
-    async def _of_owner(self, enquiry: Enquiry, member: Practitioner | None, items: Sequence[Extracted]) -> Visible:
+    async def _of_owner(
+        self, enquiry: Enquiry, member: Practitioner | None, items: Sequence[ExtractedResource]
+    ) -> Visible:
         """Of one patient, whom the records name."""
         owners, kind = frozenset[str]().union(*map(self.upstream.owners, items)), items[0].resource_type
         patient = next(iter(owners), "")
@@ -98,7 +100,12 @@ class OverlayReading:
         return Visible(shown, len(shown), decided.is_journalled)
 
     async def _planned(
-        self, chart: Chart, asker: Requester, pid: bytes, items: Sequence[Extracted], labels: Sequence[Sequence[str]]
+        self,
+        chart: Chart,
+        asker: Requester,
+        pid: bytes,
+        items: Sequence[ExtractedResource],
+        labels: Sequence[Sequence[str]],
     ) -> Asked:
         """Raises NOT_FOUND where nothing of it may be seen; the patient's log has that soon after the answer."""
         index = await self.desk.index(pid, items, deciding_consents(chart, asker), labels)
@@ -124,7 +131,7 @@ class OverlayReading:
         await self.pace.wait()
         raise Ended(NOT_FOUND)
 
-    def _shown(self, enquiry: Enquiry, items: Sequence[Extracted], part: Slice) -> Visible:
+    def _shown(self, enquiry: Enquiry, items: Sequence[ExtractedResource], part: Slice) -> Visible:
         """What needs no leave of the chain: a patient's own chart, which is no disclosure, and the directory."""
         items = [item for item in items if enquiry.caller.scopes.show(item.resource)]
         return Visible(tuple(part.of(items)), len(items))
@@ -172,7 +179,7 @@ class OverlayReading:
 
     async def _found(
         self, resource_types: Sequence[str], patient: str, parameters: Sequence[tuple[str, str]]
-    ) -> list[Extracted]:
+    ) -> list[ExtractedResource]:
         items = await self.upstream.chart(resource_types, patient, parameters)
         if any(self.upstream.owners(item) != {patient} or item.resource_type not in resource_types for item in items):
             raise Ended(STRANGERS)
@@ -207,7 +214,7 @@ class OverlayReading:
         return decided
 
 
-def _is_called(item: Extracted, token: str) -> bool:
+def _is_called(item: ExtractedResource, token: str) -> bool:
     """Whether it is a patient with this identifier: `VALUE`, or `SYSTEM|VALUE`."""
     wanted_system, bar, wanted = token.rpartition("|")
     names = identifiers_in([item.resource]) if item.resource_type == "Patient" else []

@@ -16,7 +16,7 @@ import msgspec
 import trio
 
 from p2pledger.fhir.inheritance import identifiers_of, sources
-from p2pledger.fhir.spans import Extracted, read
+from p2pledger.fhir.spans import ExtractedResource, read
 from p2pledger.gateway.access.member_directory import FrontDesk
 from p2pledger.gateway.access.query import WHOLE, Enquiry, RecordReading
 from p2pledger.gateway.auth.scopes import Deed
@@ -127,7 +127,7 @@ class OverlayWriting:
         referred = await self._referred(enquiry, "u", item, earlier)
         return EntryRequest("PUT", f"{kind}/{identifier}", self._replaced(earlier, item, asked.if_match)), referred
 
-    def _replaced(self, earlier: Extracted, item: Extracted, match: str | None) -> str:
+    def _replaced(self, earlier: ExtractedResource, item: ExtractedResource, match: str | None) -> str:
         """The tag of the version that is replaced: the last one, of the same patient, which the caller has read."""
         if self.upstream.owners(earlier) != self.upstream.owners(item):
             raise Ended(_ONE_PATIENT)
@@ -136,7 +136,7 @@ class OverlayWriting:
             raise Ended(CHANGED)
         return f'W/"{version}"'
 
-    def _parsed(self, data: bytes, resource_type: str) -> Extracted:
+    def _parsed(self, data: bytes, resource_type: str) -> ExtractedResource:
         """With addresses of the gateway leading to the server behind."""
         return parsed(self._translated(data), resource_type)
 
@@ -144,7 +144,7 @@ class OverlayWriting:
         return data.replace(f'"{self.base}/'.encode(), f'"{self.upstream.base}/'.encode())
 
     async def _referred(
-        self, enquiry: Enquiry, deed: Deed, item: Extracted, earlier: Extracted | None = None
+        self, enquiry: Enquiry, deed: Deed, item: ExtractedResource, earlier: ExtractedResource | None = None
     ) -> set[tuple[str, str]]:
         """The records that it refers to. It needs a scope, and is about one patient of this house."""
         if not enquiry.caller.scopes.let(deed, item.resource):
@@ -173,7 +173,7 @@ class OverlayWriting:
             raise Ended(REFERS)
         for kind, name in named:
             types = OVERLAY.chart_types if kind is None else tuple({kind} & {*OVERLAY.chart_types})
-            parameters, found = (("identifier", name),), list[Extracted]()
+            parameters, found = (("identifier", name),), list[ExtractedResource]()
             with suppress(Ended):
                 found += (await self.records.search(enquiry, types, patient, parameters, WHOLE)).items if types else ()
             if not any(name in identifiers_of(one.resource) for one in found):
@@ -233,13 +233,13 @@ def _responses(data: bytes, most: int) -> Sequence[dict[str, str]]:
     return responses
 
 
-def parsed(data: bytes, resource_type: str) -> Extracted:
+def parsed(data: bytes, resource_type: str) -> ExtractedResource:
     """One resource of this type. Raises MALFORMED."""
     try:
         found = list(read([text_of(data, "resource", 2 * RESOURCE_BYTES_MAX)]))
     except InvalidInput as error:
         raise Ended(MALFORMED) from error
-    if len(found) != 1 or not isinstance(found[0], Extracted) or found[0].resource_type != resource_type:
+    if len(found) != 1 or not isinstance(found[0], ExtractedResource) or found[0].resource_type != resource_type:
         raise Ended(MALFORMED)
     return found[0]
 
@@ -264,7 +264,7 @@ def _references(value: Any) -> Iterator[tuple[str, str]]:
             yield from _references(one)
 
 
-def version_read(match: str | None, item: Extracted) -> str | None:
+def version_read(match: str | None, item: ExtractedResource) -> str | None:
     """Which the caller has read: by the header, else by the resource, as some clients have it."""
     if match is None:
         return _meta_version(item)
@@ -272,7 +272,7 @@ def version_read(match: str | None, item: Extracted) -> str | None:
     return None if found is None else found[1]
 
 
-def _meta_version(item: Extracted) -> str | None:
+def _meta_version(item: ExtractedResource) -> str | None:
     meta = item.resource.get("meta")
     version = meta.get("versionId") if isinstance(meta, dict) else None
     return version if isinstance(version, str) else None

@@ -9,10 +9,10 @@ from typing import TypeVar
 import trio
 
 from p2pledger.client.times import instant
-from p2pledger.custodian.client import HouseOffice
+from p2pledger.custodian.client import CustodianClient
 from p2pledger.fhir.code_tables import codings
 from p2pledger.fhir.meta import with_meta
-from p2pledger.fhir.spans import Extracted, read
+from p2pledger.fhir.spans import ExtractedResource, read
 from p2pledger.gateway.access.break_glass import refusal, requester
 from p2pledger.gateway.access.directory import PeopleDesk
 from p2pledger.gateway.access.precheck import Requester
@@ -37,7 +37,7 @@ _PARTICIPANT = "http://terminology.hl7.org/CodeSystem/provenance-participant-typ
 class VaultHouse:
     """A custodian whose records are read."""
 
-    office: HouseOffice
+    office: CustodianClient
     name: str
     people: str
     """The system of its patients' ids in our house's table of identifiers."""
@@ -72,14 +72,14 @@ class VaultReading:
 
     async def held(
         self, enquiry: Enquiry, patient: str, names: Collection[tuple[str | None, str]]
-    ) -> list[tuple[Readable, Extracted]]:
+    ) -> list[tuple[Readable, ExtractedResource]]:
         """Those of these records of a patient that the caller may see; by id, and by type where that is known."""
         return await _in_last_version(lambda: self._held(enquiry, patient, names))
 
     async def _held(
         self, enquiry: Enquiry, patient: str, names: Collection[tuple[str | None, str]]
-    ) -> list[tuple[Readable, Extracted]]:
-        asker, found = await self._asker(enquiry), list[tuple[Readable, Extracted]]()
+    ) -> list[tuple[Readable, ExtractedResource]]:
+        asker, found = await self._asker(enquiry), list[tuple[Readable, ExtractedResource]]()
         readable, _ = await self._readable(enquiry, asker, patient)
         for one in readable:
             record = one.record
@@ -89,7 +89,7 @@ class VaultReading:
 
     async def _versions(
         self, enquiry: Enquiry, resource_type: str, identifier: str, which: str = ""
-    ) -> list[Extracted]:
+    ) -> list[ExtractedResource]:
         """One version of a record, the last one or all (`*`)."""
         asker = await self._asker(enquiry)
         only = enquiry.caller.patient
@@ -159,7 +159,7 @@ class VaultReading:
         provenance = tuple(self._provenance(one, enquiry) for one, _ in shown)
         return Visible(tuple(item for _, item in shown), total, provenance=provenance, remarks=remarks)
 
-    def _remarks(self, silent: Collection[str]) -> tuple[Extracted, ...]:
+    def _remarks(self, silent: Collection[str]) -> tuple[ExtractedResource, ...]:
         """One OperationOutcome about all that may be missing, or none."""
         texts = [f"{name} does not answer just now." for name in sorted(silent)]
         copied = (house.name for house in self.houses if house.is_from_copies and house.name not in silent)
@@ -168,7 +168,7 @@ class VaultReading:
 
     async def committed(
         self, enquiry: Enquiry, resource_types: Sequence[str], patient: str
-    ) -> AsyncIterator[Sequence[tuple[Extracted, OpenedRecord | None]]]:
+    ) -> AsyncIterator[Sequence[tuple[ExtractedResource, OpenedRecord | None]]]:
         """All of a patient's records of these types, part by part, each as it was committed to; first what is missing.
 
         Raises what `search` does.
@@ -219,17 +219,17 @@ class VaultReading:
         ]
         return [(house, pid) for house, pid in pids if pid is not None]
 
-    async def _opened(self, enquiry: Enquiry, asker: Requester, wanted: Sequence[Readable]) -> list[Extracted]:
+    async def _opened(self, enquiry: Enquiry, asker: Requester, wanted: Sequence[Readable]) -> list[ExtractedResource]:
         return [item for _, item in await self._paired(enquiry, asker, wanted)]
 
     async def _paired(
         self, enquiry: Enquiry, asker: Requester, wanted: Sequence[Readable]
-    ) -> list[tuple[Readable, Extracted]]:
+    ) -> list[tuple[Readable, ExtractedResource]]:
         """Those that the token's scopes show, each with its content."""
         items = zip(wanted, map(_item, await self.sessions.open(asker, wanted)), strict=True)
         return [(one, item) for one, item in items if item is not None and enquiry.caller.scopes.show(item.resource)]
 
-    def _provenance(self, one: Readable, enquiry: Enquiry) -> Extracted:
+    def _provenance(self, one: Readable, enquiry: Enquiry) -> ExtractedResource:
         """Which custodian has committed to a record, and to which."""
         record, house = one.record, next(house for house in self.houses if house.office is one.office)
         who = {"system": "urn:p2pledger:organisation", "value": house.office.organisation.hex()}
@@ -243,13 +243,13 @@ class VaultReading:
             "agent": [{"type": kind, "who": {"identifier": who, "display": house.name}}],
             "entity": [{"role": "source", "what": {"identifier": what}}],
         }
-        return Extracted(0, json.dumps(resource, ensure_ascii=False).encode(), resource)
+        return ExtractedResource(0, json.dumps(resource, ensure_ascii=False).encode(), resource)
 
 
-def _incomplete(texts: Sequence[str]) -> Extracted:
+def _incomplete(texts: Sequence[str]) -> ExtractedResource:
     issues = [{"severity": "warning", "code": "incomplete", "details": {"text": text}} for text in texts]
     resource = {"resourceType": "OperationOutcome", "id": "incomplete", "issue": issues}
-    return Extracted(0, json.dumps(resource, ensure_ascii=False).encode(), resource)
+    return ExtractedResource(0, json.dumps(resource, ensure_ascii=False).encode(), resource)
 
 
 async def _in_last_version(ask: Callable[[], Awaitable[T]]) -> T:
@@ -269,19 +269,19 @@ def version_id(ref: RecordRef) -> str:
     return record_handle(ref.batch_id, ref.index).hex()
 
 
-def _item(opened: OpenedRecord) -> Extracted | None:
+def _item(opened: OpenedRecord) -> ExtractedResource | None:
     """A resource, which says its version; None for a document of another kind."""
     if opened.media_type != FHIR_JSON:
         return None
     text = with_meta(opened.data, versionId=version_id(opened.ref)).decode()
-    return next((one for one in read([text]) if isinstance(one, Extracted)), None)
+    return next((one for one in read([text]) if isinstance(one, ExtractedResource)), None)
 
 
 def _is_named(one: Readable, parameters: Sequence[tuple[str, str]]) -> bool:
     return all(one.record.resource_id in value.split(",") for name, value in parameters if name == "_id")
 
 
-def _has_codes(item: Extracted, codes: Sequence[tuple[str, str]]) -> bool:
+def _has_codes(item: ExtractedResource, codes: Sequence[tuple[str, str]]) -> bool:
     """FHIR's tokens: `code`, `system|code`, several with commas between."""
     for name, value in codes:
         there = set(codings(item.resource.get(name)))

@@ -12,12 +12,12 @@ from secrets import token_bytes
 
 import trio
 
-from p2pledger.custodian.client import Askable, HouseOffice
+from p2pledger.custodian.client import CustodianClient, RequestableRecords
 from p2pledger.gateway.access.decisions import Decisions
 from p2pledger.gateway.access.ledgers import Ledgers
 from p2pledger.gateway.access.precheck import Request, Requester, slip_of
 from p2pledger.health.records.commitments import RecordRef
-from p2pledger.health.records.versions import KEEPING
+from p2pledger.health.records.versions import OLD_VERSION_PURPOSES
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
 from p2pledger.primitives.ids import ChainId
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
@@ -86,14 +86,14 @@ class Readable:
 
     record: AllowedRecord
     ticket: Ticket
-    office: HouseOffice
+    office: CustodianClient
 
 
 @dataclass(slots=True)
 class _Session:
     until_ms: int = 0
     records: tuple[Readable, ...] = ()
-    office: HouseOffice | None = None
+    office: CustodianClient | None = None
     is_outdated: bool = False
     """One of its records has a newer version, for which the chain is to be asked."""
     lock: trio.Lock = field(default_factory=trio.Lock)
@@ -107,7 +107,7 @@ class VaultSessions:
         self._sessions: OrderedDict[tuple[bytes, str, bytes, bytes], _Session] = OrderedDict()
         self._cache = SealedCache()
 
-    async def records(self, asker: Requester, office: HouseOffice, pid: bytes, now_ms: int) -> tuple[Readable, ...]:
+    async def records(self, asker: Requester, office: CustodianClient, pid: bytes, now_ms: int) -> tuple[Readable, ...]:
         """What somebody may read of a chart, after the chain has allowed it; nothing, with a line in the log, else."""
         key = (asker.persona.account, asker.purpose, office.organisation, pid)
         session = self._sessions.setdefault(key, _Session())
@@ -125,7 +125,7 @@ class VaultSessions:
 
     async def versions(self, asker: Requester, one: Readable) -> tuple[Readable, ...]:
         """All that somebody may read of a record, the newest first; the chain decides anew about earlier ones."""
-        if asker.purpose not in KEEPING:
+        if asker.purpose not in OLD_VERSION_PURPOSES:
             return (one,)
         pid = one.ticket.pid
         parts, newest_first = await one.office.versions(asker.persona, pid, asker.purpose, one.record.ref)
@@ -157,7 +157,7 @@ class VaultSessions:
         ]
 
     async def _asked(
-        self, asker: Requester, pid: bytes, office: HouseOffice, parts: Sequence[Askable]
+        self, asker: Requester, pid: bytes, office: CustodianClient, parts: Sequence[RequestableRecords]
     ) -> tuple[Readable, ...]:
         requests, records = list[Request](), list[list[Readable]]()
         for part in filter(None, (one.only(asker.remit.has) for one in parts)):

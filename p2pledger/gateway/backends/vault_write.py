@@ -17,7 +17,7 @@ import trio
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.fhir.inheritance import identifiers_of, sources
-from p2pledger.fhir.spans import Extracted, extract_bundle
+from p2pledger.fhir.spans import ExtractedResource, extract_bundle
 from p2pledger.fhir.subjects import subjects_inside, subjects_of
 from p2pledger.gateway.access.member_directory import FrontDesk
 from p2pledger.gateway.access.query import Enquiry
@@ -169,7 +169,7 @@ class VaultWriting:
             raise _told(error) from error
         return names
 
-    async def _patients(self, enquiry: Enquiry, items: Sequence[Extracted]) -> list[tuple[str, bytes]]:
+    async def _patients(self, enquiry: Enquiry, items: Sequence[ExtractedResource]) -> list[tuple[str, bytes]]:
         """Whom the records are about: each about one patient of this house whom the token allows."""
         if not enquiry.caller.is_patient:
             await self.desk.member(enquiry.caller)
@@ -195,7 +195,7 @@ class VaultWriting:
             raise Ended(REFERS)
 
     @staticmethod
-    def _owner(enquiry: Enquiry, deed: Deed, item: Extracted) -> str:
+    def _owner(enquiry: Enquiry, deed: Deed, item: ExtractedResource) -> str:
         """The one patient whom a record is about, of a type and with a scope for it."""
         kind = VAULT.types.get(item.resource_type)  # a consent among records would open nothing
         if kind is None or kind.source != "chart" or "create" not in kind.interactions:

@@ -11,9 +11,9 @@ from secrets import token_bytes
 import httpx2
 from msgspec.structs import replace
 
-from p2pledger.audit.disclosures import Slip
+from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.fhir.inheritance import sources
-from p2pledger.fhir.spans import Extracted, read
+from p2pledger.fhir.spans import ExtractedResource, read
 from p2pledger.gateway.access.break_glass import refusal, requester
 from p2pledger.gateway.access.decisions import Decisions
 from p2pledger.gateway.access.member_directory import FrontDesk, Practitioner
@@ -158,7 +158,7 @@ class OtherHouseReading:
         """What our reader signs: what the house says of its records, and nothing else that is not the reader's own."""
         chain, access_id, scope = self.desk.ledger.founding.chain, offered.access_id, offered.scope_commit
         salt, reason = token_bytes(SALT_BYTES), asker.reason
-        slip = None if reason is None else Slip(access_id, salt, (), reason.decode())
+        slip = None if reason is None else AccessStatement(access_id, salt, (), reason.decode())
         operation = replace(
             offered,
             organisation=asker.persona.organisation,
@@ -184,16 +184,16 @@ class OtherHouseReading:
             raise Ended(NO_HOUSE) from error
 
     @staticmethod
-    def _items(page: HousePage, resource_types: Sequence[str]) -> list[Extracted]:
+    def _items(page: HousePage, resource_types: Sequence[str]) -> list[ExtractedResource]:
         try:
             items = [one for data in page.items for one in read([data.decode()])]
         except (InvalidInput, UnicodeDecodeError) as error:
             raise Ended(NO_HOUSE) from error
-        if any(not isinstance(one, Extracted) or one.resource_type not in resource_types for one in items):
+        if any(not isinstance(one, ExtractedResource) or one.resource_type not in resource_types for one in items):
             raise Ended(NO_HOUSE)
-        return [one for one in items if isinstance(one, Extracted)]
+        return [one for one in items if isinstance(one, ExtractedResource)]
 
-    def _remember(self, enquiry: Enquiry, patient: str, items: Sequence[Extracted]) -> None:
+    def _remember(self, enquiry: Enquiry, patient: str, items: Sequence[ExtractedResource]) -> None:
         who, until = enquiry.caller.subject, (enquiry.now_ms + _READ_MS, patient)
         for item in items:
             for kind, name in ((item.resource_type, str(item.resource.get("id"))), *sources(item)):

@@ -16,7 +16,7 @@ from starlette.requests import Request as HttpRequest
 from starlette.routing import Route
 
 from p2pledger.client.encryption import seal_to
-from p2pledger.fhir.spans import Extracted
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.chart_labels import Labeller
 from p2pledger.gateway.access.member_directory import FrontDesk
 from p2pledger.gateway.access.precheck import Requester
@@ -120,7 +120,7 @@ class GuestDesk:
         note = OfferNote(_asked(question), parts, selection.total)
         return Offer(tuple(part.request for part in parts), bytes(SecretBox(self.key).encrypt(encode(note))))
 
-    async def _found(self, question: AskHouse) -> tuple[list[Extracted], str | None]:
+    async def _found(self, question: AskHouse) -> tuple[list[ExtractedResource], str | None]:
         """What the server behind has, and whose it is there."""
         parameters = _checked(question)
         patient = await self.desk.patient(question.pid)
@@ -201,5 +201,5 @@ def _said(request: AccessRequest) -> bytes:
     return encode(replace(request, reason_commit=None, **own))
 
 
-def _hash(item: Extracted) -> Bytes16:
+def _hash(item: ExtractedResource) -> Bytes16:
     return Bytes16(sha256(item.data)[:16])

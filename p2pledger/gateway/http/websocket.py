@@ -18,7 +18,7 @@ from starlette.routing import WebSocketRoute
 from starlette.websockets import WebSocket, WebSocketDisconnect
 
 from p2pledger.client.links import Node
-from p2pledger.network.budget import Budget, Rates
+from p2pledger.network.budget import Rates, TokenBucket
 from p2pledger.network.frame import HEAD_BYTES, check_length
 from p2pledger.network.transport import TLS_OVER_TCP, Transport
 from p2pledger.primitives import limits
@@ -48,7 +48,7 @@ class RelayLimits:
 
 @dataclass(slots=True)
 class _Visitor:
-    budget: Budget
+    budget: TokenBucket
     connections: int = 0
 
 
@@ -96,7 +96,7 @@ class BrowserRelay:
             await socket.close(code)
 
     def _visitor(self, name: str) -> _Visitor:
-        visitor = self._visitors.pop(name, None) or _Visitor(Budget(self._settings.rates, trio.current_time()))
+        visitor = self._visitors.pop(name, None) or _Visitor(TokenBucket(self._settings.rates, trio.current_time()))
         self._visitors[name] = visitor
         if len(self._visitors) > VISITORS_MAX:
             absent = (known for known, one in self._visitors.items() if not one.connections)
@@ -135,7 +135,7 @@ class BrowserRelay:
             await trio.aclose_forcefully(secured.stream)
 
 
-async def _to_node(socket: WebSocket, stream: trio.abc.SendStream, budget: Budget) -> int:
+async def _to_node(socket: WebSocket, stream: trio.abc.SendStream, budget: TokenBucket) -> int:
     while True:
         message = await socket.receive()
         if message["type"] == "websocket.disconnect":

@@ -9,7 +9,7 @@ import re
 from dataclasses import dataclass
 from typing import Any
 
-from p2pledger.fhir.spans import Extracted
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.directory import PeopleDesk
 from p2pledger.gateway.access.query import Enquiry
 from p2pledger.gateway.auth.scopes import Deed
@@ -78,7 +78,7 @@ class ConsentDesk:
 
     desk: PeopleDesk
 
-    async def propose(self, enquiry: Enquiry, data: bytes, replaced: str | None = None) -> Extracted | None:
+    async def propose(self, enquiry: Enquiry, data: bytes, replaced: str | None = None) -> ExtractedResource | None:
         """The Consent as it waits now. None where it says that the one it replaces has ended."""
         written = WrittenConsent.parse(data)
         deed: Deed = "c" if replaced is None else "u"
@@ -101,7 +101,7 @@ class ConsentDesk:
         """Have the patient of the token asked to end a consent."""
         await self._end(await self._own(enquiry), identifier)
 
-    async def read(self, enquiry: Enquiry, identifier: str) -> Extracted:
+    async def read(self, enquiry: Enquiry, identifier: str) -> ExtractedResource:
         """One of the consents of the patient whom the token names."""
         await self._own(enquiry)
         return await self._one(enquiry, str(enquiry.caller.patient), identifier)
@@ -110,7 +110,7 @@ class ConsentDesk:
         """What the wallet of the patient whom the token names has to sign for it."""
         return (await self._waiting(await self._own(enquiry), identifier)).draft
 
-    async def _one(self, enquiry: Enquiry, patient: str, identifier: str) -> Extracted:
+    async def _one(self, enquiry: Enquiry, patient: str, identifier: str) -> ExtractedResource:
         pid = await self._pid(enquiry, patient)
         records = LedgerRecords(self.desk.office, self.desk.ledger)
         every = await records.of_type("Consent", patient, pid, await self.desk.chart(pid))

@@ -14,7 +14,7 @@ from functools import partial
 import structlog
 import trio
 
-from p2pledger.fhir.spans import Extracted
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.query import WHOLE, Enquiry, RecordReading
 from p2pledger.gateway.backends.vault_read import VaultReading
 from p2pledger.gateway.bundles import Writer
@@ -191,7 +191,7 @@ class Exports:
 
     async def _parts(
         self, enquiry: Enquiry, types: Sequence[str], patient: str
-    ) -> AsyncIterator[Sequence[tuple[Extracted, OpenedRecord | None]]]:
+    ) -> AsyncIterator[Sequence[tuple[ExtractedResource, OpenedRecord | None]]]:
         """What may be seen of a chart; from vaults with what proves it."""
         if isinstance(self._records, VaultReading):
             async for part in self._records.committed(enquiry, types, patient):
@@ -202,7 +202,7 @@ class Exports:
         yield [(item, None) for item in (*shown.remarks, *shown.items)]
 
 
-def _proof(item: Extracted, opened: OpenedRecord, line: bytes) -> bytes:
+def _proof(item: ExtractedResource, opened: OpenedRecord, line: bytes) -> bytes:
     """As `record get --proofs` writes it, with what the commitment is computed from: the line itself, or `data`."""
     assert opened.proof is not None and opened.salt is not None, "records from a vault come with both"
     found = json.loads(dump([(opened.ref, opened.proof)]))

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from starlette.requests import Request
 from starlette.routing import Route
 
-from p2pledger.fhir.spans import Extracted
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.query import Enquiry
 from p2pledger.gateway.bundles import Writer
 from p2pledger.gateway.http.errors import NO_SCOPE, Ended, Fault
@@ -114,9 +114,9 @@ def _subscription(enquiry: Enquiry, criteria: re.Match[str], endpoint: str, reas
     )
 
 
-def _item(one: Subscription) -> Extracted:
+def _item(one: Subscription) -> ExtractedResource:
     resource: dict[str, Any] = one.resource()
-    return Extracted(0, json.dumps(resource, ensure_ascii=False).encode(), resource)
+    return ExtractedResource(0, json.dumps(resource, ensure_ascii=False).encode(), resource)
 
 
 def _refusal(element: str, text: str) -> Ended:

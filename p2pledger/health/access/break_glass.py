@@ -87,7 +87,7 @@ class Review(Record, frozen=True):
     is_late: bool
 
 
-class BrokenGlass(Record, frozen=True):
+class EmergencyAccess(Record, frozen=True):
     """The state value of one emergency access, with its review once there is one."""
 
     access_id: Bytes16
@@ -101,7 +101,7 @@ class BrokenGlass(Record, frozen=True):
     review: Review | None = None
 
 
-class Rate(Record, frozen=True):
+class AccessCounts(Record, frozen=True):
     """The number of allowed accesses in one window of block time, and how many of them were emergency accesses."""
 
     window: U64 = 0
@@ -111,7 +111,7 @@ class Rate(Record, frozen=True):
     """Whether `BreakGlassRateExceeded` has already been emitted for this window."""
 
 
-class Use(Value, frozen=True):
+class AllowedAccess(Value, frozen=True):
     """An allowed access, with the did of its reader."""
 
     request: AccessRequest
@@ -127,26 +127,26 @@ class Use(Value, frozen=True):
 # Queries
 
 
-def broken_glass_of(access_id: bytes, state: StateView) -> BrokenGlass | None:
+def emergency_access_of(access_id: bytes, state: StateView) -> EmergencyAccess | None:
     """Return the emergency access with this id, or None."""
     data = state.get(state_keys.broken_glass(access_id))
-    return None if data is None else decode_broken_glass(data)
+    return None if data is None else decode_emergency_access(data)
 
 
-def decode_broken_glass(data: bytes) -> BrokenGlass:
+def decode_emergency_access(data: bytes) -> EmergencyAccess:
     """Decode the state value of an emergency access. Raises InvalidInput."""
-    return decode(BrokenGlass, data, limits.STATE_VALUE_BYTES_MAX)
+    return decode(EmergencyAccess, data, limits.STATE_VALUE_BYTES_MAX)
 
 
-def pending(state: StateView) -> Iterator[BrokenGlass]:
+def pending(state: StateView) -> Iterator[EmergencyAccess]:
     """Yield the emergency accesses that have not been reviewed, earliest deadline first."""
     for key, _ in state.scan(state_keys.REVIEW_DUE):
-        found = broken_glass_of(key[-16:], state)
+        found = emergency_access_of(key[-16:], state)
         assert found is not None, "the review index refers to a missing access"
         yield found
 
 
-def overdue(time_ms: int, state: StateView) -> Iterator[BrokenGlass]:
+def overdue(time_ms: int, state: StateView) -> Iterator[EmergencyAccess]:
     """Yield the emergency accesses whose review is overdue at this block time."""
     for used in pending(state):
         if used.due_ms > time_ms:
@@ -154,7 +154,7 @@ def overdue(time_ms: int, state: StateView) -> Iterator[BrokenGlass]:
         yield used
 
 
-def rate_of(key: bytes, time_ms: int, state: StateView) -> Rate:
+def rate_of(key: bytes, time_ms: int, state: StateView) -> AccessCounts:
     """Return the access counts for the window that contains this block time.
 
     `key` comes from `state_keys.organisation_rate` or `state_keys.person_rate`.
@@ -162,15 +162,15 @@ def rate_of(key: bytes, time_ms: int, state: StateView) -> Rate:
     return _rate_in(parameters.of(state).break_glass_window(time_ms), state.get(key))
 
 
-def _rate_in(window: int, data: bytes | None) -> Rate:
-    stored = None if data is None else decode(Rate, data, 64)
-    return stored if stored is not None and stored.window == window else Rate(window)
+def _rate_in(window: int, data: bytes | None) -> AccessCounts:
+    stored = None if data is None else decode(AccessCounts, data, 64)
+    return stored if stored is not None and stored.window == window else AccessCounts(window)
 
 
 # Contracts
 
 
-def allowed(use: Use, call: Call, state: StateView) -> Outcome:
+def allowed(use: AllowedAccess, call: Call, state: StateView) -> Outcome:
     """Count an allowed access by a staff member. For an emergency access, also open a review and raise alerts."""
     chain = parameters.of(state)
     request, events = use.request, []
@@ -181,7 +181,7 @@ def allowed(use: Use, call: Call, state: StateView) -> Outcome:
     if is_broken:
         due = Millis(call.time_ms + chain.break_glass_review_ms)
         signers = (call.author, *call.cosigners)
-        used = BrokenGlass(request.access_id, request.pid, request.organisation, signers, due)
+        used = EmergencyAccess(request.access_id, request.pid, request.organisation, signers, due)
         writes[state_keys.broken_glass(request.access_id)] = encode(used)
         writes[state_keys.review_due(due, request.access_id)] = b""
         alert = BreakGlassUsed(request.access_id, request.pid, request.organisation, use.sequence, due)
@@ -193,14 +193,14 @@ def allowed(use: Use, call: Call, state: StateView) -> Outcome:
     return Outcome(writes, events)
 
 
-def _counted(window: int, data: bytes | None, is_broken: bool) -> Rate:
+def _counted(window: int, data: bytes | None, is_broken: bool) -> AccessCounts:
     rate = _rate_in(window, data)
-    return Rate(window, rate.accesses + 1, rate.broken + is_broken, rate.is_reported)
+    return AccessCounts(window, rate.accesses + 1, rate.broken + is_broken, rate.is_reported)
 
 
 def review(operation: BtgReview, call: Call, state: StateView) -> Outcome:
     """Execute `BtgReview`; see that class for the refusal codes."""
-    used = broken_glass_of(operation.access_id, state)
+    used = emergency_access_of(operation.access_id, state)
     if used is None:
         raise Refused(Code.E_NOT_FOUND)
     if used.review is not None:
@@ -220,7 +220,7 @@ def review(operation: BtgReview, call: Call, state: StateView) -> Outcome:
     )
 
 
-def _may_review(used: BrokenGlass, call: Call, state: StateView) -> bool:
+def _may_review(used: EmergencyAccess, call: Call, state: StateView) -> bool:
     """Return whether the author is the reader's organisation, the patient's custodian, or an auditor of either."""
     patient = directory.identity_of(used.pid, state)
     assert patient is not None, "an emergency access refers to an unregistered patient"

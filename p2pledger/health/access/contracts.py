@@ -15,7 +15,7 @@ from p2pledger.health.access import break_glass, log, quotas
 from p2pledger.health.consent import contracts as consent_contracts
 from p2pledger.health.consent import evaluator, proxies
 from p2pledger.health.consent.contracts import AccessRequest, Consent, pop_bytes
-from p2pledger.health.consent.evaluator import Decision, Reader, Setting
+from p2pledger.health.consent.evaluator import Decision, EvaluationContext, Reader
 from p2pledger.health.consent.purposes import Purpose
 from p2pledger.health.identity import credentials, directory, guardian_state
 from p2pledger.health.identity.credentials import Credential
@@ -64,13 +64,13 @@ class Access(Record, frozen=True):
 
 
 def request_access(operation: AccessRequest, call: Call, state: StateView) -> Outcome:
-    """Execute `AccessRequest`: decide the request and log the decision. Refuses like `require_askable`."""
-    require_askable(operation, call, state)
+    """Execute `AccessRequest`: decide the request and log the decision. Refuses like `require_decidable`."""
+    require_decidable(operation, call, state)
     decision = evaluate(operation, call.author, call.time_ms, state, call.cosigners)
-    return written_down(operation, decision, call, state)
+    return decision_outcome(operation, decision, call, state)
 
 
-def require_askable(operation: AccessRequest, call: Call, state: StateView) -> None:
+def require_decidable(operation: AccessRequest, call: Call, state: StateView) -> None:
     """Check that the request can be decided.
 
     Raises Refused with E_QUOTA (too many recent refusals), E_NOT_FOUND (unknown patient), E_DUP (the access id has been
@@ -108,7 +108,7 @@ def evaluate(
     reader = reader_of(request, author, time_ms, state, cosigners)
     if isinstance(reader, Code):
         return Decision(reader, "none")
-    setting = Setting(parameters.of(state).default_policy, time_ms, proxies.is_deceased(request.pid, state))
+    setting = EvaluationContext(parameters.of(state).default_policy, time_ms, proxies.is_deceased(request.pid, state))
     return evaluator.decide(request, reader, consents_for(request, state), setting)
 
 
@@ -223,7 +223,7 @@ def consents_for(request: AccessRequest, state: StateView) -> list[Consent]:
     return [] if named is None else [named]
 
 
-def written_down(request: AccessRequest, decision: Decision, call: Call, state: StateView) -> Outcome:
+def decision_outcome(request: AccessRequest, decision: Decision, call: Call, state: StateView) -> Outcome:
     """Return the outcome of a decision: the log line, the stored access, the updated counters and the events."""
     identity = directory.identity_by_key(call.author, state)
     before, code = log.head(request.pid, state), int(decision.code)
@@ -265,7 +265,7 @@ def written_down(request: AccessRequest, decision: Decision, call: Call, state: 
         return Outcome({**writes, **quotas.counted(call.author, call.time_ms, state)}, [encode(event)])
     if identity is None or decision.basis in ("owner", "proxy"):
         return Outcome(writes, [encode(event)])
-    use = break_glass.allowed(break_glass.Use(request, identity.did, line.sequence), call, state)
+    use = break_glass.allowed(break_glass.AllowedAccess(request, identity.did, line.sequence), call, state)
     writes.update(_consent_use_writes(request, decision, state))
     writes.update(use.writes)
     return Outcome(writes, [encode(event), *use.events])

@@ -185,7 +185,7 @@ def _log_opening(opening: OfflineOpening, did: Bytes16, call: Call, state: State
     # Store the access with a code other than OK: its id is used up, but no shares may be released for it.
     kept = Access(request, opening.reader, call.height, int(Code.E_OFFLINE_UNANCHORED), "btg", None, (call.author,))
     signers = replace(call, cosigners=(*call.cosigners, opening.reader))
-    use = break_glass.allowed(break_glass.Use(request, did, line.sequence), signers, state)
+    use = break_glass.allowed(break_glass.AllowedAccess(request, did, line.sequence), signers, state)
     anchored = EmergencyAnchored(
         opening.access_id,
         opening.pid,

@@ -7,7 +7,7 @@ break the glass. Organisations have no quota, because they are publicly accounta
 
 from p2pledger.health import parameters, state_keys
 from p2pledger.health.identity import directory
-from p2pledger.primitives.codec import Record, decode_again, encode
+from p2pledger.primitives.codec import Record, decode_cached, encode
 from p2pledger.primitives.ids import U64, AccountKey
 from p2pledger.state.view import StateView, Writes
 
@@ -26,7 +26,7 @@ def refusals_of(author: AccountKey, time_ms: int, state: StateView) -> Refusals:
 
 def _refusals_in(window: int, author: AccountKey, state: StateView) -> Refusals:
     data = state.get(state_keys.refusals(author))
-    stored = None if data is None else decode_again(Refusals, data, 32)
+    stored = None if data is None else decode_cached(Refusals, data, 32)
     return stored if stored is not None and stored.window == window else Refusals(window, 0)
 
 

@@ -31,7 +31,7 @@ from p2pledger.health.vocabulary import (
     Role,
 )
 from p2pledger.primitives import limits
-from p2pledger.primitives.codec import REMEMBERED, Record, decode, decode_again, encode
+from p2pledger.primitives.codec import REMEMBERED, Record, decode, decode_cached, encode
 from p2pledger.primitives.crypto import Domain, SigningKey, signed_bytes, tagged_hash
 from p2pledger.primitives.errors import Code, Refused
 from p2pledger.primitives.ids import U64, Bytes16, Bytes32, Bytes64, ChainId, Height, Millis, Signature
@@ -258,14 +258,14 @@ class Consent(Record, frozen=True):
 def grant(operation: ConsentGrant, call: Call, state: StateView) -> Outcome:
     """Execute `ConsentGrant`; see that class for the refusal codes."""
     until_ms = proxies.require_capacity(operation.pid, operation.capacity, call, state)
-    guardian_state.require_thawed(operation.pid, call.time_ms, state)
+    guardian_state.require_not_frozen(operation.pid, call.time_ms, state)
     _check_terms(operation)
     if until_ms is not None and operation.valid_to_ms > until_ms:  # It must not outlast the proxy's powers.
         raise Refused(Code.E_CAPACITY)
     if state.get(state_keys.consent_pid(operation.consent_id)) is not None:
         raise Refused(Code.E_DUP)
-    before, stored = holdings_of(operation.pid, state), encode(Consent(operation, call.height))
-    after = Holdings(before.count + 1, before.size + len(stored))
+    before, stored = consent_totals_of(operation.pid, state), encode(Consent(operation, call.height))
+    after = ConsentTotals(before.count + 1, before.size + len(stored))
     if after.count > limits.CONSENTS_PER_PATIENT_MAX or after.size > limits.CONSENT_BYTES_PER_PATIENT_MAX:
         raise Refused(Code.E_QUOTA)
     return Outcome(
@@ -328,7 +328,7 @@ def used(consent: Consent) -> Consent:
 def load(pid: bytes, consent_id: bytes, state: StateView) -> Consent | None:
     """Return the patient's consent with this id, or None."""
     data = state.get(state_keys.consent(pid, consent_id))
-    return None if data is None else decode_again(Consent, data, limits.STATE_VALUE_BYTES_MAX)
+    return None if data is None else decode_cached(Consent, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def load_all(pid: bytes, state: StateView) -> list[Consent]:
@@ -338,11 +338,11 @@ def load_all(pid: bytes, state: StateView) -> list[Consent]:
 
 def decode_consent(data: bytes) -> Consent:
     """Decode the state value of a consent. Raises InvalidInput."""
-    consent: Consent = decode_again(Consent, data, limits.STATE_VALUE_BYTES_MAX)
+    consent: Consent = decode_cached(Consent, data, limits.STATE_VALUE_BYTES_MAX)
     return consent
 
 
-class Holdings(Record, frozen=True):
+class ConsentTotals(Record, frozen=True):
     """The number and total size in bytes of a patient's consents, including ended ones.
 
     Both are limited, because a request that names no consent has to read them all.
@@ -352,10 +352,10 @@ class Holdings(Record, frozen=True):
     size: U64
 
 
-def holdings_of(pid: bytes, state: StateView) -> Holdings:
+def consent_totals_of(pid: bytes, state: StateView) -> ConsentTotals:
     """Return the number of a patient's consents, and their total size when they were granted."""
     data = state.get(state_keys.consent_count(pid))
-    return Holdings(0, 0) if data is None else decode(Holdings, data, 32)
+    return ConsentTotals(0, 0) if data is None else decode(ConsentTotals, data, 32)
 
 
 CONTRACTS: Contracts = {

@@ -58,7 +58,7 @@ class Reader(Value, frozen=True):
     """Whether a colleague or the reader's organisation has cosigned the request."""
 
 
-class Setting(Value, frozen=True):
+class EvaluationContext(Value, frozen=True):
     """The circumstances in which a request is evaluated."""
 
     default_policy: DefaultPolicy
@@ -92,7 +92,7 @@ class _Scope(Protocol):
     def encounters(self) -> tuple[Handle, ...]: ...
 
 
-def decide(request: AccessRequest, reader: Reader, consents: Sequence[Consent], setting: Setting) -> Decision:
+def decide(request: AccessRequest, reader: Reader, consents: Sequence[Consent], setting: EvaluationContext) -> Decision:
     """Decide a request from the patient's consents. The module docstring has the rules."""
     own = [consent for consent in consents if consent.terms.pid == request.pid]
     actor = presented_actor(request.actor_opening, reader)
@@ -128,7 +128,7 @@ def _by_candidates(
     return Decision(code, "consent", consent_id)
 
 
-def _by_default(request: AccessRequest, reader: Reader, setting: Setting) -> Decision:
+def _by_default(request: AccessRequest, reader: Reader, setting: EvaluationContext) -> Decision:
     policy, asked = setting.default_policy, request.purpose
     is_normal = not request.labels
     is_clinical = not CLINICAL_ROLES.isdisjoint(reader.roles)
@@ -143,7 +143,7 @@ def _by_default(request: AccessRequest, reader: Reader, setting: Setting) -> Dec
 
 
 def _break_glass(
-    request: AccessRequest, reader: Reader, actor: Bytes32 | None, own: Sequence[Consent], setting: Setting
+    request: AccessRequest, reader: Reader, actor: Bytes32 | None, own: Sequence[Consent], setting: EvaluationContext
 ) -> Decision:
     """Decide an emergency request. The alert and the review are handled in `access/break_glass.py`."""
     if setting.is_deceased:

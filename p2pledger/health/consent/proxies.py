@@ -244,7 +244,7 @@ def _require_grantor(operation: ProxyGrant, call: Call, state: StateView) -> boo
         require_two_organisations(operation.pid, call, state)
         return False
     require_capacity(operation.pid, "patient", call, state)
-    guardian_state.require_thawed(operation.pid, call.time_ms, state)
+    guardian_state.require_not_frozen(operation.pid, call.time_ms, state)
     if operation.kind != "attorney":
         raise Refused(Code.E_ROLE)
     return True

@@ -53,12 +53,12 @@ def by_first(terms: ConsentGrant, state: StateView) -> ConsentGrant:
 
 def request_access(operation: AccessRequest, call: Call, state: StateView) -> Outcome:
     """Execute `AccessRequest`, with each record named by its first version."""
-    access_contracts.require_askable(operation, call, state)
+    access_contracts.require_decidable(operation, call, state)
     named = operation
     if operation.records:
         named = replace(operation, records=versions.by_first(operation.records, state))
     decision = evaluate(named, call.author, call.time_ms, state, call.cosigners)
-    return access_contracts.written_down(named, decision, call, state)
+    return access_contracts.decision_outcome(named, decision, call, state)
 
 
 def evaluate(

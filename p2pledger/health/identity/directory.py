@@ -5,7 +5,7 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from p2pledger.chain.genesis import Founding, OrganisationKind, PublicName
+from p2pledger.chain.genesis import OrganisationKind, PublicName, VerifiedGenesis
 from p2pledger.execution import keys as ledger_keys
 from p2pledger.execution.contract import Call, Contracts, Outcome
 from p2pledger.health import state_keys
@@ -174,7 +174,7 @@ class Identity(Record, frozen=True):
     """The height at which its key was revoked. It has no valid key until it is given a new one."""
 
 
-def founding_writes(founding: Founding) -> dict[bytes, bytes | None]:
+def founding_writes(founding: VerifiedGenesis) -> dict[bytes, bytes | None]:
     """Return the writes for the founding organisations and their accounts, numbered from 1 in genesis order."""
     writes: dict[bytes, bytes | None] = {}
     cards = founding.genesis.cards
@@ -387,7 +387,7 @@ def rotate_key(operation: KeyRotate, call: Call, state: StateView) -> Outcome:
         raise Refused(Code.E_NOT_OWNER)
     if is_stopped(identity, state):
         raise Refused(Code.E_SUSPENDED)
-    guardian_state.require_thawed(identity.did, call.time_ms, state)
+    guardian_state.require_not_frozen(identity.did, call.time_ms, state)
     if operation.key not in call.cosigners:
         raise Refused(Code.E_COSIGNERS)
     require_fresh_key(operation.key, state)

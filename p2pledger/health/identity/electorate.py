@@ -1,6 +1,6 @@
 """Tell the ledger's governance (`execution/governance.py`) which organisations may vote, and admit new ones."""
 
-from p2pledger.chain.new_member import Newcomer
+from p2pledger.chain.new_member import CandidateValidator
 from p2pledger.execution import keys as ledger_keys
 from p2pledger.execution.contract import Call
 from p2pledger.execution.governance import Electorate
@@ -26,7 +26,7 @@ class Organisations(Electorate):
         found = directory.organisation_of(organisation, state)
         return found is not None and found.is_active
 
-    def admitted(self, newcomer: Newcomer, call: Call, state: StateView) -> Writes:
+    def admitted(self, newcomer: CandidateValidator, call: Call, state: StateView) -> Writes:
         """Return the writes that add a new validator's organisation to the directory, unless it is there.
 
         Raises Refused with E_DUP if the name or a key belongs to somebody else, and with E_ROLE if the member card of a

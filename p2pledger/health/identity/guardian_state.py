@@ -195,7 +195,7 @@ Progress = Literal["pending", "vetoed", "replaced", "final"]
 """The status of a recovery. `replaced` means that guardians started another one before this one was final."""
 
 
-class Proposed(Record, frozen=True):
+class ProposedGuardians(Record, frozen=True):
     """A new set of guardians that is waiting to replace the current one."""
 
     terms: GuardianSet
@@ -208,7 +208,7 @@ class Guardianship(Record, frozen=True):
 
     terms: GuardianSet
     since: Height
-    proposed: Proposed | None = None
+    proposed: ProposedGuardians | None = None
     pending: Bytes16 | None = None
     """The id of the pending recovery."""
     vetoes: U64 = 0
@@ -267,7 +267,7 @@ def is_frozen(pid: bytes, time_ms: int, state: StateView) -> bool:
     return held is not None and held.frozen_at(time_ms)
 
 
-def require_thawed(pid: bytes, time_ms: int, state: StateView) -> None:
+def require_not_frozen(pid: bytes, time_ms: int, state: StateView) -> None:
     """Check that the patient is not frozen. Raises Refused(E_FROZEN)."""
     if is_frozen(pid, time_ms, state):
         raise Refused(Code.E_FROZEN)

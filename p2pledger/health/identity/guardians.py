@@ -23,7 +23,7 @@ from p2pledger.health.identity.guardian_state import (
     Freeze,
     GuardianSet,
     Guardianship,
-    Proposed,
+    ProposedGuardians,
     Unfreeze,
     freeze_bytes,
     guardian_commit,
@@ -76,7 +76,7 @@ def set_guardians(operation: GuardianSet, call: Call, state: StateView) -> Outco
     else:
         held = before.at(call.time_ms, call.height)
         from_ms = Millis(call.time_ms + held.terms.delay_ms)
-        held = replace(held, proposed=Proposed(operation, from_ms))
+        held = replace(held, proposed=ProposedGuardians(operation, from_ms))
     event = GuardiansChanged(operation.pid, operation.threshold, len(operation.guardians), from_ms)
     return Outcome(guardian_state.writes_of(operation.pid, held), [encode(event)])
 

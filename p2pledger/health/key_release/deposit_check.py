@@ -24,7 +24,7 @@ from p2pledger.threshold.one_time import ONE_TIME_EPOCH, read_capsule
 
 
 @dataclass(frozen=True, slots=True)
-class ShownCapsule:
+class VerifiedCapsule:
     """A capsule that has been verified against its record's leaf, with its label."""
 
     label: Label
@@ -32,17 +32,17 @@ class ShownCapsule:
 
 
 @dataclass(frozen=True, slots=True)
-class ToCheck:
+class VerifiedDeposit:
     """The verified capsules of one batch, all made for the same deposit table."""
 
     batch_id: Bytes16
     table: DepositTable
-    shown: tuple[ShownCapsule, ...]
+    shown: tuple[VerifiedCapsule, ...]
 
 
 def to_check(
     state: StateView, chain: ChainId, account: AccountKey, openings: Sequence[RecordOpening]
-) -> Code | ToCheck:
+) -> Code | VerifiedDeposit:
     """Verify a deposit against the chain. Return the capsules whose shares are to be checked, or a refusal code.
 
     The first problem refuses the whole deposit:
@@ -76,7 +76,7 @@ def to_check(
     if len(tables) != 1:
         return Code.E_FORMAT
     table = deposits.table_of(tables.pop(), state)
-    return Code.E_NOT_FOUND if table is None else ToCheck(batch_id, table, tuple(shown))
+    return Code.E_NOT_FOUND if table is None else VerifiedDeposit(batch_id, table, tuple(shown))
 
 
 def may_deposit(account: AccountKey, batch: RecordedBatch, state: StateView) -> bool:
@@ -85,7 +85,7 @@ def may_deposit(account: AccountKey, batch: RecordedBatch, state: StateView) -> 
     return member is not None and member.is_active and member.id in (batch.terms.custodian, batch.terms.author_org)
 
 
-def _shown(opening: RecordOpening, batch: RecordedBatch, chain: ChainId, state: StateView) -> ShownCapsule | Code:
+def _shown(opening: RecordOpening, batch: RecordedBatch, chain: ChainId, state: StateView) -> VerifiedCapsule | Code:
     terms = batch.terms
     if opening.key_epoch != ONE_TIME_EPOCH:
         return Code.E_CAPSULE
@@ -100,10 +100,10 @@ def _shown(opening: RecordOpening, batch: RecordedBatch, chain: ChainId, state: 
     if sha256(opening.capsule) != leaf.capsule:
         return Code.E_CAPSULE
     ref = RecordRef(terms.batch_id, leaf.index)
-    return ShownCapsule(label_of(ref, terms.pid, terms.custodian, chain, ONE_TIME_EPOCH), opening.capsule)
+    return VerifiedCapsule(label_of(ref, terms.pid, terms.custodian, chain, ONE_TIME_EPOCH), opening.capsule)
 
 
-def good_of(work: ToCheck, holder: ShareHolder) -> tuple[int, ...]:
+def valid_share_indices(work: VerifiedDeposit, holder: ShareHolder) -> tuple[int, ...]:
     """Return the indices of the records whose capsules contain a valid share for this holder.
 
     Only the shares are checked. The other records were dealt wrongly or for somebody else, and are never acknowledged.

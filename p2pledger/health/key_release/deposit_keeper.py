@@ -18,7 +18,7 @@ from typing import TypeAlias
 
 from p2pledger.health.key_release import deposits
 from p2pledger.health.key_release.deposits import DepositAck, DepositKey, DepositTable, bits_of, indices_of
-from p2pledger.health.threshold_key.key_keeper import SAY_AGAIN_MS, Send, Tell
+from p2pledger.health.threshold_key.key_keeper import RESEND_MS, LogKeeperEvent, Send
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Bytes16, ValidatorId
@@ -42,7 +42,7 @@ class WriteDepositKey:
         return f"WriteDepositKey({self.number})"
 
 
-DepositEffect: TypeAlias = WriteDepositKey | Send | Tell
+DepositEffect: TypeAlias = WriteDepositKey | Send | LogKeeperEvent
 
 
 @dataclass(slots=True)
@@ -56,7 +56,7 @@ class _Backoff:
         """Return whether it is time to send, and if so, schedule the next attempt."""
         if now_ms < self.due_ms:
             return False
-        first_ms, most_ms = SAY_AGAIN_MS
+        first_ms, most_ms = RESEND_MS
         self.wait_ms = min(2 * self.wait_ms, most_ms) if self.wait_ms else first_ms
         self.due_ms = now_ms + self.wait_ms
         return True
@@ -139,11 +139,11 @@ class DepositKeeper:
         if own is not None and own.count >= limits.DEPOSIT_KEYS_MAX:
             if not self._has_warned:
                 self._has_warned = True
-                yield Tell("deposit_keys_used_up", {"announced": str(own.count)})
+                yield LogKeeperEvent("deposit_keys_used_up", {"announced": str(own.count)})
             return
         if own is not None and not self._has_warned and all(own.box != box.public for box in self._boxes.values()):
             self._has_warned = True
-            yield Tell("deposit_key_lost", {"announced": str(own.count)})
+            yield LogKeeperEvent("deposit_key_lost", {"announced": str(own.count)})
         if not newest or self._is_taken(self._boxes[newest].public, state):
             newest += 1
             secret = self._random(32)

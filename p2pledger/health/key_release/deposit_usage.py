@@ -11,7 +11,7 @@ from typing import Annotated
 
 from msgspec import Meta
 
-from p2pledger.chain.epoch_config import Charter
+from p2pledger.chain.epoch_config import EpochConfig
 from p2pledger.execution.contract import Call, Contracts, Outcome
 from p2pledger.health import state_keys
 from p2pledger.health.consent import record_versions
@@ -126,7 +126,7 @@ def _custodian_of(batch_id: Bytes16, state: StateView) -> Bytes16:
     return batch.terms.custodian
 
 
-def table_of_epoch(charter: Charter, state: StateView) -> Writes:
+def table_of_epoch(charter: EpochConfig, state: StateView) -> Writes:
     """Return the writes for a new deposit table without the validators that have left, if any have.
 
     This stops writers from encrypting shares to former validators.

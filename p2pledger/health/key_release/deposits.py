@@ -29,7 +29,7 @@ from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.errors import Code, Refused
 from p2pledger.primitives.ids import U64, Bytes16, Bytes32, Height, Millis, ValidatorId
 from p2pledger.state.view import StateView
-from p2pledger.threshold.dkg import Seats
+from p2pledger.threshold.dkg import KeyList
 from p2pledger.threshold.encryption import is_box_key, is_canonical
 from p2pledger.threshold.one_time import OneTime
 
@@ -110,7 +110,7 @@ def indices_of(bits: RecordBits) -> tuple[int, ...]:
 _SMALL_BYTES_MAX = 64
 
 
-class Announced(Record, frozen=True):
+class AnnouncedDepositKey(Record, frozen=True):
     """The state value of a validator's current deposit key."""
 
     box: Bytes32
@@ -123,9 +123,9 @@ class DepositTable(Record, frozen=True):
 
     number: U64
     """Counted from 1. Capsules refer to the table by this number."""
-    holders: Seats
+    holders: KeyList
     """The validators, in ascending order. The one at position i holds share i + 1."""
-    boxes: Seats
+    boxes: KeyList
     """Their deposit keys, in the same order."""
     threshold: U64
     """t = n − f for the whole validator set, including validators that are not in the table."""
@@ -171,7 +171,7 @@ def announce(operation: DepositKey, call: Call, state: StateView) -> Outcome:
     count = present[validator].count + 1 if validator in present else 1
     if count > limits.DEPOSIT_KEYS_MAX:
         raise Refused(Code.E_QUOTA)
-    own = Announced(operation.box, count)
+    own = AnnouncedDepositKey(operation.box, count)
     table = next_table({**present, validator: own}, call, state)
     return Outcome(
         {
@@ -183,7 +183,7 @@ def announce(operation: DepositKey, call: Call, state: StateView) -> Outcome:
     )
 
 
-def next_table(present: Mapping[ValidatorId, Announced], call: Call, state: StateView) -> DepositTable:
+def next_table(present: Mapping[ValidatorId, AnnouncedDepositKey], call: Call, state: StateView) -> DepositTable:
     """Build the next deposit table from the current validators that have a key, in validator set order."""
     members = validator_set.members(state)
     holders = tuple(member for member in members if member in present)
@@ -231,18 +231,19 @@ def _validator(call: Call, state: StateView) -> ValidatorId:
 # Queries
 
 
-def announced(state: StateView) -> dict[ValidatorId, Announced]:
+def announced(state: StateView) -> dict[ValidatorId, AnnouncedDepositKey]:
     """Return the current deposit key of every validator that has one."""
     prefix = state_keys.DEPOSIT_KEY
     return {
-        ValidatorId(key[len(prefix) :]): decode(Announced, data, _SMALL_BYTES_MAX) for key, data in state.scan(prefix)
+        ValidatorId(key[len(prefix) :]): decode(AnnouncedDepositKey, data, _SMALL_BYTES_MAX)
+        for key, data in state.scan(prefix)
     }
 
 
-def announced_by(validator: bytes, state: StateView) -> Announced | None:
+def announced_by(validator: bytes, state: StateView) -> AnnouncedDepositKey | None:
     """Return a validator's current deposit key, or None."""
     data = state.get(state_keys.deposit_key(validator))
-    return None if data is None else decode(Announced, data, _SMALL_BYTES_MAX)
+    return None if data is None else decode(AnnouncedDepositKey, data, _SMALL_BYTES_MAX)
 
 
 def newest_number(state: StateView) -> int:

@@ -81,7 +81,7 @@ class ReleaseEntry(Record, frozen=True):
 
 
 @dataclass(frozen=True, slots=True)
-class Moment:
+class ReleaseClock:
     """The current time, according to the chain and to the local clock."""
 
     block_ms: int
@@ -108,7 +108,7 @@ class Moment:
 
 
 def may_release(
-    state: StateView, chain: ChainId, request: ReleaseRequest, now: Moment
+    state: StateView, chain: ChainId, request: ReleaseRequest, now: ReleaseClock
 ) -> Code | tuple[ReleaseEntry, ...]:
     """Return a release entry for each opening, in order, or the code that refuses the whole request.
 
@@ -140,7 +140,7 @@ def may_release(
     return tuple(entries)
 
 
-def judge_access(state: StateView, access_id: bytes, now: Moment) -> Code:
+def judge_access(state: StateView, access_id: bytes, now: ReleaseClock) -> Code:
     """Return OK if the access would still be allowed, both at block time and by the local clock (I-1, I-2).
 
     Otherwise return the first of: E_STALE (this node is behind), E_NOT_FOUND (no such access), the original denial
@@ -163,7 +163,7 @@ def judge_access(state: StateView, access_id: bytes, now: Moment) -> Code:
     return Code.OK
 
 
-def foresee(state: StateView, request: AccessRequest, reader: AccountKey, now: Moment) -> Decision:
+def foresee(state: StateView, request: AccessRequest, reader: AccountKey, now: ReleaseClock) -> Decision:
     """Predict the chain's decision if this reader sent the request now. Only later blocks can make it wrong."""
     if now.is_stale:
         return Decision(Code.E_STALE, "none")

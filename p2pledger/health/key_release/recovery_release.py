@@ -14,7 +14,7 @@ from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.consent import proxies
 from p2pledger.health.identity import directory, guardian_state
 from p2pledger.health.key_release import policy
-from p2pledger.health.key_release.policy import Moment, ReleaseEntry, ReleaseRequest
+from p2pledger.health.key_release.policy import ReleaseClock, ReleaseEntry, ReleaseRequest
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import sha256
@@ -52,7 +52,7 @@ def recovery_label(pid: bytes, custodian: bytes, chain: ChainId, key_epoch: int)
 
 
 def may_recover(
-    state: StateView, chain: ChainId, request: RecoverRequest, now: Moment
+    state: StateView, chain: ChainId, request: RecoverRequest, now: ReleaseClock
 ) -> Code | tuple[ReleaseEntry, ...]:
     """Return the single release entry for this request, or a refusal code.
 
@@ -85,7 +85,9 @@ def may_recover(
     return (ReleaseEntry(key_release.AccessContext(request.access_id, recovery.box), label, capsule),)
 
 
-def may_share(state: StateView, chain: ChainId, request: ShareRequest, now: Moment) -> Code | tuple[ReleaseEntry, ...]:
+def may_share(
+    state: StateView, chain: ChainId, request: ShareRequest, now: ReleaseClock
+) -> Code | tuple[ReleaseEntry, ...]:
     """Return the release entries for either kind of request, or the code that refuses the whole request."""
     if isinstance(request, RecoverRequest):
         return may_recover(state, chain, request, now)

@@ -58,7 +58,7 @@ class SharesReleased(Record, frozen=True, tag=45):
     records: U64
 
 
-class Reported(Record, frozen=True):
+class ReportedReleases(Record, frozen=True):
     """The state value of what one validator has reported for one access."""
 
     records: Count
@@ -82,7 +82,7 @@ def report(operation: ReleaseReceipt, call: Call, state: StateView) -> Outcome:
             raise Refused(Code.E_FORMAT)
         if before is not None and decode_reported(before).records >= released.records:
             raise Refused(Code.E_DUP)
-        writes[key] = encode(Reported(released.records, call.height))
+        writes[key] = encode(ReportedReleases(released.records, call.height))
         head = heads[pid] if pid in heads else log.head(pid, state)
         line = release_log.ReleaseLine(
             pid=pid,
@@ -121,7 +121,7 @@ def _recovered(released: Released, state: StateView) -> Bytes16:
     return pid
 
 
-def reports_of(access_id: bytes, state: StateView) -> dict[bytes, Reported]:
+def reports_of(access_id: bytes, state: StateView) -> dict[bytes, ReportedReleases]:
     """Return the reports for an access, by validator."""
     prefix = state_keys.releases(access_id)
     return {key[len(prefix) :]: decode_reported(data) for key, data in state.scan(prefix)}
@@ -140,9 +140,9 @@ def unreported(written: Mapping[bytes, int], validator: bytes, state: StateView)
     return tuple(owed)
 
 
-def decode_reported(data: bytes) -> Reported:
+def decode_reported(data: bytes) -> ReportedReleases:
     """Decode the state value under `state_keys.released`."""
-    return decode(Reported, data, 32)
+    return decode(ReportedReleases, data, 32)
 
 
 CONTRACTS: Contracts = {

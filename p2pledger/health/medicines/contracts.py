@@ -246,7 +246,7 @@ def move_units(operation: UnitsMove, call: Call, state: StateView) -> Outcome:
     _demand_order(operation.units)
     stock.held_pack(operation.source, call.author, state)
     changed = Overlay(state)
-    _open_pack(operation.target, call, changed, stock.whole_pack(operation.source, state).contacts)
+    _open_pack(operation.target, call, changed, stock.outermost_pack(operation.source, state).contacts)
     units = [_there(handle, state) for handle in operation.units]
     if any(unit.pack != operation.source for unit in units):
         raise Refused(Code.E_SCOPE)
@@ -273,7 +273,7 @@ def put_pack(operation: PackPut, call: Call, state: StateView) -> Outcome:
         for lot, number in content:
             stock.add(pack.inside, lot, -number, changed)
     if operation.into is None:
-        contacts = stock.whole_pack(operation.pack, state).contacts  # The pack's own may name a former holder.
+        contacts = stock.outermost_pack(operation.pack, state).contacts  # The pack's own may name a former holder.
         moved = replace(pack, owner=call.author, inside=None, since=call.height, contacts=contacts)
     else:
         _make_room(operation.into, operation.pack, pack.levels, call, changed)
@@ -289,7 +289,7 @@ def put_pack(operation: PackPut, call: Call, state: StateView) -> Outcome:
 def _make_room(into: ShortHandle, pack: ShortHandle, levels: int, call: Call, changed: Overlay) -> None:
     """Check that `into` can take a pack with this many levels, and update the levels of the packs around it."""
     stock.held_pack(into, call.author, changed)
-    around = stock.around(into, changed)
+    around = stock.enclosing_packs(into, changed)
     if pack in (handle for handle, _ in around):
         raise Refused(Code.E_FORMAT)
     for depth, (handle, outer) in enumerate(around, start=levels + 1):
@@ -414,7 +414,7 @@ def hold(operation: UnitsHold, call: Call, state: StateView) -> Outcome:
     units = [_there(handle, state) for handle in operation.units]
     organisation = directory.organisation_by_key(call.author, state)
     for lot, pack in {(unit.lot, unit.pack) for unit in units}:
-        is_holder = stock.whole_pack(pack, state).owner == call.author
+        is_holder = stock.outermost_pack(pack, state).owner == call.author
         if not is_holder and not _may_recall(lot, organisation, state):
             raise Refused(Code.E_ROLE)
     return _with_fate(operation.units, units, Fate(operation.is_held_back), call, Overlay(state))
@@ -440,7 +440,7 @@ def suspect(operation: UnitSuspect, call: Call, state: StateView) -> Outcome:
     elif unit.fate > Fate.HELD_BACK:
         found = "gone"
     else:
-        whole = stock.whole_pack(unit.pack, state)
+        whole = stock.outermost_pack(unit.pack, state)
         if call.author in (whole.owner, whole.to):
             raise Refused(Code.E_STATE)
         found = "elsewhere"

@@ -125,7 +125,7 @@ def decode_pack(data: bytes) -> Pack:
     return decode(Pack, data, 1024)
 
 
-def around(handle: ShortHandle, state: StateView) -> list[tuple[ShortHandle, Pack]]:
+def enclosing_packs(handle: ShortHandle, state: StateView) -> list[tuple[ShortHandle, Pack]]:
     """Return a pack and all packs around it, the outermost last. The list is empty for an unknown pack."""
     found, inside = list[tuple[ShortHandle, Pack]](), handle
     while (pack := pack_of(inside, state)) is not None:
@@ -136,16 +136,16 @@ def around(handle: ShortHandle, state: StateView) -> list[tuple[ShortHandle, Pac
     return found
 
 
-def whole_pack(handle: ShortHandle, state: StateView) -> Pack:
+def outermost_pack(handle: ShortHandle, state: StateView) -> Pack:
     """Return the outermost pack around an existing pack, which is the one that has a holder."""
-    return around(handle, state)[-1][1]
+    return enclosing_packs(handle, state)[-1][1]
 
 
 def held_pack(handle: ShortHandle, holder: AccountKey, state: StateView) -> Pack:
     """Return a pack that `holder` holds. Raises Refused with E_NOT_FOUND, E_NOT_OWNER, or E_STATE if it is
     in transit.
     """
-    found = around(handle, state)
+    found = enclosing_packs(handle, state)
     if not found:
         raise Refused(Code.E_NOT_FOUND)
     whole = found[-1][1]
@@ -201,7 +201,7 @@ def has_ended(unit: Unit) -> bool:
 
 def add(pack: ShortHandle, lot: ShortHandle, units: int, changed: Overlay) -> None:
     """Change the count of a lot's units in a pack and in all packs around it. `units` may be negative."""
-    for handle, one in around(pack, changed):
+    for handle, one in enclosing_packs(pack, changed):
         left = count(handle, lot, changed) + units
         writes = {
             state_keys.content(handle, lot): left.to_bytes(4, "big") if left else None,

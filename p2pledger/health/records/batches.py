@@ -9,7 +9,7 @@ from p2pledger.health import state_keys
 from p2pledger.health.identity import directory
 from p2pledger.health.vocabulary import Count, Handle, Labels, Months, Schema
 from p2pledger.primitives import limits
-from p2pledger.primitives.codec import Record, decode_again, encode
+from p2pledger.primitives.codec import Record, decode_cached, encode
 from p2pledger.primitives.errors import Code, Refused
 from p2pledger.primitives.ids import U64, Bytes16, Bytes32, Height, Millis
 from p2pledger.state.view import StateView
@@ -103,7 +103,7 @@ def _is_consistent(batch: RecordBatch) -> bool:
 def batch_of(batch_id: bytes, state: StateView) -> RecordedBatch | None:
     """Return the record batch with this id, or None."""
     data = state.get(state_keys.batch(batch_id))
-    return None if data is None else decode_again(RecordedBatch, data, limits.STATE_VALUE_BYTES_MAX)
+    return None if data is None else decode_cached(RecordedBatch, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 CONTRACTS: Contracts = {

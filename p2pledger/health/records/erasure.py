@@ -24,7 +24,7 @@ from p2pledger.health.records import batches
 from p2pledger.health.records.commitments import RecordRef, scope_commit
 from p2pledger.health.vocabulary import ErasureBasis, ErasureVerdict
 from p2pledger.primitives import limits
-from p2pledger.primitives.codec import Record, decode, decode_again, encode
+from p2pledger.primitives.codec import Record, decode, decode_cached, encode
 from p2pledger.primitives.errors import Code, Refused
 from p2pledger.primitives.ids import U64, Bytes16, Bytes32, Height, Millis
 from p2pledger.state.view import StateView
@@ -170,7 +170,7 @@ class HolderRegistered(Record, frozen=True, tag=59):
 Status = Literal["requested", "refused", "erasing", "erased"]
 
 
-class Decided(Record, frozen=True):
+class RecordedEraseDecision(Record, frozen=True):
     """A custodian's decision, and when it was made."""
 
     terms: EraseDecision
@@ -198,7 +198,7 @@ class Erasure(Record, frozen=True):
     requested_ms: Millis
     due_ms: Millis
     """The deadline for the custodian's decision."""
-    decided: Decided | None = None
+    decided: RecordedEraseDecision | None = None
     holders: tuple[Bytes16, ...] = ()
     """Who must certify, in ascending order: the custodian and its replica holders at the time of the decision."""
     certified: tuple[HolderCertificate, ...] = ()
@@ -264,7 +264,7 @@ def is_erased(batch_id: bytes, index: int, state: StateView) -> bool:
 def erased_of(batch_id: bytes, state: StateView) -> ErasedOf:
     """Return the set of a batch's records that are erased or being erased."""
     data = state.get(state_keys.erased(batch_id))
-    return NOTHING if data is None else decode_again(ErasedOf, data, limits.STATE_VALUE_BYTES_MAX)
+    return NOTHING if data is None else decode_cached(ErasedOf, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def erasure_of(erase_id: bytes, state: StateView) -> Erasure | None:
@@ -296,7 +296,7 @@ def unfinished(state: StateView) -> Iterator[Erasure]:
 
 
 @dataclass(frozen=True, slots=True)
-class Owed:
+class ErasureBacklog:
     """Counts of an organisation's outstanding erasure work."""
 
     unfinished: int
@@ -307,10 +307,10 @@ class Owed:
     """Accepted requests for which this organisation has not yet certified the deletion."""
 
 
-def owed(organisation: bytes, time_ms: int, state: StateView, most: int) -> Owed:
+def owed(organisation: bytes, time_ms: int, state: StateView, most: int) -> ErasureBacklog:
     """Count an organisation's outstanding erasure work at this block time, among the `most` earliest requests."""
     found = list(islice(unfinished(state), most))
-    return Owed(
+    return ErasureBacklog(
         len(found),
         sum(one.decided is None and one.custodian == organisation and one.due_ms <= time_ms for one in found),
         sum(one.decided is not None and organisation in one.missing for one in found),
@@ -356,7 +356,7 @@ def _require_asker(operation: EraseRequest, call: Call, state: StateView) -> byt
     if patient is None or patient.kind != "patient":
         raise Refused(Code.E_NOT_FOUND)
     if operation.asker != "custodian":
-        guardian_state.require_thawed(operation.pid, call.time_ms, state)
+        guardian_state.require_not_frozen(operation.pid, call.time_ms, state)
     match operation.asker:
         case "patient":
             proxies.require_capacity(operation.pid, "patient", call, state)
@@ -389,7 +389,7 @@ def decide(operation: EraseDecision, call: Call, state: StateView) -> Outcome:
     holders = () if is_refused else tuple(sorted({asked.custodian, *holders_of(asked.custodian, state)}))
     decided = replace(
         asked,
-        decided=Decided(operation, call.height, call.time_ms, is_late),
+        decided=RecordedEraseDecision(operation, call.height, call.time_ms, is_late),
         holders=tuple(Bytes16(holder) for holder in holders),
     )
     writes = _put(decided)

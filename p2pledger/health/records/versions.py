@@ -36,7 +36,7 @@ from p2pledger.primitives.errors import Code, Refused
 from p2pledger.primitives.ids import U64, Bytes16
 from p2pledger.state.view import StateView
 
-KEEPING: frozenset[Purpose] = frozenset({"RECORDMGT", "HLEGAL"})
+OLD_VERSION_PURPOSES: frozenset[Purpose] = frozenset({"RECORDMGT", "HLEGAL"})
 """The purposes for which superseded versions can still be read."""
 Change = Literal["revised", "relabelled"]
 """`revised`: the source changed the record. `relabelled`: same bytes, but the custodian reassessed its sensitivity."""
@@ -124,7 +124,7 @@ def is_erased(ref: RecordRef, state: StateView) -> bool:
 def is_outdated(ref: RecordRef, purpose: Purpose, state: StateView) -> bool:
     """Return whether this version is superseded and so cannot be read for this purpose."""
     version = version_of(ref, state)
-    return version is not None and version.later is not None and purpose not in KEEPING
+    return version is not None and version.later is not None and purpose not in OLD_VERSION_PURPOSES
 
 
 def first_of(ref: RecordRef, state: StateView) -> RecordRef:

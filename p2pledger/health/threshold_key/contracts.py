@@ -20,13 +20,13 @@ from p2pledger.execution import validator_set
 from p2pledger.execution.contract import Call, Contracts, Duty, Outcome
 from p2pledger.health import state_keys
 from p2pledger.primitives import limits
-from p2pledger.primitives.codec import Record, decode, decode_again, encode
+from p2pledger.primitives.codec import Record, decode, decode_cached, encode
 from p2pledger.primitives.errors import Code, ProofError, Refused
 from p2pledger.primitives.ids import U64, Bytes32, Height, Millis, ValidatorId
 from p2pledger.state.view import StateView
 from p2pledger.threshold import dkg
-from p2pledger.threshold.dkg import Ceremony, CeremonyId, Deal, Index, Indices, Phase, Seats
-from p2pledger.threshold.long_term import JointKey
+from p2pledger.threshold.dkg import Ceremony, CeremonyId, Deal, Index, Indices, KeyList, Phase
+from p2pledger.threshold.long_term import ThresholdKey
 
 
 class LtsInit(Duty, frozen=True, tag=40):
@@ -88,7 +88,7 @@ class LtsActivate(Duty, frozen=True, tag=44):
 
     ceremony: CeremonyId
     key: Bytes32
-    """The `JointKey.digest` of the resulting key."""
+    """The `ThresholdKey.digest` of the resulting key."""
 
 
 class CeremonyMoved(Record, frozen=True, tag=40):
@@ -112,8 +112,8 @@ class JointKeyActivated(Record, frozen=True, tag=44):
 class ActiveKey(Record, frozen=True):
     """A threshold key that capsules can be encrypted to, with the validators that hold its shares."""
 
-    key: JointKey
-    holders: Seats
+    key: ThresholdKey
+    holders: KeyList
     """The validators. The one at position i holds share i + 1."""
     height: Height
     """The height of the block that activated this sharing."""
@@ -275,11 +275,11 @@ def shown_in(ceremony: Ceremony, state: StateView) -> dict[tuple[int, int], byte
     return {pair: share for pair, share in shown.items() if share is not None}
 
 
-def outcome_of(ceremony: Ceremony, state: StateView) -> JointKey:
+def outcome_of(ceremony: Ceremony, state: StateView) -> ThresholdKey:
     """Return the key that a ceremony has produced. Raises Refused(E_DEAL) if the deals give no valid key."""
     data = state.get(state_keys.outcome(ceremony.id))
     if data is not None:
-        return decode(JointKey, data, limits.STATE_VALUE_BYTES_MAX)
+        return decode(ThresholdKey, data, limits.STATE_VALUE_BYTES_MAX)
     try:
         return dkg.outcome(ceremony, deals_of(ceremony, state))
     except ProofError as error:
@@ -294,7 +294,7 @@ def active_key(key_epoch: int, state: StateView) -> ActiveKey | None:
 
 def decode_active_key(data: bytes) -> ActiveKey:
     """Decode the state value under `state_keys.joint_key`."""
-    active: ActiveKey = decode_again(ActiveKey, data, limits.STATE_VALUE_BYTES_MAX)
+    active: ActiveKey = decode_cached(ActiveKey, data, limits.STATE_VALUE_BYTES_MAX)
     return active
 
 

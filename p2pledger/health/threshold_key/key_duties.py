@@ -26,7 +26,7 @@ from p2pledger.threshold.participant import Participant
 
 
 @dataclass(frozen=True, slots=True)
-class Words:
+class CeremonyMessages:
     """The operations that a validator's node should send, as one transaction."""
 
     operations: tuple[Duty, ...]
@@ -71,7 +71,9 @@ def _is_owed(ceremony: Ceremony, validator: bytes) -> bool:
             return False
 
 
-def answer(identifier: CeremonyId, participant: Participant, validator: bytes, state: StateView, time_ms: int) -> Words:
+def answer(
+    identifier: CeremonyId, participant: Participant, validator: bytes, state: StateView, time_ms: int
+) -> CeremonyMessages:
     """Build the operations that this validator has to send now, which may be none.
 
     A former validator does not start ceremonies, but still deals its old share in a resharing. A validator that has no
@@ -82,27 +84,27 @@ def answer(identifier: CeremonyId, participant: Participant, validator: bytes, s
     ceremony = threshold_key_contracts.ceremony_of(identifier, state)
     if ceremony is None or ceremony.id != identifier:
         is_seated = validator_set.seat_of(ValidatorId(validator), state) is not None
-        return Words((LtsInit(identifier, participant.box.public),) if is_seated else ())
+        return CeremonyMessages((LtsInit(identifier, participant.box.public),) if is_seated else ())
     now = ceremony.at(time_ms)
     if not _is_owed(now, validator):
-        return Words(())
+        return CeremonyMessages(())
     match now.phase:
         case Phase.JOIN:
-            return Words((LtsInit(identifier, participant.box.public),))
+            return CeremonyMessages((LtsInit(identifier, participant.box.public),))
         case Phase.DEAL:
             if not participant.can_deal(now):
-                return Words(())
-            return Words((LtsDeal(identifier, participant.deal(now, validator)),))
+                return CeremonyMessages(())
+            return CeremonyMessages((LtsDeal(identifier, participant.deal(now, validator)),))
         case Phase.REPORT:
             cheats = participant.cheats(now, validator, threshold_key_contracts.deals_of(now, state))
-            return Words((LtsComplaint(identifier, cheats),))
+            return CeremonyMessages((LtsComplaint(identifier, cheats),))
         case Phase.JUSTIFY:
-            return Words(_justifications(now, participant, validator))
+            return CeremonyMessages(_justifications(now, participant, validator))
         case Phase.CONFIRM:
             holder, share = _holder(now, participant, validator, state)
-            return Words((LtsActivate(identifier, holder.key.digest),), share)
+            return CeremonyMessages((LtsActivate(identifier, holder.key.digest),), share)
         case Phase.ACTIVE | Phase.FAILED:
-            return Words(())
+            return CeremonyMessages(())
 
 
 def late_share(identifier: CeremonyId, participant: Participant, validator: bytes, state: StateView) -> bytes | None:

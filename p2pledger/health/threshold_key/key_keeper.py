@@ -42,7 +42,7 @@ from p2pledger.threshold.participant import Participant
 
 STEP_MS = 500
 """The longest interval between calls to `step`. Ceremony phases can time out without a new block."""
-SAY_AGAIN_MS = (4_000, 60_000)
+RESEND_MS = (4_000, 60_000)
 """The first and the longest delay before resending operations that have not appeared on the chain."""
 REPORT_MS = 2_000
 """How long releases are collected before they are reported together."""
@@ -66,7 +66,7 @@ class SecretName(Record, frozen=True):
         return f"{self.kind}-{of.key_epoch}-{of.share_epoch}-{of.attempt}"
 
 
-class Wish(Record, frozen=True):
+class CeremonyRequest(Record, frozen=True):
     """An operator's request to start a ceremony. It remains until that sharing is active."""
 
     key_epoch: int
@@ -78,7 +78,7 @@ class Wish(Record, frozen=True):
 
 
 @dataclass(frozen=True, slots=True)
-class Sight:
+class KeeperInput:
     """The validator's current situation, as passed to `KeyKeeper.step`."""
 
     state: StateView
@@ -129,21 +129,21 @@ class ReportsKnown:
 
 
 @dataclass(frozen=True, slots=True)
-class DropWish:
+class DropCeremonyRequest:
     """Delete an operator's request that has been fulfilled or no longer can be."""
 
-    wish: Wish
+    wish: CeremonyRequest
 
 
 @dataclass(frozen=True, slots=True)
-class Tell:
+class LogKeeperEvent:
     """Log an event. The name is in the past tense, and the values are never secret or personal."""
 
     name: str
     values: Mapping[str, str]
 
 
-KeeperEffect: TypeAlias = WriteSecret | DeleteSecret | Send | ReportsKnown | DropWish | Tell
+KeeperEffect: TypeAlias = WriteSecret | DeleteSecret | Send | ReportsKnown | DropCeremonyRequest | LogKeeperEvent
 
 
 @dataclass(frozen=True, slots=True, repr=False)
@@ -172,7 +172,7 @@ class KeyKeeper:
         validator: ValidatorId,
         secrets: Mapping[SecretName, bytes],
         unreported: Mapping[bytes, int],
-        wishes: Iterable[Wish],
+        wishes: Iterable[CeremonyRequest],
         random: Random,
         *,
         begins: bool,
@@ -244,11 +244,11 @@ class KeyKeeper:
         """Note that release entries are durable. `totals` has the number of distinct records so far, by access id."""
         self._unreported.update(totals)
 
-    def wished(self, wish: Wish) -> None:
+    def wished(self, wish: CeremonyRequest) -> None:
         """Note an operator's request for a ceremony. It must already be durable."""
         self._wishes.add(wish)
 
-    def step(self, sight: Sight) -> list[KeeperEffect]:
+    def step(self, sight: KeeperInput) -> list[KeeperEffect]:
         """Return the effects to perform now, in order. There are none while the state may be out of date."""
         if not sight.is_at_tip:
             return []
@@ -256,17 +256,17 @@ class KeyKeeper:
 
     # Ceremonies
 
-    def _run_ceremonies(self, sight: Sight) -> Iterator[KeeperEffect]:
+    def _run_ceremonies(self, sight: KeeperInput) -> Iterator[KeeperEffect]:
         self._forget_retries(sight)
         for identifier in _next_ceremonies(sight):
             ceremony = _running(identifier, sight.state)
             if ceremony is not None or self._may_begin(identifier, sight):
                 yield from self._take_part(identifier, ceremony, sight)
 
-    def _may_begin(self, identifier: CeremonyId, sight: Sight) -> bool:
+    def _may_begin(self, identifier: CeremonyId, sight: KeeperInput) -> bool:
         if validator_set.seat_of(self._validator, sight.state) is None:
             return False
-        if Wish(identifier.key_epoch, identifier.share_epoch) in self._wishes:
+        if CeremonyRequest(identifier.key_epoch, identifier.share_epoch) in self._wishes:
             return True
         if identifier.share_epoch > 0:  # Reshare when the validators change, which makes old shares useless.
             active = threshold_key_contracts.active_key(identifier.key_epoch, sight.state)
@@ -277,7 +277,9 @@ class KeyKeeper:
         is_first = (identifier.key_epoch, identifier.share_epoch) == (1, 0)
         return self._begins and is_first and sight.all_linked
 
-    def _take_part(self, identifier: CeremonyId, ceremony: Ceremony | None, sight: Sight) -> Iterator[KeeperEffect]:
+    def _take_part(
+        self, identifier: CeremonyId, ceremony: Ceremony | None, sight: KeeperInput
+    ) -> Iterator[KeeperEffect]:
         phase = key_duties.owed(ceremony, self._validator, sight.time_ms)
         if phase is None or identifier in self._given_up or not self._is_due((identifier, phase), sight):
             return
@@ -311,17 +313,17 @@ class KeyKeeper:
         held = None if active is None else self._held(active)
         return None if held is None else held.share
 
-    def _is_due(self, what: tuple[CeremonyId, Phase], sight: Sight) -> bool:
+    def _is_due(self, what: tuple[CeremonyId, Phase], sight: KeeperInput) -> bool:
         """Return whether to send now, for the first time or as a retry, and if so, schedule the next retry."""
         retry = self._retries.get(what)
         if retry is not None and sight.monotonic_ms < retry.due_ms:
             return False
-        first_ms, most_ms = SAY_AGAIN_MS
+        first_ms, most_ms = RESEND_MS
         wait_ms = first_ms if retry is None else min(2 * retry.wait_ms, most_ms)
         self._retries[what] = _Retry(sight.monotonic_ms + wait_ms, wait_ms)
         return True
 
-    def _forget_retries(self, sight: Sight) -> None:
+    def _forget_retries(self, sight: KeeperInput) -> None:
         """Forget the retry schedules of ceremonies that have ended."""
         going_on = set(_next_ceremonies(sight))
         self._retries = {what: retry for what, retry in self._retries.items() if what[0] in going_on}
@@ -332,13 +334,13 @@ class KeyKeeper:
         self._secrets[name] = secret
         return WriteSecret(name, secret)
 
-    def _gave_up(self, identifier: CeremonyId, reason: str) -> Tell:
+    def _gave_up(self, identifier: CeremonyId, reason: str) -> LogKeeperEvent:
         self._given_up.add(identifier)
-        return Tell("ceremony_given_up", {"ceremony": _named(identifier), "reason": reason})
+        return LogKeeperEvent("ceremony_given_up", {"ceremony": _named(identifier), "reason": reason})
 
     # After a ceremony
 
-    def _receive(self, sight: Sight) -> Iterator[KeeperEffect]:
+    def _receive(self, sight: KeeperInput) -> Iterator[KeeperEffect]:
         """Compute our share of any key that t other validators activated without us."""
         for active in threshold_key_contracts.active_keys(sight.state):
             ceremony = _made_by(active, sight.state)
@@ -355,9 +357,9 @@ class KeyKeeper:
                 continue
             if share is not None:
                 yield self._store(SecretName("share", ceremony.id), share)
-                yield Tell("share_received_late", {"ceremony": _named(ceremony.id)})
+                yield LogKeeperEvent("share_received_late", {"ceremony": _named(ceremony.id)})
 
-    def _clean(self, sight: Sight) -> Iterator[KeeperEffect]:
+    def _clean(self, sight: KeeperInput) -> Iterator[KeeperEffect]:
         """Delete obsolete secrets, so that a later intruder cannot find them (I-10), and drop settled requests."""
         for name in self.names:
             if self._is_over(name, sight):
@@ -366,13 +368,13 @@ class KeyKeeper:
         for wish in sorted(self._wishes, key=str):
             if _is_settled(wish, sight.state):
                 self._wishes.remove(wish)
-                yield DropWish(wish)
+                yield DropCeremonyRequest(wish)
 
     def _forget(self, name: SecretName) -> None:
         del self._secrets[name]
         self._holders = {epoch: held for epoch, held in self._holders.items() if held.name != name}
 
-    def _is_over(self, name: SecretName, sight: Sight) -> bool:
+    def _is_over(self, name: SecretName, sight: KeeperInput) -> bool:
         of = name.ceremony
         active = threshold_key_contracts.active_key(of.key_epoch, sight.state)
         if active is not None and active.key.share_epoch > of.share_epoch:
@@ -393,7 +395,7 @@ class KeyKeeper:
 
     # Reports
 
-    def _report(self, sight: Sight) -> Iterator[KeeperEffect]:
+    def _report(self, sight: KeeperInput) -> Iterator[KeeperEffect]:
         """Report released shares to the chain in batches, and repeat reports that were lost."""
         if self._reporting:
             owed = self._owed(self._reporting, sight)
@@ -421,7 +423,7 @@ class KeyKeeper:
         if releases:
             yield Send((ReleaseReceipt(releases),))
 
-    def _owed(self, counts: Mapping[bytes, int], sight: Sight) -> set[bytes]:
+    def _owed(self, counts: Mapping[bytes, int], sight: KeeperInput) -> set[bytes]:
         owed = release_receipts.unreported(counts, self._validator, sight.state)
         return {released.access_id for released in owed}
 
@@ -432,7 +434,7 @@ class KeyKeeper:
                 del self._unreported[access_id]
 
 
-def _next_ceremonies(sight: Sight) -> list[CeremonyId]:
+def _next_ceremonies(sight: KeeperInput) -> list[CeremonyId]:
     """Return the ceremonies that are running or can be started: one for a new key, and one per key to reshare."""
     state, time_ms = sight.state, sight.time_ms
     sharings = [
@@ -467,7 +469,7 @@ def _has_joined(validator: ValidatorId, ceremony: Ceremony) -> bool:
     return validator in ceremony.receivers and ceremony.receiver(validator) in ceremony.joined
 
 
-def _is_settled(wish: Wish, state: StateView) -> bool:
+def _is_settled(wish: CeremonyRequest, state: StateView) -> bool:
     """Return whether the requested sharing is active, or is not one that can be made next."""
     if wish.share_epoch == 0:
         return wish.key_epoch != threshold_key_contracts.newest_epoch(state) + 1

@@ -60,7 +60,7 @@ class EventQuantity(_Element, frozen=True, kw_only=True):
     uom: str | None = None
 
 
-class EventPaper(_Element, frozen=True, kw_only=True):
+class BusinessTransaction(_Element, frozen=True, kw_only=True):
     """A business transaction, such as an order, invoice or despatch advice."""
 
     type: Annotated[str, _word(TRANSACTIONS, "a kind of transaction")] | None = None
@@ -84,7 +84,7 @@ class EventDestination(_Element, frozen=True, kw_only=True):
     destination: Uri
 
 
-class LastingDisposition(_Element, frozen=True, kw_only=True):
+class PersistentDisposition(_Element, frozen=True, kw_only=True):
     """Persistent dispositions, which apply until they are unset."""
 
     set: tuple[Disposition, ...] = ()
@@ -116,10 +116,10 @@ class _Event(_Extended, frozen=True, kw_only=True, tag_field="type"):
     """
     biz_step: Step | None = None
     disposition: Disposition | None = None
-    persistent_disposition: LastingDisposition | None = None
+    persistent_disposition: PersistentDisposition | None = None
     read_point: EventPlace | None = None
     biz_location: EventPlace | None = None
-    biz_transaction_list: tuple[EventPaper, ...] = ()
+    biz_transaction_list: tuple[BusinessTransaction, ...] = ()
     source_list: tuple[EventSource, ...] = ()
     destination_list: tuple[EventDestination, ...] = ()
     sensor_element_list: tuple[Mapping[str, Any], ...] = ()
@@ -201,7 +201,7 @@ FIELD_NAMES = frozenset(
         *get_args(Event),
         EventPlace,
         EventQuantity,
-        EventPaper,
+        BusinessTransaction,
         EventSource,
         EventDestination,
         ErrorDeclaration,

@@ -25,7 +25,7 @@ _AS_TYPED = str.maketrans({"\u241d": _SEPARATOR, "\x1e": _SEPARATOR, "\xe8": _SE
 
 
 @dataclass(frozen=True, slots=True)
-class Printed:
+class Gs1Code:
     """The fields of a code. Those that it does not have are None."""
 
     gtin: str | None = None
@@ -37,7 +37,7 @@ class Printed:
     """The serial shipping container code of a case or pallet."""
 
 
-def read_code(text: str) -> Printed:
+def read_code(text: str) -> Gs1Code:
     """Read a GS1 DataMatrix or barcode, with or without brackets, or a GS1 Digital Link.
 
     Raises InvalidInput with advice on what to do.
@@ -53,7 +53,7 @@ def read_code(text: str) -> Printed:
     if gtin is None and sscc is None:
         raise InvalidInput("the code has neither a GTIN (01) nor an SSCC (00): scan the square code")
     values = {number: element.value for number, element in elements.items()}
-    return Printed(
+    return Gs1Code(
         gtin=values.get("01"),
         serial=values.get("21"),
         lot=values.get("10"),

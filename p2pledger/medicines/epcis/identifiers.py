@@ -12,7 +12,7 @@ from functools import lru_cache
 from typing import NamedTuple
 from urllib.parse import unquote
 
-from p2pledger.medicines.epcis.gs1 import Printed, expiry_ms, read_code
+from p2pledger.medicines.epcis.gs1 import Gs1Code, expiry_ms, read_code
 from p2pledger.primitives.errors import InvalidInput
 
 CANONICAL = "https://id.gs1.org"
@@ -95,16 +95,16 @@ def canonical(uri: str) -> str:
 
 
 @lru_cache(32_768)
-def thing(uri: str) -> Printed:
+def thing(uri: str) -> Gs1Code:
     """Return the GTIN with its serial or lot, or the SSCC, of an identifier. Raises InvalidInput for anything else."""
     link = canonical(uri)
     plain = _PLAIN_SGTIN.fullmatch(link)
     if plain and check_digit(plain[1][:-1]) == plain[1][-1]:
-        return Printed(plain[1], plain[2])
+        return Gs1Code(plain[1], plain[2])
     return read_code(link)
 
 
-def printed_in(uri: str) -> Printed:
+def printed_in(uri: str) -> Gs1Code:
     """Return what an identifier says about a package, lot or pack, or an empty Printed if it names something else.
 
     Unlike `thing`, this includes the lot and expiry date that a Digital Link may have beside the serial number. Raises
@@ -112,7 +112,7 @@ def printed_in(uri: str) -> Printed:
     """
     link = canonical(uri)
     if not link.startswith((f"{CANONICAL}/01/", f"{CANONICAL}/00/")):
-        return Printed()
+        return Gs1Code()
     try:
         printed = thing(link)
     except InvalidInput as error:

@@ -18,15 +18,15 @@ from starlette.routing import Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from p2pledger.gateway.http.server import serve_at
-from p2pledger.medicines.server.capture import CAPTURE_HEADERS, CaptureDesk
+from p2pledger.medicines.server.capture import CAPTURE_HEADERS, EpcisCaptureHandler
 from p2pledger.medicines.server.problems import EpcisProblem, not_found, problem_of
-from p2pledger.medicines.server.query import RESOURCES, QueryDesk, collection
+from p2pledger.medicines.server.query import RESOURCES, EpcisQueryHandler, collection
 from p2pledger.primitives.errors import ConfigError, P2PLedgerError
 
 VERSIONS = {"GS1-EPCIS-Version": "2.0.0", "GS1-CBV-Version": "2.0.0"}
 
 
-def epcis_app(capture: CaptureDesk, query: QueryDesk, token: bytes) -> ASGIApp:
+def epcis_app(capture: EpcisCaptureHandler, query: EpcisQueryHandler, token: bytes) -> ASGIApp:
     """Return the ASGI application. Capture jobs wait until the caller runs `capture.run`."""
     routes = [
         Route("/", lambda _: collection(["capture", "events", "queries", *RESOURCES])),

@@ -36,7 +36,7 @@ CAPTURE_HEADERS = {
 _TYPES = ("application/json", "application/ld+json", "application/xml", "text/xml")
 
 
-class CaptureDesk:
+class EpcisCaptureHandler:
     """The handler of capture requests. Jobs run one at a time, in the order in which they were accepted."""
 
     def __init__(self, plan: Planner, now: Callable[[], str]) -> None:

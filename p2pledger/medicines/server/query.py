@@ -48,7 +48,7 @@ class _NamedQuery(msgspec.Struct):
         return {name: _texts(value) for name, value in self.query.items()}
 
 
-class QueryDesk:
+class EpcisQueryHandler:
     """The handler of query requests. Its synchronous methods block, and Starlette calls them in threads."""
 
     def __init__(self, tables: Tables, now: Callable[[], str]) -> None:

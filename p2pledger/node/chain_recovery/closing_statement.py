@@ -9,13 +9,13 @@ job and produces the same statement.
 import json
 from dataclasses import dataclass
 
-from p2pledger.chain.closing_statement import Closing, check_closing, sign_closing
+from p2pledger.chain.closing_statement import ClosingStatement, check_closing, sign_closing
 from p2pledger.chain.statement import Claim
 from p2pledger.consensus.journal import ClosedRecord, LockRecord, ViewRecord
 from p2pledger.consensus.messages import Certificate
 from p2pledger.engine.ports import PutJournal
 from p2pledger.node.genesis.files import bytes_of, fields_of
-from p2pledger.node.home.home import Home, KeyElsewhere
+from p2pledger.node.home.home import Home, RemoteConsensusKey
 from p2pledger.node.home.ledger import stopped_ledger
 from p2pledger.node.home.stores import closing_mark
 from p2pledger.primitives.codec import decode, encode
@@ -31,16 +31,16 @@ _BYTES = ("chain", "validator", "block", "certificate", "signature")
 
 
 @dataclass(frozen=True, slots=True)
-class ClosingPaper:
+class ClosingStatementFile:
     """The file that a member sends to the others: its signed closing statement and the certificate that backs it."""
 
     chain: ChainId
     member: str
-    closing: Closing
+    closing: ClosingStatement
     certificate: Certificate
 
 
-def close(home: Home) -> ClosingPaper:
+def close(home: Home) -> ClosingStatementFile:
     """Close this validator permanently and return its closing statement. Calling it again returns the same one.
 
     Raises ConfigError if the node is running, has never signed, no longer has its key, or does not know everything that
@@ -52,7 +52,7 @@ def close(home: Home) -> ClosingPaper:
             "the member has moved to another machine, close there; if not, create a home for the new chain with "
             "'p2pledger node init-replacement'"
         )
-    if isinstance(home.keys.consensus, KeyElsewhere):
+    if isinstance(home.keys.consensus, RemoteConsensusKey):
         raise ConfigError(
             "a remote signer holds this validator's key and vote journal; run this command on the signer's home"
         )
@@ -65,7 +65,9 @@ def close(home: Home) -> ClosingPaper:
         floor.close(chain)
     held = closed.certificate
     claim = Claim(held.view, held.height, held.block_hash)
-    return ClosingPaper(chain, home.card.name, sign_closing(chain, held.epoch, claim, home.keys.consensus), held)
+    return ClosingStatementFile(
+        chain, home.card.name, sign_closing(chain, held.epoch, claim, home.keys.consensus), held
+    )
 
 
 def _check_journal_complete(floor: SignFloor, ledger: LmdbLedgerStore) -> None:
@@ -94,7 +96,7 @@ def _highest_certificate(ledger: LmdbLedgerStore) -> Certificate:
     return max(held, key=lambda one: (one.epoch, *one.rank, one.kind == "commit"))  # on a tie, commit beats prepare
 
 
-def closing_to_json(paper: ClosingPaper) -> str:
+def closing_to_json(paper: ClosingStatementFile) -> str:
     """Return the closing statement as JSON text that can be sent by email."""
     closing, claim = paper.closing, paper.closing.claim
     fields = {
@@ -112,7 +114,7 @@ def closing_to_json(paper: ClosingPaper) -> str:
     return json.dumps(fields, indent=2, ensure_ascii=False) + "\n"
 
 
-def closing_from_json(text: str, source: str) -> ClosingPaper:
+def closing_from_json(text: str, source: str) -> ClosingStatementFile:
     """Parse a closing statement and verify its signature. Raises InvalidInput.
 
     The caller must verify the certificate, because that requires the validator set of its epoch.
@@ -121,7 +123,7 @@ def closing_from_json(text: str, source: str) -> ClosingPaper:
     epoch, view, height = (_number(fields[name], f"{source}: {name}") for name in _NUMBERS)
     chain, validator, block, certified, signature = (bytes_of(fields[name], f"{source}: {name}") for name in _BYTES)
     claim = Claim(View(view), Height(height), BlockHash(block))
-    closing = Closing(ValidatorId(validator), Epoch(epoch), claim, Signature(signature))
+    closing = ClosingStatement(ValidatorId(validator), Epoch(epoch), claim, Signature(signature))
     try:
         check_closing(closing, ChainId(chain))
         certificate = decode(Certificate, certified, _CERTIFICATE_BYTES_MAX)
@@ -134,7 +136,7 @@ def closing_from_json(text: str, source: str) -> ClosingPaper:
         block,
     ):
         raise InvalidInput(f"{source}: the certificate is not for the block that the closing statement names")
-    return ClosingPaper(ChainId(chain), fields["member"], closing, certificate)
+    return ClosingStatementFile(ChainId(chain), fields["member"], closing, certificate)
 
 
 def _number(text: str, what: str) -> int:

@@ -12,20 +12,20 @@ from pathlib import Path
 from msgspec.structs import asdict, replace
 
 from p2pledger.chain.continuation import Continuation, NextGenesis, SignedNextGenesis, TipProof
-from p2pledger.chain.epoch_config import Charters
-from p2pledger.chain.genesis import Founding, SignedCard, check_card, sign_card
+from p2pledger.chain.epoch_config import EpochConfigs
+from p2pledger.chain.genesis import SignedCard, VerifiedGenesis, check_card, sign_card
 from p2pledger.chain.member_names import check_names_differ
 from p2pledger.client.times import instant
 from p2pledger.consensus.certificates import check_certificate
 from p2pledger.consensus.chain_recovery import history_of
 from p2pledger.consensus.messages import Certificate
-from p2pledger.engine.epochs import charters_of
+from p2pledger.engine.epochs import load_epoch_configs
 from p2pledger.engine.executor import StateRows, genesis_flush
-from p2pledger.health.chain_recovery import Shut, shut_by_refounding
+from p2pledger.health.chain_recovery import UnreadableRecords, unreadable_after_recovery
 from p2pledger.network.certificates import check_certificate as check_transport
 from p2pledger.node.chain_recovery import state_handover
-from p2pledger.node.chain_recovery.closing_statement import ClosingPaper
-from p2pledger.node.chain_recovery.old_chain import Blocks, OldEnd, execute_old
+from p2pledger.node.chain_recovery.closing_statement import ClosingStatementFile
+from p2pledger.node.chain_recovery.old_chain import Blocks, OldChainResult, execute_old
 from p2pledger.node.config import load_config
 from p2pledger.node.genesis.ceremony import MemberSignature, install_genesis, parse_parameters, sign_as_member
 from p2pledger.node.home.home import Home, Layout, existing_home, load_founding, load_seed
@@ -43,11 +43,11 @@ from p2pledger.storage.sign_floor import SignFloor
 
 
 @dataclass(frozen=True, slots=True)
-class Assembled:
+class RecoveryGenesis:
     """A new genesis for all members to sign, together with the final state of the old chain."""
 
     genesis: NextGenesis
-    end: OldEnd
+    end: OldChainResult
 
     def write_inheritance(self, target: Path) -> None:
         """Write the state handover file. Raises InvalidInput if `target` exists or cannot be written."""
@@ -60,13 +60,13 @@ class Assembled:
 
 def prepare(
     home: Home,
-    papers: Sequence[ClosingPaper],
+    papers: Sequence[ClosingStatementFile],
     cards: Sequence[SignedCard],
     name: str,
     begins_ms: int,
     parameters: Mapping[str, str] | None = None,
     shown: Sequence[Certificate] = (),
-) -> Assembled:
+) -> RecoveryGenesis:
     """Build the new genesis from the members' closing statements, in a home that has the highest block.
 
     `parameters` override those of the old chain. `shown` holds certificates of blocks that no closing statement names.
@@ -82,7 +82,7 @@ def prepare(
     claims = {f"the closing statement of {paper.member!r}": paper.certificate for paper in papers}
     claims |= {f"proof {number}": certificate for number, certificate in enumerate(shown, start=1)}
     with stopped_ledger(home) as ledger:
-        _check_claims(claims, charters_of(home.founding, ledger))
+        _check_claims(claims, load_epoch_configs(home.founding, ledger))
     highest = max(claims.values(), key=_rank)
     lowest = min(paper.certificate.height for paper in papers)
     end = execute_old(home, highest, first=lowest - limits.WINDOW_MAX)
@@ -108,10 +108,10 @@ def prepare(
     made = NextGenesis(max(KNOWN), name, Millis(begins_ms), settings, sorted_cards, continued)
     made.check()
     _check_state(made, end.rows)
-    return Assembled(made, end)
+    return RecoveryGenesis(made, end)
 
 
-def _check_claims(claims: Mapping[str, Certificate], charters: Charters) -> None:
+def _check_claims(claims: Mapping[str, Certificate], charters: EpochConfigs) -> None:
     """Verify each certificate whose epoch is known. Raises InvalidInput that names the first invalid one."""
     for whose, certificate in claims.items():
         if certificate.epoch <= charters.newest.epoch:
@@ -132,14 +132,14 @@ def _proof(certificate: Certificate) -> TipProof:
 
 def _check_state(genesis: NextGenesis, rows: StateRows) -> None:
     """Raise InvalidInput unless `rows` is the state that the genesis names and the new members can be added to it."""
-    genesis_flush(KNOWN, Founding(SignedNextGenesis(genesis, ())), rows)
+    genesis_flush(KNOWN, VerifiedGenesis(SignedNextGenesis(genesis, ())), rows)
 
 
-def shut_in(rows: StateRows) -> Shut:
+def unreadable_records_in(rows: StateRows) -> UnreadableRecords:
     """Return what can no longer be decrypted on the new chain."""
     state = Overlay(NOTHING)
     state.apply(dict(rows))
-    return shut_by_refounding(state)
+    return unreadable_after_recovery(state)
 
 
 def sign(
@@ -183,7 +183,7 @@ def _check_by_own_ledger(home: Home, genesis: NextGenesis, blocks: Blocks) -> No
 
 def install(
     root: Path, signed: SignedNextGenesis, file: Path, now_ms: int, organisation_keys: Path | None = None
-) -> Founding:
+) -> VerifiedGenesis:
     """Install the new chain in a home, once its public notice period has ended. `file` is the state handover file.
 
     The old chain's files stay in the home, renamed to `NAME.former-…`. After a crash, running the command again

@@ -7,14 +7,14 @@ from dataclasses import dataclass
 from p2pledger.chain.batch import parse_batch
 from p2pledger.chain.block import Header
 from p2pledger.chain.continuation import FormerMember
-from p2pledger.chain.epoch_config import Charters, NextCharter
+from p2pledger.chain.epoch_config import EpochConfigs, NextEpochConfig
 from p2pledger.chain.transaction import parse
 from p2pledger.chain.validators import ValidatorSet
-from p2pledger.consensus.epoch_change import Passage
+from p2pledger.consensus.epoch_change import EpochChangeProof
 from p2pledger.consensus.journal import BlockRecord
 from p2pledger.consensus.messages import Certificate
 from p2pledger.engine.catchup import passages
-from p2pledger.engine.epochs import charters_of
+from p2pledger.engine.epochs import load_epoch_configs
 from p2pledger.engine.executor import Executor, StateRows
 from p2pledger.execution.epoch_configs import adopted
 from p2pledger.health.identity import directory
@@ -34,14 +34,14 @@ Blocks = Mapping[BlockHash, LastBodies]
 
 
 @dataclass(frozen=True, slots=True)
-class OldEnd:
+class OldChainResult:
     """The old chain as of its last block."""
 
-    charters: Charters
-    history: tuple[Passage, ...]
+    charters: EpochConfigs
+    history: tuple[EpochChangeProof, ...]
     """The epoch change proofs of all epochs before the last block's."""
     tip: Header
-    following: NextCharter | None
+    following: NextEpochConfig | None
     """The next epoch's configuration, if the last block ends its epoch."""
     members: tuple[FormerMember, ...]
     """The members that would have validated the next block."""
@@ -53,7 +53,7 @@ class OldEnd:
         return tree.update(lambda key: None, dict(self.rows))[0]
 
 
-def execute_old(home: Home, claim: Certificate, brought: Blocks | None = None, first: int = 0) -> OldEnd:
+def execute_old(home: Home, claim: Certificate, brought: Blocks | None = None, first: int = 0) -> OldChainResult:
     """Execute the ledger of a closed home up to the block that `claim` certifies.
 
     `brought` holds other members' last blocks, in case this ledger ends earlier. The result's `last_blocks` start at
@@ -77,7 +77,7 @@ def execute_old(home: Home, claim: Certificate, brought: Blocks | None = None, f
         stack.callback(state.close)
         if state.is_new:
             state.flush(first_flush(KNOWN, home))
-        charters = charters_of(home.founding, ledger)
+        charters = load_epoch_configs(home.founding, ledger)
         executor = Executor(charters, KNOWN, ledger, state)
         stack.callback(executor.close)
         open_blocks = _open_blocks(ledger, claim, brought or {})
@@ -91,7 +91,7 @@ def execute_old(home: Home, claim: Certificate, brought: Blocks | None = None, f
         return _final_state(executor, charters, history, (*_committed(ledger, first), *open_blocks))
 
 
-def _execute(block: LastBodies, executor: Executor, charters: Charters) -> None:
+def _execute(block: LastBodies, executor: Executor, charters: EpochConfigs) -> None:
     batches = [parse_batch(data) for data in block.bodies]
     following = executor.next_charter
     executor.apply(block.header, [(batch, [parse(item) for item in batch.transactions]) for batch in batches])
@@ -140,12 +140,12 @@ def _with_bodies(ledger: LmdbLedgerStore, header: Header) -> LastBodies | None:
 
 
 def _final_state(
-    executor: Executor, charters: Charters, history: tuple[Passage, ...], blocks: tuple[LastBodies, ...]
-) -> OldEnd:
+    executor: Executor, charters: EpochConfigs, history: tuple[EpochChangeProof, ...], blocks: tuple[LastBodies, ...]
+) -> OldChainResult:
     tip, state = executor.last, executor.state
     following = adopted(state) if tip.next_validators_hash is not None else None
     members = members_of(charters.at(Height(tip.height + 1)).validators, state)
-    return OldEnd(charters, history, tip, following, members, list(state.scan(b"")), blocks)
+    return OldChainResult(charters, history, tip, following, members, list(state.scan(b"")), blocks)
 
 
 def members_of(validators: ValidatorSet, state: StateView) -> tuple[FormerMember, ...]:

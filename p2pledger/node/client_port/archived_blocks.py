@@ -10,7 +10,7 @@ from p2pledger.primitives.ids import Height, Nonce
 
 
 @dataclass(frozen=True, slots=True)
-class OldBlocks:
+class ArchivedBlocks:
     """Checks whether this node still has the contents of a block."""
 
     engine: Engine

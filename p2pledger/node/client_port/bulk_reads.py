@@ -34,7 +34,7 @@ class _Queue:
 
 
 @dataclass
-class Affairs:
+class BulkReadHandler:
     """The handler for bulk reads. Permissions are checked against the newest state; values come from the checkpoint."""
 
     engine: Engine

@@ -1,7 +1,7 @@
 """Look up, prove and wait for transaction receipts. Runs on the driver's thread.
 
-Every request that waits is a `Waiting`, whether it asked for one receipt or submitted hundreds of transactions. When a
-block becomes durable, each affected request is notified once, and the others cost nothing.
+Every request that waits is a `ReceiptWaiter`, whether it asked for one receipt or submitted hundreds of transactions.
+When a block becomes durable, each affected request is notified once, and the others cost nothing.
 """
 
 from collections import OrderedDict
@@ -21,7 +21,7 @@ from p2pledger.execution import keys
 from p2pledger.execution.execute import NOT_INDEXED
 from p2pledger.network import api
 from p2pledger.network.clients import Decided, Session
-from p2pledger.node.client_port.archived_blocks import OldBlocks
+from p2pledger.node.client_port.archived_blocks import ArchivedBlocks
 from p2pledger.primitives import merkle
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
@@ -38,7 +38,7 @@ HEIGHTS_MAX = 32
 """How many heights' proofs are cached. Clients usually ask for a receipt soon after it is made."""
 
 
-class Waiting(Protocol):
+class ReceiptWaiter(Protocol):
     """A request that waits for receipts. Each receipt has its own index in the request."""
 
     session: Session
@@ -54,7 +54,7 @@ class Waiting(Protocol):
 
 _Wanted: TypeAlias = TransactionId | tuple[int, int]
 """A transaction id, or (account number, nonce) for whichever transaction uses that nonce."""
-_Waiters: TypeAlias = tuple[Waiting, int, Transaction | None, Optional["_Waiters"]]
+_Waiters: TypeAlias = tuple[ReceiptWaiter, int, Transaction | None, Optional["_Waiters"]]
 """A linked list of waiters for one receipt: (request, index, transaction, next). It usually has one element."""
 
 
@@ -92,11 +92,11 @@ class Receipts:
 
     def __init__(self, engine: Engine, ledger: LedgerStore, now: Callable[[], Now]) -> None:
         self.now = now
-        self.waiting: dict[Waiting, None] = {}
+        self.waiting: dict[ReceiptWaiter, None] = {}
         """All pending requests, as an ordered set."""
         self.unindexed: OrderedDict[tuple[AccountKey, Nonce], Executed] = OrderedDict()
         """Receipts of transactions submitted here that used no nonce, such as a refused registration."""
-        self.old_blocks = OldBlocks(engine, ledger)
+        self.old_blocks = ArchivedBlocks(engine, ledger)
         self._engine = engine
         self._ledger = ledger
         self._submitted: OrderedDict[TransactionId, tuple[AccountKey, Nonce]] = OrderedDict()
@@ -138,11 +138,11 @@ class Receipts:
         """Remember a submission, so that its receipt can be found by nonce even if it does not use up the nonce."""
         remember(self._submitted, transaction.id, (transaction.body.sender, transaction.body.nonce))
 
-    def wait(self, waiting: Waiting, place: int, transaction: Transaction) -> None:
+    def wait(self, waiting: ReceiptWaiter, place: int, transaction: Transaction) -> None:
         """Deliver this transaction's receipt to index `place` of a request as soon as there is one."""
         self._awaited[transaction.id] = (waiting, place, transaction, self._awaited.get(transaction.id))
 
-    def forget(self, waiting: Waiting, wanted: _Wanted) -> None:
+    def forget(self, waiting: ReceiptWaiter, wanted: _Wanted) -> None:
         """Stop a request from waiting for this receipt."""
         kept: _Waiters | None = None
         others = self._awaited.pop(wanted, None)
@@ -209,7 +209,7 @@ class Receipts:
     def on_executed(self, block: BlockExecuted) -> None:
         """Notify the requests that wait for receipts of this durable block, each with a single call."""
         if self._awaited or self._submitted:
-            found: dict[Waiting, list[tuple[int, Executed]]] = {}
+            found: dict[ReceiptWaiter, list[tuple[int, Executed]]] = {}
             for executed, key in zip(block.receipts, block.keys, strict=True):
                 submitted = self._submitted.pop(executed.receipt.transaction, None)
                 for wanted in (executed.receipt.transaction, key):

@@ -6,7 +6,7 @@ from itertools import islice
 from typing import assert_never
 
 from p2pledger.consensus.anchor import Anchor
-from p2pledger.consensus.epoch_change import Passage
+from p2pledger.consensus.epoch_change import EpochChangeProof
 from p2pledger.engine.catchup import passages
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.ports import LedgerStore, StateSnapshot
@@ -18,14 +18,14 @@ from p2pledger.health.records import integrity
 from p2pledger.network import api, bulk_read_api, dry_run_api, epoch_api, medicine_api, settings_api, status_api
 from p2pledger.network.clients import Decided, Session
 from p2pledger.network.feed_api import Cursor, FeedReply, Subscribe
-from p2pledger.node.client_port.bulk_reads import Affairs
+from p2pledger.node.client_port.bulk_reads import BulkReadHandler
 from p2pledger.node.client_port.feed import Feed
 from p2pledger.node.client_port.receipts import Receipts
-from p2pledger.node.client_port.submissions import Intake
-from p2pledger.node.keys.deposits import Depositing
-from p2pledger.node.keys.share_release import Releasing
+from p2pledger.node.client_port.submissions import SubmissionHandler
+from p2pledger.node.keys.deposits import DepositHandler
+from p2pledger.node.keys.share_release import ShareReleaseHandler
 from p2pledger.node.monitoring.logs import Level
-from p2pledger.node.monitoring.peer_reports import Reports
+from p2pledger.node.monitoring.peer_reports import PeerReports
 from p2pledger.node.reload import Reloaded
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import encode
@@ -41,21 +41,21 @@ class Server:
     engine: Engine
     ledger: LedgerStore
     receipts: Receipts
-    intake: Intake
-    reports: Reports
-    releasing: Releasing
-    depositing: Depositing
+    intake: SubmissionHandler
+    reports: PeerReports
+    releasing: ShareReleaseHandler
+    depositing: DepositHandler
     reload: Callable[[Level | None], Reloaded]
     """Reloads the settings file, optionally overriding the log level. Raises ConfigError."""
     compact: Callable[[bool], None] = lambda _: None
     """Restarts the node to compact its stores; with True, even if the chain would stall. Raises ConfigError."""
     feed: Feed = field(init=False)
-    affairs: Affairs = field(init=False)
+    affairs: BulkReadHandler = field(init=False)
     log_page_bytes: int = limits.LOG_PAGE_BYTES_MAX
     """The most bytes of access log lines in one reply."""
 
     def __post_init__(self) -> None:
-        self.affairs = Affairs(self.engine, self.ledger, self._checkpoint)
+        self.affairs = BulkReadHandler(self.engine, self.ledger, self._checkpoint)
         receipts = self.receipts
         first = Height(self.engine.executor.genesis + 1)
         self.feed = Feed(
@@ -346,7 +346,7 @@ class Server:
         return api.BlockReply(request.id, record.header, record.certificate, receipts, len(receipts))
 
     def _passages(self, request: epoch_api.GetPassages) -> api.Reply:
-        page: list[Passage] = []
+        page: list[EpochChangeProof] = []
         room = epoch_api.PAGE_BYTES_MAX
         for passage in passages(self.ledger, request.first):
             room -= len(encode(passage))

@@ -38,7 +38,7 @@ class _Bulk:
 
     def __init__(
         self,
-        intake: "Intake",
+        intake: "SubmissionHandler",
         session: Session,
         request: api.SubmitMany,
         decided: Decided,
@@ -89,7 +89,7 @@ class _Bulk:
         self.refusals.append(api.Refusal(place, int(refusal.code), refusal.detail[: api.DETAIL_CHARS_MAX]))
 
 
-class Intake:
+class SubmissionHandler:
     """The handler for Submit and SubmitMany. It runs on the driver's thread."""
 
     def __init__(

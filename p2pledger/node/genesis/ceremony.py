@@ -20,12 +20,12 @@ import msgspec
 from p2pledger.chain.block import PROTOCOL_VERSION
 from p2pledger.chain.genesis import (
     Card,
-    Founding,
     Genesis,
     OrganisationKind,
     Parameters,
     SignedCard,
     SignedGenesis,
+    VerifiedGenesis,
     assemble,
     combine,
     sign_card,
@@ -247,7 +247,7 @@ def combine_signatures(genesis: Genesis, signatures: Sequence[MemberSignature]) 
     return combine(genesis, {signature.account: signature.signature for signature in signatures})
 
 
-def install_genesis(root: Path, signed: SignedGenesis, *, joins: bool = False) -> Founding:
+def install_genesis(root: Path, signed: SignedGenesis, *, joins: bool = False) -> VerifiedGenesis:
     """Install a signed genesis in a home.
 
     Pass `joins` for a home that is not a founder's and is to be admitted later. Raises InvalidInput if `joins` does not

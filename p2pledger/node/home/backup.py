@@ -16,7 +16,7 @@ from pathlib import Path
 
 from p2pledger.node.home.disk_space import free_bytes
 from p2pledger.node.home.home import Home
-from p2pledger.node.maintenance.resync import Progress, Rebuilt, stopped
+from p2pledger.node.maintenance.resync import Progress, VerifiedState, stopped
 from p2pledger.primitives.errors import InvalidInput, StoreError
 from p2pledger.rules import KNOWN
 from p2pledger.storage.environment import copied
@@ -33,7 +33,7 @@ a refresh; records and vital signs are left out because erasure could not reach 
 
 
 @dataclass
-class CopyPace:
+class CopyRateLimiter:
     """A rate limiter that keeps the average at or below `bytes_per_s`."""
 
     bytes_per_s: int
@@ -55,7 +55,7 @@ class HomeCopy:
 
     folder: Path
     bytes: int
-    proven: Rebuilt
+    proven: VerifiedState
     seconds: float = field(compare=False)
 
 
@@ -83,7 +83,7 @@ def copy_home(home: Home, folder: Path, pace: Callable[[int], None], progress: P
     return HomeCopy(folder, size, proven, time.monotonic() - began)
 
 
-def prove_copy(folder: Path, progress: Progress) -> Rebuilt:
+def prove_copy(folder: Path, progress: Progress) -> VerifiedState:
     """Verify that a node can run from this copy: check every certificate and value, and execute the last blocks."""
     home = Home.load(folder, {}, {"node.data": "data"})
     with stopped(home, KNOWN) as node:

@@ -27,9 +27,9 @@ from typing import Any
 from p2pledger.chain.genesis import (
     GENESIS_BYTES_MAX,
     Card,
-    Founding,
     Genesis,
     SignedGenesis,
+    VerifiedGenesis,
     check_genesis,
     parse_genesis,
 )
@@ -53,11 +53,11 @@ __all__ = [
     "ORGANISATION_KEY_NAMES",
     "TEXT_BYTES_MAX",
     "Home",
-    "KeyElsewhere",
     "Layout",
     "MemberKeys",
     "NodeKeys",
     "OrganisationKeys",
+    "RemoteConsensusKey",
     "check_founding",
     "existing_home",
     "home_path",
@@ -81,7 +81,7 @@ class NodeKeys:
 
 
 @dataclass(frozen=True, slots=True)
-class KeyElsewhere:
+class RemoteConsensusKey:
     """A placeholder for a consensus key that a remote signer holds (`signer.at`)."""
 
     public: bytes = b""
@@ -132,7 +132,7 @@ class Home:
 
     layout: Layout
     keys: NodeKeys
-    founding: Founding
+    founding: VerifiedGenesis
     card: Card
     """This member's card from the genesis, or the newer one with which it joined or changed its keys."""
     config: Config
@@ -158,8 +158,8 @@ class Home:
         own = load_organisation_keys(layout) if organisation_keys or _has_organisation_keys(layout) else None
         founding = load_founding(layout)
         card = _own_card(layout, keys, own, founding)
-        if isinstance(keys.consensus, KeyElsewhere):
-            keys = NodeKeys(KeyElsewhere(card.validator), keys.node)
+        if isinstance(keys.consensus, RemoteConsensusKey):
+            keys = NodeKeys(RemoteConsensusKey(card.validator), keys.node)
         home = Home(layout, keys, founding, card, config, own)
         home.peers()  # report an unknown member name now, not at the first dial
         home.vault_replicas()
@@ -309,7 +309,7 @@ def _consensus_key(layout: Layout, signer: SignerSection) -> Ed25519Signer:
             f"{path} exists, but {where} says that the key is elsewhere. A key in two places can double-sign: remove "
             "the file or the setting"
         )
-    return KeyElsewhere() if signer.at else token_key(layout, signer)
+    return RemoteConsensusKey() if signer.at else token_key(layout, signer)
 
 
 def load_organisation_keys(layout: Layout) -> OrganisationKeys:
@@ -368,7 +368,7 @@ def _plain(path: Path) -> Path:
     return path
 
 
-def load_founding(layout: Layout) -> Founding:
+def load_founding(layout: Layout) -> VerifiedGenesis:
     """Load the installed genesis. Raises ConfigError if it is missing or not signed by all members."""
     path = _plain(layout.genesis)
     try:
@@ -380,7 +380,7 @@ def load_founding(layout: Layout) -> Founding:
     except InvalidInput as error:
         raise ConfigError(str(error)) from error
     try:
-        return Founding(parse_genesis(data))
+        return VerifiedGenesis(parse_genesis(data))
     except InvalidInput as error:
         if _is_unsigned(data):
             raise ConfigError(
@@ -398,7 +398,7 @@ def _is_unsigned(data: bytes) -> bool:
     return True
 
 
-def _own_card(layout: Layout, keys: NodeKeys, own: OrganisationKeys | None, founding: Founding) -> Card:
+def _own_card(layout: Layout, keys: NodeKeys, own: OrganisationKeys | None, founding: VerifiedGenesis) -> Card:
     """Return this member's card. Raises ConfigError if the genesis, a key or the certificate does not match it."""
     genesis = founding.genesis
     cards = (*_later_card(layout, founding), *genesis.cards)
@@ -411,7 +411,7 @@ def _own_card(layout: Layout, keys: NodeKeys, own: OrganisationKeys | None, foun
             "together"
         )
     held: list[tuple[str, bytes, bytes]] = []
-    if not layout.ended.exists() and not isinstance(keys.consensus, KeyElsewhere):
+    if not layout.ended.exists() and not isinstance(keys.consensus, RemoteConsensusKey):
         held.append(("consensus", card.validator, keys.consensus.public))
     if own is not None:
         held += [("account", card.account, own.account.public), ("box", card.box, own.box.public)]
@@ -435,19 +435,19 @@ def _own_card(layout: Layout, keys: NodeKeys, own: OrganisationKeys | None, foun
     return card
 
 
-def _later_card(layout: Layout, founding: Founding) -> tuple[Card, ...]:
+def _later_card(layout: Layout, founding: VerifiedGenesis) -> tuple[Card, ...]:
     """Return card.json if this home joined after the founding or has changed its consensus key, else nothing."""
     if not layout.joins.exists() or read_text(layout.joins).strip() != founding.chain.hex():
         return ()
     return (card_from_json(read_text(layout.card), str(layout.card)).card,)
 
 
-def check_founding(signed: SignedGenesis) -> Founding:
+def check_founding(signed: SignedGenesis) -> VerifiedGenesis:
     """Check that all members signed the genesis and that their certificates match their keys. Raises InvalidInput."""
     check_genesis(signed)
     for card in signed.genesis.cards:
         check_certificate(card.certificate, card.node)
-    return Founding(signed)
+    return VerifiedGenesis(signed)
 
 
 def read_bounded(path: Path, bytes_max: int) -> bytes:

@@ -8,7 +8,7 @@ from pathlib import Path
 from p2pledger.consensus.journal import ClosedRecord, ViewRecord
 from p2pledger.engine.executor import check_not_ahead
 from p2pledger.engine.ports import LedgerStore, StateStore
-from p2pledger.engine.statesync.install import take_in
+from p2pledger.engine.statesync.install import install_staged_state
 from p2pledger.node.chain_recovery.state_handover import first_flush
 from p2pledger.node.home.disk_space import require_room
 from p2pledger.node.home.home import Home
@@ -22,10 +22,10 @@ from p2pledger.storage.environment import LOST_JOURNAL
 from p2pledger.storage.files import check_data_folder, make_folder
 from p2pledger.storage.home_lock import exclusive_lock
 from p2pledger.storage.ledger import LmdbLedgerStore
-from p2pledger.storage.release_entries import ReleaseEntries
+from p2pledger.storage.release_entries import ReleaseLog
 from p2pledger.storage.share_files import ShareFiles
 from p2pledger.storage.sign_floor import SignFloor
-from p2pledger.storage.staging import LmdbShelf
+from p2pledger.storage.staging import LmdbStagingStore
 from p2pledger.storage.state_store import LmdbStateStore, finish_replacing
 
 ELSEWHERE = bytes(16)
@@ -39,12 +39,12 @@ class Stores:
     ledger: LedgerStore
     state: StateStore
     floor: SignFloor
-    releases: ReleaseEntries
+    releases: ReleaseLog
     shares: ShareFiles
     deposits: DepositFiles
     settle: Callable[[], None]
     """Called last in a clean shutdown, to leave the state store in a form that release 0.1.0 can read."""
-    shelf: LmdbShelf
+    shelf: LmdbStagingStore
     has_promised: bool = False
     """Whether the ledger is marked so that release 0.1.0 refuses to open it (A2)."""
 
@@ -90,13 +90,13 @@ def _open_stores(home: Home, accept_resign_risk: bool, stack: ExitStack) -> Stor
         floor.check(ledger.identity, ledger.tip(), _view_record(ledger))
     shelf = _staging_store(home)
     stack.callback(shelf.close)
-    take_in(shelf, ledger, state)
+    install_staged_state(shelf, ledger, state)
     if state.is_torn:
         raise UnusableStore(
             f"state sync was interrupted while writing {home.state}, and the rest of the downloaded state is missing "
             f"or damaged. {_INSTALL_SNAPSHOT}"
         )
-    releases = ReleaseEntries(home.releases, founding.chain, home.node, home.map_size)
+    releases = ReleaseLog(home.releases, founding.chain, home.node, home.map_size)
     stack.callback(releases.close)
     shares = ShareFiles(home.layout.shares, founding.chain, home.node)
     deposits = DepositFiles(home.layout.deposits, founding.chain, home.node)
@@ -123,7 +123,7 @@ def check_stores(home: Home) -> None:
                 floor.check(ledger.identity, ledger.tip(), _view_record(ledger))
             check_not_ahead(executed, ledger.tip())
     if _store_exists(home.releases):
-        ReleaseEntries(home.releases, home.founding.chain, home.node, home.map_size).close()
+        ReleaseLog(home.releases, home.founding.chain, home.node, home.map_size).close()
 
 
 def promise(home: Home) -> None:
@@ -170,9 +170,9 @@ def _state(home: Home) -> LmdbStateStore:
         ) from error
 
 
-def _staging_store(home: Home) -> LmdbShelf:
+def _staging_store(home: Home) -> LmdbStagingStore:
     try:
-        return LmdbShelf(home.taken, home.founding.chain, home.map_size)
+        return LmdbStagingStore(home.taken, home.founding.chain, home.map_size)
     except UnusableStore as error:
         raise UnusableStore(
             f"{error}. Remove {home.taken}; the node will download the state from its peers again"

@@ -20,14 +20,14 @@ from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import DutiesOwed, EngineEvent
 from p2pledger.execution import validator_set
 from p2pledger.health.key_release import deposit_check
-from p2pledger.health.key_release.deposit_check import ToCheck
+from p2pledger.health.key_release.deposit_check import VerifiedDeposit
 from p2pledger.health.key_release.deposit_keeper import DepositEffect, DepositKeeper, WriteDepositKey
 from p2pledger.health.key_release.deposits import DepositTable
 from p2pledger.health.records import batches
-from p2pledger.health.threshold_key.key_keeper import STEP_MS, Send, Tell
+from p2pledger.health.threshold_key.key_keeper import STEP_MS, LogKeeperEvent, Send
 from p2pledger.network import api
 from p2pledger.network.clients import Session
-from p2pledger.node.environment import Surroundings
+from p2pledger.node.environment import NodeEnvironment
 from p2pledger.node.keys.share_release import ACCESS_WAIT_S, room
 from p2pledger.node.monitoring.metrics import Metrics
 from p2pledger.primitives import limits
@@ -42,12 +42,12 @@ log = structlog.get_logger()
 
 
 @dataclass
-class Depositing:
+class DepositHandler:
     """The deposit task and request handler. A node that is not a validator has no keeper and refuses all deposits."""
 
     engine: Engine
     files: DepositFiles
-    surroundings: Surroundings
+    surroundings: NodeEnvironment
     metrics: Metrics
     post: Callable[[EngineEvent], None]
     """Queues an event for the engine."""
@@ -97,7 +97,7 @@ class Depositing:
                 log.info("deposit_key_kept", number=effect.number)
             case Send():
                 self.post(DutiesOwed(effect.operations))
-            case Tell():
+            case LogKeeperEvent():
                 log.info(effect.name, **effect.values)
             case _:
                 assert_never(effect)
@@ -128,10 +128,10 @@ class Depositing:
         validator = work.table.holders[holder.index - 1]
         return api.DepositReply(question.id, validator, work.table.number, tuple(bad))
 
-    async def _checked(self, work: ToCheck, holder: ShareHolder) -> tuple[int, ...]:
+    async def _checked(self, work: VerifiedDeposit, holder: ShareHolder) -> tuple[int, ...]:
         def check() -> tuple[float, tuple[int, ...]]:
             began_s = time.thread_time()
-            good = deposit_check.good_of(work, holder)
+            good = deposit_check.valid_share_indices(work, holder)
             return time.thread_time() - began_s, good
 
         if self.threads == 0:

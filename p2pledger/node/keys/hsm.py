@@ -20,7 +20,7 @@ _TEST_MESSAGE = b"p2pledger tries whether this key signs"
 
 
 @dataclass(frozen=True, slots=True)
-class TokenKey:
+class HsmKey:
     """A key in an HSM, with an open session."""
 
     public: bytes
@@ -36,7 +36,7 @@ class TokenKey:
             raise StoreError(f"the HSM that holds the consensus key failed to sign: {type(error).__name__}") from error
 
 
-def token_key(layout: Layout, signer: SignerSection) -> TokenKey:
+def token_key(layout: Layout, signer: SignerSection) -> HsmKey:
     """Open the Ed25519 key that the settings name. Raises ConfigError that says which step failed."""
     from pkcs11 import Attribute, KeyType, ObjectClass, PKCS11Error
 
@@ -50,7 +50,7 @@ def token_key(layout: Layout, signer: SignerSection) -> TokenKey:
     public = bytes(point)[-32:]  # some devices prefix it with a DER header, as the standard requires
     if len(public) != 32:
         raise ConfigError(f"{where} is not an Ed25519 key")
-    return TokenKey(public, private)
+    return HsmKey(public, private)
 
 
 def move_key(layout: Layout, signer: SignerSection, key: SigningKey) -> None:

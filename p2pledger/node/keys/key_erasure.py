@@ -14,7 +14,7 @@ from p2pledger.chain.genesis import SignedCard, sign_card
 from p2pledger.engine.engine import Engine
 from p2pledger.execution import epoch_configs
 from p2pledger.node.client_port.receipts import Receipts
-from p2pledger.node.environment import Surroundings
+from p2pledger.node.environment import NodeEnvironment
 from p2pledger.node.genesis.files import card_to_json
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.crypto import SigningKey
@@ -25,7 +25,7 @@ from p2pledger.storage.home_lock import exclusive_lock
 log = structlog.get_logger()
 
 
-async def erase_ended_key(home: Home, engine: Engine, receipts: Receipts, surroundings: Surroundings) -> None:
+async def erase_ended_key(home: Home, engine: Engine, receipts: Receipts, surroundings: NodeEnvironment) -> None:
     """Wait until this validator has left the set, then erase its key. Raises StoreError if that fails."""
     while not _has_ended(home, engine):
         await receipts.news()

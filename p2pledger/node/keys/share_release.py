@@ -23,7 +23,7 @@ from p2pledger.engine.events import Now
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.key_release import deposits, policy, recovery_release
 from p2pledger.health.key_release.deposits import DepositTable
-from p2pledger.health.key_release.policy import Moment, ReleaseEntry
+from p2pledger.health.key_release.policy import ReleaseClock, ReleaseEntry
 from p2pledger.health.key_release.recovery_release import ShareRequest
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key.contracts import ActiveKey
@@ -64,7 +64,7 @@ class _OwnShare:
 
 
 @dataclass
-class Releasing:
+class ShareReleaseHandler:
     """The handler for `GetShares` and for dry runs of access decisions."""
 
     engine: Engine
@@ -170,9 +170,9 @@ class Releasing:
     def _is_current(self) -> bool:
         return is_current(self.engine, self.started_at)
 
-    def _moment(self) -> Moment:
+    def _moment(self) -> ReleaseClock:
         parameters, last = self.engine.replica.parameters, self.engine.executor.last
-        return Moment(last.time_ms, self.now().wall_ms, parameters.drift_ms, parameters.heartbeat_ms)
+        return ReleaseClock(last.time_ms, self.now().wall_ms, parameters.drift_ms, parameters.heartbeat_ms)
 
     @property
     def _height(self) -> Height:

@@ -13,7 +13,7 @@ from typing import assert_never
 import structlog
 import trio
 
-from p2pledger.chain.epoch_config import Charter
+from p2pledger.chain.epoch_config import EpochConfig
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import DutiesOwed, EngineEvent
 from p2pledger.health.key_release.policy import ReleaseEntry
@@ -21,21 +21,21 @@ from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key.contracts import ActiveKey
 from p2pledger.health.threshold_key.key_keeper import (
     STEP_MS,
+    CeremonyRequest,
     DeleteSecret,
-    DropWish,
+    DropCeremonyRequest,
     KeeperEffect,
+    KeeperInput,
     KeyKeeper,
+    LogKeeperEvent,
     ReportsKnown,
     Send,
-    Sight,
-    Tell,
-    Wish,
     WriteSecret,
 )
-from p2pledger.node.environment import Surroundings
+from p2pledger.node.environment import NodeEnvironment
 from p2pledger.node.monitoring.metrics import Metrics
 from p2pledger.primitives.ids import NodeId
-from p2pledger.storage.release_entries import ReleaseEntries
+from p2pledger.storage.release_entries import ReleaseLog
 from p2pledger.storage.share_files import ShareFiles
 from p2pledger.threshold.long_term import LongTermHolder
 
@@ -43,22 +43,22 @@ log = structlog.get_logger()
 
 
 @dataclass
-class Sharing:
+class ThresholdKeyTask:
     """The task that takes part in distributed key generation and reports this node's share releases."""
 
     engine: Engine
     files: ShareFiles
-    releases: ReleaseEntries
-    surroundings: Surroundings
+    releases: ReleaseLog
+    surroundings: NodeEnvironment
     metrics: Metrics
     post: Callable[[EngineEvent], None]
     """Queues an event for the engine."""
     news: Callable[[], Awaitable[None]]
     begins: bool
-    peers: Callable[[Charter], frozenset[NodeId]]
+    peers: Callable[[EpochConfig], frozenset[NodeId]]
     """Returns the validators' nodes to which this node wants a direct link."""
     keeper: KeyKeeper | None = field(init=False)
-    _wishes: set[Wish] = field(default_factory=set)
+    _wishes: set[CeremonyRequest] = field(default_factory=set)
 
     def __post_init__(self) -> None:
         engine = self.engine
@@ -105,10 +105,10 @@ class Sharing:
             with trio.move_on_after(STEP_MS / 1000):
                 await self.news()
 
-    def _sight(self) -> Sight:
+    def _sight(self) -> KeeperInput:
         engine, now = self.engine, self.surroundings.now()
         block_ms = engine.executor.last.time_ms
-        return Sight(
+        return KeeperInput(
             engine.executor.state,
             block_ms,
             max(block_ms, now.wall_ms - engine.replica.parameters.drift_ms),
@@ -129,10 +129,10 @@ class Sharing:
                 self.post(DutiesOwed(effect.operations))
             case ReportsKnown():
                 await self.surroundings.disk(partial(self.releases.reported, effect.counts))
-            case DropWish():
+            case DropCeremonyRequest():
                 self._wishes.discard(effect.wish)
                 await self.surroundings.disk(partial(self.files.drop, effect.wish))
-            case Tell():
+            case LogKeeperEvent():
                 log.info(effect.name, **effect.values)
             case _:
                 assert_never(effect)

@@ -10,7 +10,7 @@ from pathlib import Path
 import structlog
 import trio
 
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.engine.archive import StoredOutcomes, archive_head, archived, keys_of
 from p2pledger.engine.events import Archive, Archived
 from p2pledger.engine.ports import LedgerStore, StateStore
@@ -33,10 +33,10 @@ def retention_of(config: Config) -> Retention:
     return Retention(kept.days * DAY_MS or None, kept.mib_max << 20 or None)
 
 
-class Step:
+class ArchiveStep:
     """One archive being written. Without a folder, it only collects the receipt keys to remove from the state store."""
 
-    def __init__(self, founding: Founding, ledger: LedgerStore, state: StateStore, asked: Archive) -> None:
+    def __init__(self, founding: VerifiedGenesis, ledger: LedgerStore, state: StateStore, asked: Archive) -> None:
         self.upto: Height | None = None
         """The last block added so far."""
         self.is_over = False
@@ -84,10 +84,10 @@ class Step:
 
 
 def archive_at_once(
-    founding: Founding, ledger: LedgerStore, state: StateStore, asked: Archive, folder: Path | None
+    founding: VerifiedGenesis, ledger: LedgerStore, state: StateStore, asked: Archive, folder: Path | None
 ) -> Height | None:
     """Write one archive without pausing, and return its last height. Raises OSError or StoreError."""
-    step = Step(founding, ledger, state, asked)
+    step = ArchiveStep(founding, ledger, state, asked)
     try:
         step.begin(folder)
         while not step.is_over:
@@ -100,12 +100,12 @@ def archive_at_once(
     return step.upto
 
 
-class Archiving:
+class Archiver:
     """The task that writes archives, one at a time, as the engine requests them."""
 
     def __init__(
         self,
-        founding: Founding,
+        founding: VerifiedGenesis,
         ledger: LedgerStore,
         state: StateStore,
         folder: Callable[[], Path | None],
@@ -130,7 +130,7 @@ class Archiving:
             self._driver.post(Archived(upto))
 
     async def _perform(self, asked: Archive) -> Height | None:
-        step = Step(self._founding, self._ledger, self._state, asked)
+        step = ArchiveStep(self._founding, self._ledger, self._state, asked)
         try:
             await self._write(step)
             if step.upto is None or self.failure:
@@ -143,7 +143,7 @@ class Archiving:
         log.info("blocks_let_go", first=asked.first, last=step.upto)
         return step.upto
 
-    async def _write(self, step: Step) -> None:
+    async def _write(self, step: ArchiveStep) -> None:
         """Write the archive. A failure is logged and reported, but does not stop the node."""
         try:
             await self._disk(partial(step.begin, self._folder()))

@@ -67,7 +67,7 @@ def block_in(path: Path, height: Height) -> PastBlock:
     raise InvalidInput(f"{path} has no block {height}")
 
 
-def take_back(home: Home, paths: Sequence[Path]) -> Height:
+def restore_archives(home: Home, paths: Sequence[Path]) -> Height:
     """Restore archives into a stopped node's stores, newest first. Return the lowest height that is now complete.
 
     After a crash, calling this again restores the rest. Raises as `opened_archive` does, ConfigError if the node is

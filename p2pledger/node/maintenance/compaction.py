@@ -38,7 +38,7 @@ def require_room_to_compact(home: Home) -> None:
         raise ConfigError(f"compacting needs {needed_mib} MiB for a copy, but {home.data} has only {free_mib} MiB free")
 
 
-def compact_between_lives(home: Home) -> None:
+def compact_between_runs(home: Home) -> None:
     """Compact the stores between two runs of the node. A failure is only logged, so that the node starts again."""
     try:
         with exclusive_lock(home.layout.lock):

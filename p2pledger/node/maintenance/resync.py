@@ -15,11 +15,11 @@ from dataclasses import dataclass
 from tempfile import TemporaryFile
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.consensus.certificates import check_certificate
 from p2pledger.consensus.journal import ForkRecord, HaltRecord
 from p2pledger.consensus.messages import Certificate
-from p2pledger.engine.epochs import charters_of
+from p2pledger.engine.epochs import load_epoch_configs
 from p2pledger.engine.executor import Executor, RootMismatch
 from p2pledger.engine.ports import LiftHalt, PutJournal
 from p2pledger.execution.contract import Rulebook
@@ -40,7 +40,7 @@ Progress = Callable[[str, int, int], None]
 
 
 @dataclass(frozen=True, slots=True)
-class Rebuilt:
+class VerifiedState:
     """A summary of a state store that has been verified against the chain."""
 
     height: Height
@@ -95,7 +95,7 @@ class StoppedNode:
             state.close()
         return None
 
-    def prove(self, progress: Progress) -> Rebuilt:
+    def prove(self, progress: Progress) -> VerifiedState:
         """Verify that a node can run from these stores, executing blocks up to the ledger's tip.
 
         Raises RootMismatch or UnusableStore.
@@ -105,13 +105,13 @@ class StoppedNode:
             state = LmdbStateStore(self._home.state, self._home.founding.chain, self._map_size)
             stack.callback(state.close)
             keys = _audit(state)
-            executor = Executor(charters_of(self._home.founding, self._ledger), self._rules, self._ledger, state)
+            executor = Executor(load_epoch_configs(self._home.founding, self._ledger), self._rules, self._ledger, state)
             stack.callback(executor.close)
             for header in executor.replay(self.tip):
                 progress("executing", header.height, self.tip)
-            return Rebuilt(self.tip, state.height(), proven, keys)
+            return VerifiedState(self.tip, state.height(), proven, keys)
 
-    def rebuild(self, progress: Progress) -> Rebuilt:
+    def rebuild(self, progress: Progress) -> VerifiedState:
         """Execute the ledger again, replace the state store with the result, and lift the halt.
 
         Raises RootMismatch if execution gives a different root from the chain's; the old state store is then kept and
@@ -153,7 +153,7 @@ class StoppedNode:
         UnusableStore.
         """
         parent = self._home.founding.header
-        proven, charters = parent.height, charters_of(self._home.founding, self._ledger)
+        proven, charters = parent.height, load_epoch_configs(self._home.founding, self._ledger)
         for height in range(parent.height + 1, self.tip + 1):
             record = self._ledger.block(Height(height))
             if record is None:
@@ -166,7 +166,7 @@ class StoppedNode:
             progress("checking certificates", height, self.tip)
         return proven
 
-    def _execute(self, proven: Height, progress: Progress) -> Rebuilt:
+    def _execute(self, proven: Height, progress: Progress) -> VerifiedState:
         founding = self._home.founding
         with ExitStack() as stack:
             fresh = LmdbStateStore(self._fresh, founding.chain, self._map_size)
@@ -176,13 +176,13 @@ class StoppedNode:
                 fresh.install([own.flush], own.gone)
             else:
                 fresh.flush(first_flush(self._rules, self._home))
-            executor = Executor(charters_of(founding, self._ledger), self._rules, self._ledger, fresh)
+            executor = Executor(load_epoch_configs(founding, self._ledger), self._rules, self._ledger, fresh)
             stack.callback(executor.close)
             for header in executor.replay(self.tip):
                 progress("executing", header.height, self.tip)
             if self.halt is not None and self.halt.disputed is not None:
                 self._compare_disputed(executor, self.halt.disputed)
-            return Rebuilt(self.tip, fresh.height(), proven, _audit(fresh))
+            return VerifiedState(self.tip, fresh.height(), proven, _audit(fresh))
 
     def _is_pruned(self) -> bool:
         """Return whether any block has been pruned by the members or archived by this node."""
@@ -194,7 +194,7 @@ class StoppedNode:
         )
         return any(self._ledger.pruned(key) is not None for header in headers for key in header.batches)
 
-    def _own_checkpoint(self) -> snapshots.Checked:
+    def _own_checkpoint(self) -> snapshots.VerifiedSnapshot:
         """Return the contents of the state store, verified against the chain. Raises ConfigError if that fails."""
         founding = self._home.founding
         try:
@@ -240,7 +240,7 @@ def _follows(header: Header, parent: BlockHash) -> None:
         raise UnusableStore(f"header {header.height} has parent {header.parent.hex()}, not {parent.hex()}")
 
 
-def _check_decided(certificate: Certificate, header: Header, charters: Charters) -> None:
+def _check_decided(certificate: Certificate, header: Header, charters: EpochConfigs) -> None:
     decided = (certificate.kind, certificate.height, certificate.block_hash)
     try:
         if decided != ("commit", header.height, header.hash):

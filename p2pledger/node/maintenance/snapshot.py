@@ -16,16 +16,16 @@ from pathlib import Path
 from typing import BinaryIO, TypeAlias
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charters, NextCharter
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.epoch_config import EpochConfigs, NextEpochConfig
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.pruned import AnyBatch, PrunedBatch, check_batches, prunable
 from p2pledger.chain.receipt import Executed, effects_leaves, effects_root
 from p2pledger.chain.transaction import Body
 from p2pledger.consensus.certificates import check_certificate
-from p2pledger.consensus.epoch_change import Passage, follow
+from p2pledger.consensus.epoch_change import EpochChangeProof, follow
 from p2pledger.consensus.journal import CommittedRecord, HaltRecord, ViewRecord
 from p2pledger.consensus.replica import Replica
-from p2pledger.engine.epochs import charters_of, entering
+from p2pledger.engine.epochs import entering, load_epoch_configs
 from p2pledger.engine.ports import (
     AppendBlock,
     KeepCertificate,
@@ -98,7 +98,7 @@ class LastBlock(Record, frozen=True, tag=5):
     """The last block of an epoch, which has its own certificate, with the next epoch's configuration."""
 
     block: KeptBlock
-    charter: NextCharter
+    charter: NextEpochConfig
 
 
 Part: TypeAlias = Head | KeptBlock | HeightOutcome | Rows | LastBlock
@@ -106,7 +106,7 @@ _PART: Shape[Part] = Shape(Part)
 
 
 @dataclass(frozen=True, slots=True)
-class Saved:
+class SnapshotSummary:
     """A summary of a snapshot file."""
 
     chain: ChainId
@@ -118,7 +118,7 @@ class Saved:
 # Saving
 
 
-def save(home: Home, target: BinaryIO) -> Saved:
+def save(home: Home, target: BinaryIO) -> SnapshotSummary:
     """Write a snapshot of a stopped node. Raises Unavailable if no certified header covers its checkpoint yet."""
     founding = home.founding
     with exclusive_lock(home.layout.lock):
@@ -134,7 +134,9 @@ def save(home: Home, target: BinaryIO) -> Saved:
             ledger.close()
 
 
-def write(founding: Founding, ledger: LmdbLedgerStore, snapshot: LmdbStateSnapshot, target: BinaryIO) -> Saved:
+def write(
+    founding: VerifiedGenesis, ledger: LmdbLedgerStore, snapshot: LmdbStateSnapshot, target: BinaryIO
+) -> SnapshotSummary:
     """Write a snapshot from stores that are already open. Otherwise like `save`."""
     base = founding.header.height
     tip = next((h for h in range(ledger.tip(), base, -1) if _record(ledger, h).certificate is not None), base)
@@ -172,7 +174,7 @@ def write(founding: Founding, ledger: LmdbLedgerStore, snapshot: LmdbStateSnapsh
             write_part(target, Rows(tuple(rows)))
             rows = []
     write_part(target, Rows(tuple(rows)))
-    return Saved(founding.chain, checkpoint, Height(tip), count)
+    return SnapshotSummary(founding.chain, checkpoint, Height(tip), count)
 
 
 def _outcome(
@@ -206,10 +208,10 @@ def _record(ledger: LedgerStore, height: int) -> CommittedRecord:
 
 
 @dataclass(slots=True)
-class Checked:
+class VerifiedSnapshot:
     """A verified snapshot: everything to be installed except the blocks, of which only the hashes are kept."""
 
-    saved: Saved
+    saved: SnapshotSummary
     hashes: Mapping[int, bytes]
     """Header hashes by height."""
     parts: list[bytes]
@@ -224,9 +226,9 @@ def parts(source: BinaryIO) -> Iterator[tuple[bytes, Part]]:
     return read_parts(source, _PART)
 
 
-def check(founding: Founding, source: BinaryIO) -> Checked:
+def check(founding: VerifiedGenesis, source: BinaryIO) -> VerifiedSnapshot:
     """Verify a snapshot against this chain's genesis. Raises ProofError that names what is wrong."""
-    reading = _SnapshotChecker(Charters(founding))
+    reading = _SnapshotChecker(EpochConfigs(founding))
     for data, part in parts(source):
         reading.digests.append(sha256(data))
         try:
@@ -240,7 +242,7 @@ def check(founding: Founding, source: BinaryIO) -> Checked:
 class _SnapshotChecker:
     """The state of verifying a snapshot, part by part."""
 
-    charters: Charters
+    charters: EpochConfigs
     head: Head | None = None
     digests: list[bytes] = field(default_factory=list)
     headers: list[Header] = field(default_factory=list)
@@ -312,7 +314,7 @@ class _SnapshotChecker:
         record = last.block.record
         if record.certificate is None:
             raise ProofError(f"block {record.header.height} ends epoch {record.header.epoch} without a certificate")
-        follow([Passage(record.header, record.certificate, last.charter)], self.charters)
+        follow([EpochChangeProof(record.header, record.certificate, last.charter)], self.charters)
 
     def _outcome(self, outcome: HeightOutcome) -> None:
         height = outcome.height
@@ -344,7 +346,7 @@ class _SnapshotChecker:
             raise ProofError(f"block {height} lacks the receipt of transaction {missing[0]}")
         self.outcomes.append(outcome)
 
-    def finish(self) -> Checked:
+    def finish(self) -> VerifiedSnapshot:
         head, tip = self.head, self.headers[-1].height if self.headers else Height(0)
         first = self.headers[0].height if self.headers else 0
         done = max(self.gone, first) + len(self.outcomes)
@@ -365,9 +367,9 @@ class _SnapshotChecker:
         if self.states.get(head.checkpoint) != root:
             raise ProofError(f"the state has root {root.hex()}, which no header lists for checkpoint {head.checkpoint}")
         records |= {_root_key(height): listed for height, listed in self.states.items() if height <= head.checkpoint}
-        saved = Saved(head.chain, head.checkpoint, tip, len(self.rows))
+        saved = SnapshotSummary(head.chain, head.checkpoint, tip, len(self.rows))
         hashes: dict[int, bytes] = {header.height: header.hash for header in self.headers}
-        return Checked(saved, hashes, self.digests, self._flush(head, records), self.gone)
+        return VerifiedSnapshot(saved, hashes, self.digests, self._flush(head, records), self.gone)
 
     def _flush(self, head: Head, records: Mapping[bytes, bytes | None]) -> StateFlush:
         receipts = [executed for outcome in self.outcomes for executed in outcome.receipts]
@@ -387,7 +389,7 @@ def _root_key(height: int) -> bytes:
 # Installing
 
 
-def install(home: Home, source: BinaryIO) -> Saved:
+def install(home: Home, source: BinaryIO) -> SnapshotSummary:
     """Install a snapshot in a stopped node's home, keeping the node's own blocks, vote journal and sign floor.
 
     Missing blocks are appended and the state store is replaced. A halt is lifted if the snapshot contains the disputed
@@ -429,14 +431,14 @@ def _note_start(home: Home, ledger: LmdbLedgerStore, floor: SignFloor) -> None:
     The blocks in a snapshot say nothing about what this key has signed.
     """
     tip = ledger.tip()
-    replica = Replica(charters_of(home.founding, ledger).at(Height(tip + 1)), home.validator)
+    replica = Replica(load_epoch_configs(home.founding, ledger).at(Height(tip + 1)), home.validator)
     replica.restore(ledger.journal(), ledger.block(tip) if tip > 0 else None)
     replica.recovery.first_start = floor.first_start
     replica.begin_recovery()
     floor.note_first_start(replica.recovery.first_start)
 
 
-def _append(ledger: LmdbLedgerStore, checked: Checked, source: BinaryIO) -> None:
+def _append(ledger: LmdbLedgerStore, checked: VerifiedSnapshot, source: BinaryIO) -> None:
     common = min(ledger.tip(), checked.saved.tip)
     if ledger.committed_hash(common) != checked.hashes[common]:
         raise UnusableStore(f"block {common} of this node's ledger differs from the snapshot's: the chain has forked")
@@ -465,7 +467,7 @@ def _writes(ledger: LedgerStore, block: KeptBlock) -> list[LedgerWrite]:
     return [*writes, AppendBlock(block.record)]
 
 
-def _replace_state(home: Home, checked: Checked) -> None:
+def _replace_state(home: Home, checked: VerifiedSnapshot) -> None:
     fresh = home.state.with_name("state.install")
     shutil.rmtree(fresh, ignore_errors=True)
     finish_replacing(home.state)
@@ -477,7 +479,7 @@ def _replace_state(home: Home, checked: Checked) -> None:
     replace_store(home.state, fresh)
 
 
-def _lift_halt(ledger: LmdbLedgerStore, checked: Checked) -> None:
+def _lift_halt(ledger: LmdbLedgerStore, checked: VerifiedSnapshot) -> None:
     """Lift a halt if the certified chain has the disputed header, which shows that our own execution was wrong."""
     for record in ledger.journal():
         if isinstance(record, HaltRecord) and record.disputed is not None:
@@ -486,7 +488,7 @@ def _lift_halt(ledger: LmdbLedgerStore, checked: Checked) -> None:
                 ledger.apply([LiftHalt()])
 
 
-def saved_to(home: Home, path: Path) -> Saved:
+def saved_to(home: Home, path: Path) -> SnapshotSummary:
     """Save a snapshot to a new file, and remove it on failure. Raises InvalidInput if the file already exists."""
     try:
         with path.open("xb") as target:

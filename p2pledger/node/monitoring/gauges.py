@@ -14,9 +14,9 @@ from p2pledger.network.clients import ClientServer
 from p2pledger.network.peers import PeerLinks
 from p2pledger.node.home.disk_space import free_bytes, used_bytes
 from p2pledger.node.home.home import Home
-from p2pledger.node.monitoring.health_check import Watch
+from p2pledger.node.monitoring.health_check import HealthMonitor
 from p2pledger.node.monitoring.metrics import Metrics
-from p2pledger.node.monitoring.ops_server import Facts
+from p2pledger.node.monitoring.ops_server import HealthFacts
 from p2pledger.node.verifier import Verifier
 from p2pledger.state.view import StateView
 
@@ -29,7 +29,7 @@ ERASURES_MAX = 1_000
 
 
 @dataclass
-class Readings:
+class MetricsCollector:
     """Reads the node's components, on the node's own thread. The components do not know about it."""
 
     home: Home
@@ -37,7 +37,7 @@ class Readings:
     links: PeerLinks
     clients: ClientServer
     verifier: Verifier
-    watch: Watch
+    watch: HealthMonitor
     metrics: Metrics
     driver_cpu_s: Mapping[str, float]
     """The driver's CPU time by phase."""
@@ -48,7 +48,7 @@ class Readings:
     def __post_init__(self) -> None:
         self.metrics.node_info.labels(__version__, str(PROTOCOL_VERSION), self.engine.chain.hex()).set(1)
 
-    def take(self) -> Facts:
+    def take(self) -> HealthFacts:
         """Update all metrics, and return the current health facts for the ops port."""
         self.watch.look()
         self._read_watch()
@@ -61,7 +61,7 @@ class Readings:
             read_erasures(self.metrics, self.home.card.organisation, last.time_ms, self.engine.executor.state)
         self._readings_taken += 1
         engine, troubles = self.engine, self.watch.troubles
-        return Facts(
+        return HealthFacts(
             {str(check): check not in failed(troubles) for check in Check},
             {"version": __version__, "chain": engine.chain.hex(), "node": engine.me.hex()},
             [f"{trouble.reason}. To do: {trouble.remedy}" for trouble in troubles],

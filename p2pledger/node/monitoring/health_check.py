@@ -8,7 +8,7 @@ from typing import TypeAlias
 
 import structlog
 
-from p2pledger.engine.diagnosis import Check, Condition, Problem, Seen, failed, judge
+from p2pledger.engine.diagnosis import Check, Condition, Problem, ValidatorHealth, failed, judge
 from p2pledger.engine.engine import Engine
 from p2pledger.engine.events import Now
 from p2pledger.observers import is_stale
@@ -34,7 +34,7 @@ log = structlog.get_logger()
 
 
 @dataclass
-class Watch:
+class HealthMonitor:
     """The health check. It runs on the node's thread; `condition` and `troubles` hold the results of the last check."""
 
     engine: Engine
@@ -111,12 +111,12 @@ class Watch:
             unsigned=self.unsigned(),
         )
 
-    def _seen(self, node: NodeId, now: Now) -> Seen:
+    def _seen(self, node: NodeId, now: Now) -> ValidatorHealth:
         engine, pulse = self.engine, self.engine.pulse
         signs, is_own = pulse.members[node], node == engine.me
         is_linked = is_own or node in engine.router.links
         clock_ms = None if signs.clock_ms is None else signs.clock_ms + now.monotonic_ms - now.wall_ms
-        return Seen(
+        return ValidatorHealth(
             node=node,
             organisation=engine.charters.name(node),
             is_linked=is_linked,

@@ -56,7 +56,7 @@ def configure_logs(level: Level, form: Literal["json", "console"], stream: TextI
             _threshold,
             structlog.contextvars.merge_contextvars,
             structlog.processors.add_log_level,
-            Repeats(),
+            RepeatLimiter(),
             redact,
             structlog.processors.TimeStamper(fmt="iso", utc=True),
             render,
@@ -87,7 +87,7 @@ def set_log_level(level: Level) -> None:
     _threshold.level = level
 
 
-class Repeats:
+class RepeatLimiter:
     """A structlog processor that rate-limits repeated events, so that one faulty peer cannot fill everybody's disk.
 
     The next line for the same event in a later minute says how many were left out.

@@ -10,7 +10,7 @@ from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.storage.home_lock import holder_of
 
 
-def why_absent(home: Home, failure: str) -> tuple[str, str]:
+def diagnose_offline(home: Home, failure: str) -> tuple[str, str]:
     """Return (what is wrong, what to do) for a node that does not answer. `failure` is the error from asking it."""
     process = holder_of(home.layout.lock)
     if process is not None and _is_stopped(process):

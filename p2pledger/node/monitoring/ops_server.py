@@ -27,7 +27,7 @@ THREADS_MAX = 8
 
 
 @dataclass(frozen=True, slots=True)
-class Facts:
+class HealthFacts:
     """The node's health at one moment. `checks` says for each named check whether it passes."""
 
     checks: Mapping[str, bool] = field(default_factory=dict)
@@ -41,21 +41,21 @@ class Facts:
         return bool(self.checks) and all(self.checks.values())
 
 
-class Board:
+class HealthBoard:
     """The latest facts, written by the node and read by the ops port. Facts are immutable, so a swap is enough."""
 
     def __init__(self, now: Callable[[], float] = monotonic) -> None:
         self._now = now
         self._lock = threading.Lock()
-        self._facts = Facts()
+        self._facts = HealthFacts()
         self._posted = now()
 
-    def post(self, facts: Facts) -> None:
+    def post(self, facts: HealthFacts) -> None:
         """Replace the facts. This also serves as the node's heartbeat."""
         with self._lock:
             self._facts, self._posted = facts, self._now()
 
-    def read(self) -> tuple[Facts, float]:
+    def read(self) -> tuple[HealthFacts, float]:
         """Return the facts and their age in seconds."""
         with self._lock:
             return self._facts, self._now() - self._posted
@@ -70,7 +70,7 @@ class HttpAnswer:
     content_type: str = "text/plain; charset=utf-8"
 
 
-def answer(target: str, board: Board, registry: CollectorRegistry) -> HttpAnswer:
+def answer(target: str, board: HealthBoard, registry: CollectorRegistry) -> HttpAnswer:
     """Return the response to a GET of `target`."""
     path, _, query = target.partition("?")
     facts, age_s = board.read()
@@ -100,7 +100,7 @@ def _line(status: int, text: str) -> HttpAnswer:
 class OpsServer:
     """The ops port's HTTP server, which serves while its context is open. Raises ConfigError if it cannot listen."""
 
-    def __init__(self, address: Address, board: Board, registry: CollectorRegistry) -> None:
+    def __init__(self, address: Address, board: HealthBoard, registry: CollectorRegistry) -> None:
         if not address.is_loopback:
             raise ConfigError(f"ops address {address} is not a loopback address")
         try:
@@ -130,7 +130,7 @@ class _Server(ThreadingHTTPServer):
     block_on_close = False
     request_queue_size = 16
 
-    def __init__(self, address: Address, board: Board, registry: CollectorRegistry) -> None:
+    def __init__(self, address: Address, board: HealthBoard, registry: CollectorRegistry) -> None:
         if ":" in address.host:
             self.address_family = socket.AF_INET6
         super().__init__((address.host, address.port), _Handler)

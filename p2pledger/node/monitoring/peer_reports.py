@@ -29,7 +29,7 @@ from p2pledger.network.status_api import (
 )
 from p2pledger.node.home.disk_space import free_bytes, used_bytes
 from p2pledger.node.home.home import Home
-from p2pledger.node.monitoring.health_check import Watch
+from p2pledger.node.monitoring.health_check import HealthMonitor
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode, encode
 from p2pledger.primitives.errors import InvalidInput
@@ -49,7 +49,7 @@ class OwnReport:
 
     engine: Engine
     ledger: LedgerStore
-    watch: Watch
+    watch: HealthMonitor
     home: Home | None = None
     """None for a node without a home, as in tests of the client port."""
     observing: Callable[[], ObservingFacts] | None = None
@@ -117,7 +117,7 @@ class _PendingRequest:
 
 
 @dataclass
-class Reports:
+class PeerReports:
     """Requests reports from peers and answers their requests."""
 
     own: OwnReport

@@ -24,7 +24,7 @@ from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, Superseded, Unavailable
 from p2pledger.primitives.ids import Bytes16
 from p2pledger.signer.connection import SignerConnection, open_signer
-from p2pledger.signer.journal_updates import JournalNews
+from p2pledger.signer.journal_updates import JournalUpdates
 from p2pledger.signer.port import SILENCE_S
 from p2pledger.signer.wire import MESSAGES_MAX, SignedReply, SpeakFor, VoiceGiven
 
@@ -36,7 +36,7 @@ log = structlog.get_logger()
 
 
 @dataclass
-class Voice:
+class SignerClient:
     """The client of the remote signer, for one run of the node."""
 
     at: Address
@@ -56,7 +56,7 @@ class Voice:
     """Whether the signer answers."""
     _wanted: list[Message] = field(default_factory=list)
     _wake: trio.Event = field(default_factory=trio.Event)
-    _updates: JournalNews = field(init=False)
+    _updates: JournalUpdates = field(init=False)
     _lost_s: float = 0.0
     """When contact with the signer was lost."""
     _asked: int = 0
@@ -102,7 +102,7 @@ class Voice:
 
     async def _run_session(self, signer: SignerConnection, task_status: trio.TaskStatus[None]) -> None:
         await self._ask_for_turn(signer)
-        self._updates, self._wanted, self._reason = JournalNews(self.life, self.ledger), [], ""
+        self._updates, self._wanted, self._reason = JournalUpdates(self.life, self.ledger), [], ""
         self.is_heard = self.links.is_calling = True
         if not self.is_speaking:
             self.is_speaking = True

@@ -65,7 +65,7 @@ async def _is_free(home: Home) -> bool:
 
 
 @dataclass
-class StandingBy:
+class StandbyTask:
     """The task of a standby node that waits for its turn to become active."""
 
     home: Home

@@ -9,9 +9,9 @@ import trio
 
 from p2pledger import __version__
 from p2pledger.node.home.home import Home
-from p2pledger.node.systemd import keep_telling, tell
+from p2pledger.node.systemd import run_watchdog, tell
 from p2pledger.primitives.errors import ConfigError
-from p2pledger.signer.journal_store import KeyRegister
+from p2pledger.signer.journal_store import SignerStore
 from p2pledger.signer.port import SignerPort
 from p2pledger.storage.files import check_data_folder
 from p2pledger.storage.home_lock import exclusive_lock
@@ -20,16 +20,16 @@ log = structlog.get_logger()
 
 
 @contextmanager
-def opened_register(home: Home, accept_resign_risk: bool) -> Iterator[KeyRegister]:
+def opened_signer_store(home: Home, accept_resign_risk: bool) -> Iterator[SignerStore]:
     """Open the signer's vote journal under the home's lock. Raises ConfigError or UnusableStore."""
     with exclusive_lock(home.layout.lock):
         check_data_folder(home.data)
         path, floor, chain = home.data / "register", home.layout.sign_floor, home.founding.chain
-        with closing(KeyRegister(path, floor, chain, home.validator, accept_resign_risk)) as register:
+        with closing(SignerStore(path, floor, chain, home.validator, accept_resign_risk)) as register:
             yield register
 
 
-async def serve_signer(home: Home, register: KeyRegister) -> None:
+async def serve_signer(home: Home, register: SignerStore) -> None:
     """Serve signing requests until SIGTERM or SIGINT. Raises ConfigError or StoreError."""
     listen = home.config.signer_listen
     if listen is None:
@@ -46,7 +46,7 @@ async def serve_signer(home: Home, register: KeyRegister) -> None:
                     f"signer.listen = {home.config.signer.listen!r} cannot be listened on: {error.strerror or error}"
                 ) from error
             log.info("signer_started", version=__version__, port=bound, height=register.notary.facts.tip)
-            nursery.start_soon(keep_telling)
+            nursery.start_soon(run_watchdog)
             async for number in signals:
                 log.info("signer_stopping", signal=int(number))
                 tell("STOPPING=1")

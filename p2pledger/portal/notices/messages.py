@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from p2pledger.i18n import Language
-from p2pledger.portal.notices.smtp import MailLetter
+from p2pledger.portal.notices.smtp import OutgoingMail
 
 
 @dataclass(frozen=True, slots=True)
@@ -13,15 +13,15 @@ class Letterhead:
     house: str
     pages: str
 
-    def code(self, reader: str, language: str, code: str) -> MailLetter:
+    def code(self, reader: str, language: str, code: str) -> OutgoingMail:
         """Return the e-mail with the code that proves that a patient controls an address."""
         return self._letter(reader, language, "code", code=code)
 
-    def notice(self, reader: str, language: str) -> MailLetter:
+    def notice(self, reader: str, language: str) -> OutgoingMail:
         """Return the access notice. It is the same for one request or many, whether granted or refused."""
         return self._letter(reader, language, "asked", pages=self.pages)
 
-    def _letter(self, reader: str, language: str, kind: str, **values: str) -> MailLetter:
+    def _letter(self, reader: str, language: str, kind: str, **values: str) -> OutgoingMail:
         say = Language(language).say
         subject, text = say(f"notices.mail.{kind}.subject"), say(f"notices.mail.{kind}.text", **values)
-        return MailLetter(reader, language, subject, f"{text}\n\n{self.house}\n")
+        return OutgoingMail(reader, language, subject, f"{text}\n\n{self.house}\n")

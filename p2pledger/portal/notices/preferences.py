@@ -21,9 +21,9 @@ from p2pledger.health.identity.guardian_state import Guardianship
 from p2pledger.i18n import LANGUAGES
 from p2pledger.portal.notices.addresses import AddressBook
 from p2pledger.portal.notices.messages import Letterhead
-from p2pledger.portal.notices.rate_limit import Allowance
+from p2pledger.portal.notices.rate_limit import WindowRateLimiter
 from p2pledger.portal.notices.sender import log_length
-from p2pledger.portal.notices.smtp import DeliveryUnconfirmed, MailServer, ReaderRefused, is_mail_address
+from p2pledger.portal.notices.smtp import DeliveryUnconfirmed, MailServer, RecipientRefused, is_mail_address
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import Record, decode, encode
 from p2pledger.primitives.crypto import Domain, signed_bytes, verify
@@ -31,7 +31,7 @@ from p2pledger.primitives.errors import Code, Refused, Unavailable
 from p2pledger.primitives.ids import Bytes16, Signature
 
 _log = structlog.get_logger()
-WISH_BYTES_MAX = 2_048
+NOTICE_REQUEST_BYTES_MAX = 2_048
 CHALLENGE_S, CHALLENGES_MAX = 120.0, 10_000
 CODE_DIGITS, CODE_S, GUESSES_MAX = 6, 3600.0, 5
 CODES_PER_DAY = 3
@@ -87,7 +87,7 @@ class _Unconfirmed:
 
 
 @dataclass(eq=False)
-class WishDesk:
+class PreferenceHandler:
     """Handles the requests of one organisation's patients."""
 
     organisation: bytes
@@ -101,7 +101,7 @@ class WishDesk:
     """Runs the tasks that send codes, which outlive their requests when the mail server is slow."""
     _challenges: "OrderedDict[bytes, float]" = field(default_factory=OrderedDict)
     _unconfirmed: dict[bytes, _Unconfirmed] = field(default_factory=dict)
-    _codes: Allowance = field(default_factory=lambda: Allowance(CODES_PER_DAY, _DAY_S))
+    _codes: WindowRateLimiter = field(default_factory=lambda: WindowRateLimiter(CODES_PER_DAY, _DAY_S))
 
     def challenge(self) -> bytes:
         """Issue a challenge that is valid for one request."""
@@ -117,7 +117,7 @@ class WishDesk:
         Raises InvalidInput if it is malformed, and Refused with E_NONCE (unknown or expired challenge), E_NOT_OWNER or
         E_FROZEN. Errors from the nodes and the mail server propagate.
         """
-        wish = await self._checked(decode(SignedWish, data, WISH_BYTES_MAX))
+        wish = await self._checked(decode(SignedWish, data, NOTICE_REQUEST_BYTES_MAX))
         now, problem = trio.current_time(), None
         self._unconfirmed = {pid: one for pid, one in self._unconfirmed.items() if one.until > now}
         if wish.action == "begin":
@@ -174,7 +174,7 @@ class WishDesk:
         self.nursery.start_soon(self._send_code, wish.pid, mailbox, pending)
         with trio.move_on_after(CODE_WAIT_S):
             await pending.attempted.wait()
-        if isinstance(pending.error, ReaderRefused):
+        if isinstance(pending.error, RecipientRefused):
             return "address"
         if pending.error is not None:
             raise pending.error
@@ -190,7 +190,7 @@ class WishDesk:
             _log.warning("code_unconfirmed", cause=str(error))
         except Unavailable as error:
             pending.error = error
-            if isinstance(error, ReaderRefused):
+            if isinstance(error, RecipientRefused):
                 _log.warning("code_refused", cause=str(error))
             else:
                 self._codes.give_back(pid)

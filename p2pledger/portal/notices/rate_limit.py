@@ -6,7 +6,7 @@ from collections.abc import Hashable
 REMEMBERED_MAX = 100_000
 
 
-class Allowance:
+class WindowRateLimiter:
     """Allows each key a number of uses per period. A key's period starts with its first use."""
 
     def __init__(self, times: int, period_s: float) -> None:

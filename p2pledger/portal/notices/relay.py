@@ -11,8 +11,8 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 from p2pledger.node.config import Address
-from p2pledger.portal.notices.preferences import WISH_BYTES_MAX
-from p2pledger.portal.notices.rate_limit import Allowance
+from p2pledger.portal.notices.preferences import NOTICE_REQUEST_BYTES_MAX
+from p2pledger.portal.notices.rate_limit import WindowRateLimiter
 from p2pledger.primitives.errors import ConfigError
 
 PATH = "/notices"
@@ -29,8 +29,10 @@ async def short_body(request: Request) -> bytes:
         with trio.fail_after(BODY_S):
             async for piece in request.stream():
                 body += piece
-                if len(body) > WISH_BYTES_MAX:
-                    raise HTTPException(413, f"the request is larger than the limit of {WISH_BYTES_MAX} bytes")
+                if len(body) > NOTICE_REQUEST_BYTES_MAX:
+                    raise HTTPException(
+                        413, f"the request is larger than the limit of {NOTICE_REQUEST_BYTES_MAX} bytes"
+                    )
     except (trio.TooSlowError, ClientDisconnect) as error:
         raise HTTPException(408) from error
     return body
@@ -42,7 +44,7 @@ def forwarding_route(service: str, visitor: Callable[[HTTPConnection], str]) -> 
     `service` is the URL that `portal notices serve` prints, or that of an HTTPS proxy in front of it.
     """
     _require_private(service)
-    allowance, tls = Allowance(REQUESTS_PER_MINUTE, 60.0), httpx2.create_ssl_context()
+    allowance, tls = WindowRateLimiter(REQUESTS_PER_MINUTE, 60.0), httpx2.create_ssl_context()
 
     async def forward(request: Request) -> Response:
         if not allowance.take(visitor(request), trio.current_time()):

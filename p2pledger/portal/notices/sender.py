@@ -22,7 +22,7 @@ from p2pledger.health.access.log import decode_head, decode_line
 from p2pledger.network.feed_api import Cursor
 from p2pledger.portal.notices.addresses import AddressBook
 from p2pledger.portal.notices.messages import Letterhead
-from p2pledger.portal.notices.smtp import DeliveryUnconfirmed, MailLetter, MailServer, ReaderRefused
+from p2pledger.portal.notices.smtp import DeliveryUnconfirmed, MailServer, OutgoingMail, RecipientRefused
 from p2pledger.primitives.ids import Height
 
 _log = structlog.get_logger()
@@ -107,7 +107,7 @@ class NoticeSender:
             try:
                 again_s = await self._notify(pid, due.line)
                 wait_s = RETRY_FIRST_S
-            except ReaderRefused as error:
+            except RecipientRefused as error:
                 _log.warning("notice_refused", cause=str(error))
                 again_s = REFUSED_RETRY_S
             except DeliveryUnconfirmed as error:
@@ -151,7 +151,7 @@ class NoticeSender:
             self.book.advance(pid, length, known.mailed_s)
         return None if length >= line else 5 * RETRY_FIRST_S
 
-    async def _send(self, pid: bytes, letter: MailLetter) -> bool:
+    async def _send(self, pid: bytes, letter: OutgoingMail) -> bool:
         """Send a notice, and return whether the server confirmed it. Raise Unavailable if it should be retried.
 
         An unconfirmed notice is retried only once, so that a server that never replies in time cannot flood a mailbox.

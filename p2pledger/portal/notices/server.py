@@ -9,14 +9,14 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
 from p2pledger.client.requests import FAULTS
-from p2pledger.portal.notices.preferences import WishDesk
+from p2pledger.portal.notices.preferences import PreferenceHandler
 from p2pledger.portal.notices.relay import PATH, PRIVATE, short_body
 from p2pledger.primitives.errors import InvalidInput, Refused, Rejected
 
 _log = structlog.get_logger()
 
 
-def notices_app(desk: WishDesk) -> Starlette:
+def notices_app(desk: PreferenceHandler) -> Starlette:
     """Return the ASGI application.
 
     The handler limits codes per patient and per address. Limits per visitor are in `relay`, which can tell visitors

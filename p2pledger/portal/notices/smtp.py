@@ -36,7 +36,7 @@ _LABEL = r"[A-Za-z0-9](?:[A-Za-z0-9-]{0,61}[A-Za-z0-9])?"
 _ADDRESS = re.compile(rf"{_ATOM}(?:\.{_ATOM})*@{_LABEL}(?:\.{_LABEL})+")
 
 
-class ReaderRefused(Unavailable):
+class RecipientRefused(Unavailable):
     """The server works, but refuses this recipient or this message."""
 
 
@@ -50,7 +50,7 @@ def is_mail_address(text: str) -> bool:
 
 
 @dataclass(frozen=True, slots=True)
-class MailLetter:
+class OutgoingMail:
     """A plain-text e-mail for one recipient."""
 
     reader: str = field(repr=False)
@@ -82,16 +82,16 @@ class MailServer:
         except OSError as error:
             raise ConfigError(f"{self.authorities} cannot be read as certificates: {error.strerror}") from error
 
-    async def send(self, letter: MailLetter) -> None:
+    async def send(self, letter: OutgoingMail) -> None:
         """Send an e-mail and wait until the server accepts it, for as long as SMTP allows.
 
-        Raises ReaderRefused, DeliveryUnconfirmed or Unavailable. If the call is cancelled, the e-mail may still be
+        Raises RecipientRefused, DeliveryUnconfirmed or Unavailable. If the call is cancelled, the e-mail may still be
         sent.
         """
         # The thread can wait for minutes, so it must neither delay a shutdown nor use up trio's shared thread pool.
         await trio.to_thread.run_sync(self._send, letter, abandon_on_cancel=True, limiter=trio.CapacityLimiter(1))
 
-    def _send(self, letter: MailLetter) -> None:
+    def _send(self, letter: OutgoingMail) -> None:
         try:
             with closing(self._connected()) as server:
                 if self.security == "starttls":
@@ -103,11 +103,11 @@ class MailServer:
                     _set_timeout(server, QUIT_S)
                     server.quit()
         except smtplib.SMTPDataError as error:
-            raise ReaderRefused(f"the mail server refused the message with code {error.smtp_code}") from None
+            raise RecipientRefused(f"the mail server refused the message with code {error.smtp_code}") from None
         except OSError as error:
             raise Unavailable(f"mail server {self.address}: {_cause(error)}") from None
 
-    def _transfer(self, server: smtplib.SMTP, letter: MailLetter) -> None:
+    def _transfer(self, server: smtplib.SMTP, letter: OutgoingMail) -> None:
         """Run the mail transaction step by step, because its last step has its own timeout."""
         server.ehlo_or_helo_if_needed()
         code, reply = server.mail(self.sender)
@@ -115,7 +115,7 @@ class MailServer:
             raise smtplib.SMTPSenderRefused(code, reply, self.sender)
         code, _ = server.rcpt(letter.reader)
         if code not in (_OK, _WILL_FORWARD):
-            raise ReaderRefused(f"the mail server refused the recipient with code {code}")
+            raise RecipientRefused(f"the mail server refused the recipient with code {code}")
         _set_timeout(server, ACCEPTANCE_S)
         try:
             code, reply = server.data(self._message(letter).as_bytes())
@@ -141,7 +141,7 @@ class MailServer:
     def _domain(self) -> str:
         return self.sender.rpartition("@")[2]
 
-    def _message(self, letter: MailLetter) -> EmailMessage:
+    def _message(self, letter: OutgoingMail) -> EmailMessage:
         message = EmailMessage(SMTP.clone(cte_type="7bit"))
         message["From"] = self.sender
         message["To"] = letter.reader

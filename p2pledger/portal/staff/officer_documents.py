@@ -8,14 +8,14 @@ from typing import Literal
 
 import trio
 
-from p2pledger.audit.accounting import Proven, account
+from p2pledger.audit.accounting import ProvenLog, account
 from p2pledger.audit.csv_table import to_csv
-from p2pledger.audit.disclosures import Named, Openings, Slip, named
+from p2pledger.audit.disclosures import AccessStatement, DescribedLine, LogContext, named
 from p2pledger.audit.readers import roles_of
 from p2pledger.audit.report import to_html, to_pdf
 from p2pledger.client.verify import VerifiedLog
 from p2pledger.custodian.service.consent_cards import Cards
-from p2pledger.custodian.service.emergency_reasons import Slips
+from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.portal.staff.devices import StaffDevices
 from p2pledger.portal.staff.organisation import Employer
 from p2pledger.primitives.errors import Code, Rejected
@@ -32,9 +32,9 @@ class OfficerPapers:
     devices: StaffDevices
     vault: Vault
 
-    async def slips(self, pid: bytes) -> list[Slip]:
+    async def slips(self, pid: bytes) -> list[AccessStatement]:
         """What opens the reasons of a patient's emergencies."""
-        return [Slip.load(text) for text in await Slips(self.house.tables).of(pid)]
+        return [AccessStatement.load(text) for text in await EmergencyReasons(self.house.tables).of(pid)]
 
     async def accounting(self, text: str, form: PaperForm) -> bytes:
         """Of one of the house's own patients; `json` is the log with its proofs."""
@@ -46,19 +46,19 @@ class OfficerPapers:
         log = await ledger.log(patient.did)
         names = {identifier: name for identifier, (name, _) in (await ledger.organisations()).items()}
         consents = await ledger.consents(patient.did)
-        rows: list[Named] = named(
+        rows: list[DescribedLine] = named(
             log.lines, names, patient.organisation, await self._openings(log), consents, log.released
         )
         if form == "csv":
             return to_csv(rows)
-        proven = Proven(log.pid, names[patient.organisation], ledger.founding.chain, log.height, log.proven_ms, rows)
+        proven = ProvenLog(log.pid, names[patient.organisation], ledger.founding.chain, log.height, log.proven_ms, rows)
         return await trio.to_thread.run_sync(
             to_html if form == "html" else to_pdf, account(proven, ledger.time.now_ms())
         )
 
-    async def _openings(self, log: VerifiedLog) -> Openings:
+    async def _openings(self, log: VerifiedLog) -> LogContext:
         cards = await Cards(self.house.tables, self.house.ledger).of(log.pid)
         manifests = await trio.to_thread.run_sync(lambda: list(self.vault.chart(log.pid)))
-        openings = Openings.of(cards, manifests, await self.slips(log.pid))
+        openings = LogContext.of(cards, manifests, await self.slips(log.pid))
         own = {bytes(one.did): one.name for one in await self.devices.all() if one.state != "waiting"}
         return replace(openings, people={**await roles_of(self.house.ledger(), log.lines), **own, **openings.people})

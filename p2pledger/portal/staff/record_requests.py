@@ -21,10 +21,10 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from p2pledger.audit import words
-from p2pledger.audit.disclosures import Slip
+from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.client.drafts import Draft
-from p2pledger.custodian.client import Askable
-from p2pledger.custodian.service.emergency_reasons import Slips
+from p2pledger.custodian.client import RequestableRecords
+from p2pledger.custodian.service.emergency_reasons import EmergencyReasons
 from p2pledger.fhir.compartments import ResourceClass
 from p2pledger.gateway.backends.vault_sessions import SESSION_MS, unknown_record
 from p2pledger.health.consent.contracts import AccessRequest
@@ -144,15 +144,15 @@ class _Asking:
             if ticket is not None and parts:
                 await self._pass_on(ticket)
 
-    def _wanted(self, part: AllowedPart) -> Askable:
+    def _wanted(self, part: AllowedPart) -> RequestableRecords:
         records = tuple(one for one in part.records if not self.wish.classes or one.resource_class in self.wish.classes)
-        return Askable.of(self.patient.did, self.patient.organisation, replace(part, records=records))
+        return RequestableRecords.of(self.patient.did, self.patient.organisation, replace(part, records=records))
 
-    def _nothing(self) -> Askable:
+    def _nothing(self) -> RequestableRecords:
         """A record that nobody knows: the patient's log has every question, also one that opens nothing."""
-        return Askable(unknown_record(self.patient.did, self.patient.organisation), None, False, False, ())
+        return RequestableRecords(unknown_record(self.patient.did, self.patient.organisation), None, False, False, ())
 
-    async def _decided(self, part: Askable) -> Ticket | None:
+    async def _decided(self, part: RequestableRecords) -> Ticket | None:
         """Have the chain decide; None for a denial."""
         ledger, wallet, wish = self.house.ledger(), self.house.wallet(), self.wish
         stand_in = Persona(wallet.organisation, bytes(16), SigningKey(token_bytes(32)), BoxKey(token_bytes(32)))
@@ -167,12 +167,16 @@ class _Asking:
             declared=part.declared,
             by_name=part.by_name,
         )
-        slip = None if wish.reason is None else Slip(ticket.access_id, ticket.salt, ticket.scope, wish.reason).dump()
+        slip = (
+            None
+            if wish.reason is None
+            else AccessStatement(ticket.access_id, ticket.salt, ticket.scope, wish.reason).dump()
+        )
         cosigners = () if slip is None else (wallet.account.public,)
         await self.browser.tell("sign", request, cosigners, ticket.salt, ticket.scope, ticket.custodian)
         draft = signed_request(await self.browser.hear(DeskSlip), request, self.reader.account)
         if slip is not None:
-            await Slips(self.house.tables).keep(slip, request)
+            await EmergencyReasons(self.house.tables).keep(slip, request)
             draft = draft.signed(wallet.account)
         receipt = await ledger.send(draft.transaction().data)
         if receipt.code != Code.OK:

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 from p2pledger.network.api import Hello, InNameOf
-from p2pledger.network.connection import Speaker, authenticated, refusal
+from p2pledger.network.connection import AccountMultiplexer, authenticated, refusal
 from p2pledger.network.conversation import Conversation
 from p2pledger.network.transport import TLS_TO_VAULTS
 from p2pledger.primitives.codec import decode, encode
@@ -24,7 +24,7 @@ class VaultLine:
     """One session, opened as one of the vault's gateways or partners."""
 
     address: VaultAddress
-    speaker: Speaker
+    speaker: AccountMultiplexer
     """Has the challenge that the reader's browser answers."""
     conversation: Conversation
 

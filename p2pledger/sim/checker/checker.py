@@ -11,8 +11,8 @@ from collections.abc import Collection, Mapping, Sequence
 from p2pledger.sim.checker import violations
 from p2pledger.sim.checker.blocks import Header, read_founding, read_transaction
 from p2pledger.sim.checker.encoding import Unreadable
-from p2pledger.sim.checker.epochs import Terms
-from p2pledger.sim.checker.ledgers import Chain, Life, lost_votes
+from p2pledger.sim.checker.epochs import KnownEpochs
+from p2pledger.sim.checker.ledgers import Chain, CheckedNode, lost_votes
 from p2pledger.sim.checker.outcomes import Outcomes
 from p2pledger.sim.checker.reader import (
     COMMIT,
@@ -26,13 +26,13 @@ from p2pledger.sim.checker.reader import (
     VIEW_CHANGE,
     VIEW_RECORD,
     VOTE_RECORD,
-    Heard,
+    ParsedWireMessage,
     Reader,
     Record,
     Statement,
 )
 from p2pledger.sim.checker.releases import Releases
-from p2pledger.sim.checker.signed_messages import Speech, named
+from p2pledger.sim.checker.signed_messages import SignedMessageChecker, named
 from p2pledger.sim.checker.violations import InvariantBroken
 
 EVIDENCE_GRACE_MS = 1_000
@@ -68,15 +68,15 @@ class Observer:
         """How often each interesting situation has occurred, as a measure of coverage."""
         self.caught: set[bytes] = set()
         """The validators against which the chain holds evidence."""
-        self.terms = Terms(self.founding, frozenset(candidates or ()))
+        self.terms = KnownEpochs(self.founding, frozenset(candidates or ()))
         self._reader = Reader(self.terms)
-        self._statements = Speech(self.terms, frozenset(validators[i] for i in liars))
+        self._statements = SignedMessageChecker(self.terms, frozenset(validators[i] for i in liars))
         self._chain = Chain(self.terms, self._statements)
         self._outcomes = Outcomes(self.terms)
-        self._nodes = {i: Life(i, key, keys[key]) for i, key in enumerate(validators) if i not in liars}
+        self._nodes = {i: CheckedNode(i, key, keys[key]) for i, key in enumerate(validators) if i not in liars}
         self.releases = Releases(self.founding, validators, self.reached)
         """The checker for the validators' key shares."""
-        self._bodies: dict[bytes, Heard] = {}
+        self._bodies: dict[bytes, ParsedWireMessage] = {}
         self._honest = frozenset(life.key for life in self._nodes.values())
         self._node_of = [keys[key] for key in validators]
         self._spoke: set[bytes] = set()
@@ -144,18 +144,18 @@ class Observer:
         if node in self._nodes and other in self._nodes:
             raise InvariantBroken(f"P21: node {node} blamed honest node {other} for invalid data: {reason}")
 
-    def copied(self, node: int) -> Life | None:
+    def copied(self, node: int) -> CheckedNode | None:
         """Return what is known about a node when its home is backed up, to be passed to `put_back` later."""
         life = self._nodes.get(node)
         return None if life is None else life.copied()
 
-    def put_back(self, node: int, copy: Life | None = None) -> None:
+    def put_back(self, node: int, copy: CheckedNode | None = None) -> None:
         """Record that a stopped node was restored from a backup or given an empty disk. Its old signatures
         still count.
         """
         life = self._nodes.get(node)
         if life is not None:
-            then = Life(life.index, life.key, life.node) if copy is None else copy.copied()
+            then = CheckedNode(life.index, life.key, life.node) if copy is None else copy.copied()
             then.was_put_back, then.forgotten = True, None
             self._nodes[node] = then
 
@@ -187,7 +187,7 @@ class Observer:
         elif heard.kind == INQUIRY:
             life.serial = heard.serial
 
-    def _check_waiting(self, life: Life, own: Statement) -> None:
+    def _check_waiting(self, life: CheckedNode, own: Statement) -> None:
         """Check that a node signs nothing new until q - 1 peers have answered its inquiry (P20)."""
         if own.epoch < life.view[0]:
             return  # it was signed before the wait began
@@ -197,7 +197,7 @@ class Observer:
                 f"P20: node {life.index} signed before enough peers had answered its inquiry: {named(own)}"
             )
 
-    def _hear(self, body: bytes, heard: Heard) -> None:
+    def _hear(self, body: bytes, heard: ParsedWireMessage) -> None:
         if len(self._bodies) >= MESSAGES_REMEMBERED:
             self._bodies.clear()
         self._bodies[body] = heard
@@ -211,7 +211,7 @@ class Observer:
                 self._voted[heard.own.author] = max(heard.own.height, self._voted.get(heard.own.author, 0))
             self._count(heard)
 
-    def _count(self, heard: Heard) -> None:
+    def _count(self, heard: ParsedWireMessage) -> None:
         own = heard.own
         assert own is not None
         if own.kind == VIEW_CHANGE:
@@ -221,7 +221,7 @@ class Observer:
             self.reached["new view with claims of two views"] += len(views) > 1
             self.reached["new view with a tip"] += own.block is not None
 
-    def _check_status(self, life: Life, heard: Heard) -> None:
+    def _check_status(self, life: CheckedNode, heard: ParsedWireMessage) -> None:
         """Check that a Status message never goes backwards or reports more than is durable."""
         assert heard.standing is not None
         epoch, view, committed = heard.standing
@@ -249,20 +249,20 @@ class Observer:
         elif heard.own is not None and heard.own.author not in self._honest:
             self._note_conflicts(life, at_ms, heard, heard.own)
 
-    def _demand_evidence(self, life: Life, now: int) -> None:
+    def _demand_evidence(self, life: CheckedNode, now: int) -> None:
         late = [author for author, until in life.owes_evidence.items() if now > until]
         if late:
             raise InvariantBroken(
                 f"I11: node {life.index} received conflicting messages from {late[0].hex()[:8]} but kept no evidence"
             )
 
-    def _is_answered(self, life: Life, source: int, heard: Heard) -> None:
+    def _is_answered(self, life: CheckedNode, source: int, heard: ParsedWireMessage) -> None:
         if life.is_waiting and heard.serial == life.serial:
             life.answered.add(heard.origin or self._node_of[source])
             term = self.terms.known(life.view[0])
             life.is_waiting = len(life.answered & term.nodes) < term.q - 1
 
-    def _note_conflicts(self, life: Life, now: int, heard: Heard, said: Statement) -> None:
+    def _note_conflicts(self, life: CheckedNode, now: int, heard: ParsedWireMessage, said: Statement) -> None:
         """Note that a node owes evidence if it receives conflicting messages for an undecided step of its view (I11).
 
         P23 lets it drop, without verifying them, messages outside its window and votes that arrive after a quorum.
@@ -295,13 +295,13 @@ class Observer:
                     f"{named(read.statements[0])}"
                 )
 
-    def _record(self, life: Life, data: bytes) -> Record:
+    def _record(self, life: CheckedNode, data: bytes) -> Record:
         try:
             return self._reader.read_record(data)
         except Unreadable as error:
             raise InvariantBroken(f"9: the journal of node {life.index} cannot be read: {error}") from error
 
-    def _wrote(self, life: Life, record: Record) -> None:
+    def _wrote(self, life: CheckedNode, record: Record) -> None:
         if record.kind == VOTE_RECORD:
             said = record.statements[0]
             if said.author != life.key:
@@ -318,7 +318,7 @@ class Observer:
         elif record.kind == EVIDENCE_RECORD:
             self._keep_evidence(life, *record.statements)
 
-    def _keep_evidence(self, life: Life, first: Statement, second: Statement) -> None:
+    def _keep_evidence(self, life: CheckedNode, first: Statement, second: Statement) -> None:
         self._check_evidence(f"node {life.index}", first, second)
         life.evidence.add(first.author)
         life.owes_evidence.pop(first.author, None)
@@ -348,7 +348,7 @@ class Observer:
         if blocks:
             self._chain.check_proven(life)
 
-    def _append(self, life: Life, header: Header) -> None:
+    def _append(self, life: CheckedNode, header: Header) -> None:
         before = self._chain.headers[-1]
         if self._chain.append(life, header):
             self._outcomes.list_roots(header, 0 if before is None else before.executed_height)
@@ -476,7 +476,9 @@ class Observer:
                 raise InvariantBroken(f"I13: it took {views} views to commit {heights} heights after healing")
 
     def culprits(self) -> dict[bytes, str]:
-        """Return the validators whose own signatures prove misbehaviour, and what each did. See `Speech.culprits`."""
+        """Return the validators whose own signatures prove misbehaviour, and what each did. See
+        `SignedMessageChecker.culprits`.
+        """
         return self._statements.culprits()
 
     def is_executed(self, transaction: bytes) -> bool:

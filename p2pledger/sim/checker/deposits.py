@@ -23,7 +23,7 @@ Place = tuple[int, int]
 """(height, index in the block)."""
 
 
-class DepositBook:
+class DepositChecker:
     """The tables of deposit keys in one run, and the validators' confirmations."""
 
     def __init__(self, seats: Mapping[bytes, bytes], threshold: int) -> None:

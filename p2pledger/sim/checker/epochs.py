@@ -18,7 +18,7 @@ class Charter:
     """The genesis, with this epoch's validators and parameters substituted."""
 
 
-class Terms:
+class KnownEpochs:
     """The epoch configurations of one chain that are known so far."""
 
     def __init__(self, founding: Founding, candidates: frozenset[bytes] = frozenset()) -> None:

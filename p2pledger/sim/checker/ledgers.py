@@ -5,16 +5,16 @@ from dataclasses import dataclass, field, replace
 from itertools import pairwise
 
 from p2pledger.sim.checker.blocks import Header, read_header
-from p2pledger.sim.checker.epochs import Terms
+from p2pledger.sim.checker.epochs import KnownEpochs
 from p2pledger.sim.checker.reader import COMMIT, VIEW_CHANGE, Certificate
-from p2pledger.sim.checker.signed_messages import Speech
+from p2pledger.sim.checker.signed_messages import SignedMessageChecker
 from p2pledger.sim.checker.violations import InvariantBroken
 
 _Place = tuple[int, int, int, int]
 
 
 @dataclass(slots=True)
-class Life:
+class CheckedNode:
     """What the checker knows about one honest node, across all its restarts."""
 
     index: int
@@ -54,7 +54,7 @@ class Life:
     owes_evidence: dict[bytes, int] = field(default_factory=dict)
     """For each equivocating validator, the deadline by which this node must have journalled the evidence."""
 
-    def copied(self) -> "Life":
+    def copied(self) -> "CheckedNode":
         """Return an independent copy, without the state that a restart resets."""
         kept = replace(self, evidence=set(self.evidence), state=dict(self.state), is_up=False, is_waiting=False)
         return replace(kept, forgotten=set(), serial=None, answered=set(), shown={}, owes_evidence={})
@@ -63,7 +63,7 @@ class Life:
 class Chain:
     """The blocks that honest nodes committed, by height."""
 
-    def __init__(self, terms: Terms, speech: Speech) -> None:
+    def __init__(self, terms: KnownEpochs, speech: SignedMessageChecker) -> None:
         self._founding = terms.newest
         self._terms = terms
         self._statements = speech
@@ -87,7 +87,7 @@ class Chain:
         assert header is not None
         return header
 
-    def append(self, life: Life, header: Header) -> bool:
+    def append(self, life: CheckedNode, header: Header) -> bool:
         """Check a block that a node appended, and return whether it is new. Raises InvariantBroken (1, 2, I6)."""
         if header.height != life.tip + 1:
             raise InvariantBroken(
@@ -159,12 +159,12 @@ class Chain:
         if not all(self._statements.is_signed(vote) for vote in certificate.votes):
             raise InvariantBroken(f"I3: a signature in the certificate of block {header.height} is invalid")
 
-    def check_proven(self, life: Life) -> None:
+    def check_proven(self, life: CheckedNode) -> None:
         """Check that a quorum sent COMMITs for the node's latest block. Raises InvariantBroken (I3)."""
         if not self._statements.is_proven(life.tip_hash, life.key):
             raise InvariantBroken(f"I3: node {life.index} committed block {life.tip} before a quorum had sent COMMITs")
 
-    def check_kept(self, life: Life, held: Sequence[bytes]) -> list[Header]:
+    def check_kept(self, life: CheckedNode, held: Sequence[bytes]) -> list[Header]:
         """Check that a restarted node still has all its blocks (9, I5), and return any additional headers."""
         if len(held) < life.tip:
             raise InvariantBroken(
@@ -180,7 +180,7 @@ class Chain:
         return headers[life.tip :]
 
 
-def lost_votes(life: Life, before: Mapping[_Place, bytes], now: Mapping[_Place, bytes]) -> list[_Place]:
+def lost_votes(life: CheckedNode, before: Mapping[_Place, bytes], now: Mapping[_Place, bytes]) -> list[_Place]:
     """Return the steps missing from a journal that neither the tip nor a later view has made obsolete (P19).
 
     Steps that were lost by restoring a backup are excused, but later losses are not.

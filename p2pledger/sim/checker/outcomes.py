@@ -6,8 +6,8 @@ from hashlib import sha256
 
 from p2pledger.sim.checker.blocks import Header, Receipt, Transaction, read_batch, read_receipt
 from p2pledger.sim.checker.encoding import Unreadable, leaf, merkle_root, state_root, tagged_hash
-from p2pledger.sim.checker.epochs import Terms
-from p2pledger.sim.checker.ledgers import Chain, Life
+from p2pledger.sim.checker.epochs import KnownEpochs
+from p2pledger.sim.checker.ledgers import Chain, CheckedNode
 from p2pledger.sim.checker.violations import InvariantBroken
 
 OK, E_NONCE = 0, 5
@@ -52,7 +52,7 @@ class Outcomes:
     receipt therefore cannot precede that receipt's transaction.
     """
 
-    def __init__(self, terms: Terms) -> None:
+    def __init__(self, terms: KnownEpochs) -> None:
         self._terms = terms
         founding = terms.newest
         self._submitted: set[bytes] = set()
@@ -114,7 +114,7 @@ class Outcomes:
                     f"execution gave {self._state_roots[height].hex()[:8]}"
                 )
 
-    def execute(self, life: Life, chain: Chain, height: int, root: bytes, raw: tuple[bytes, ...]) -> None:
+    def execute(self, life: CheckedNode, chain: Chain, height: int, root: bytes, raw: tuple[bytes, ...]) -> None:
         """Check an honest node's result for a height. Raises InvariantBroken (5, 6, I2, I6, I8)."""
         if height <= life.executed:
             raise InvariantBroken(f"I6: node {life.index} executed height {height} after height {life.executed}")
@@ -229,7 +229,7 @@ class Outcomes:
                 raise InvariantBroken(f"9, I5: answered transaction {transaction.id.hex()[:8]} is present twice")
             self.executed[transaction.id] = here
 
-    def answer(self, life: Life, transaction: bytes, raw: bytes) -> None:
+    def answer(self, life: CheckedNode, transaction: bytes, raw: bytes) -> None:
         """Check a receipt that a node has sent to a client. Raises InvariantBroken (9, I5, I7)."""
         receipt = read_receipt(raw)
         if receipt.height > life.tip:
@@ -246,7 +246,7 @@ class Outcomes:
 
     def flush(
         self,
-        life: Life,
+        life: CheckedNode,
         height: int,
         root: bytes | None,
         writes: Mapping[bytes, bytes | None],
@@ -279,7 +279,7 @@ class Outcomes:
             )
         life.executed = max(life.executed, height)  # the state may have come from state sync (P21)
 
-    def _check_leaves(self, life: Life, height: int, hashes: bytes) -> None:
+    def _check_leaves(self, life: CheckedNode, height: int, hashes: bytes) -> None:
         if self._leaves.setdefault(height, hashes) is not hashes:
             if self._leaves[height] != hashes:
                 raise InvariantBroken(
@@ -298,6 +298,6 @@ class Outcomes:
 
     # The end
 
-    def missing_at(self, life: Life) -> list[bytes]:
+    def missing_at(self, life: CheckedNode) -> list[bytes]:
         """Return the transactions whose receipts clients received but which a node has not executed."""
         return [transaction for transaction, (height, _) in self.answered.items() if height > life.executed]

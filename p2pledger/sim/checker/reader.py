@@ -10,7 +10,7 @@ from typing import Any
 
 from p2pledger.sim.checker.blocks import Header, header_of
 from p2pledger.sim.checker.encoding import Unreadable, array, listed, number, pack, sized, unpack
-from p2pledger.sim.checker.epochs import Terms
+from p2pledger.sim.checker.epochs import KnownEpochs
 
 PRE_PREPARE, PREPARE, COMMIT, VIEW_CHANGE, NEW_VIEW = 1, 2, 3, 4, 5
 """The wire tags of the kinds of statement."""
@@ -71,7 +71,7 @@ class Certificate:
 
 
 @dataclass(frozen=True, slots=True)
-class Heard:
+class ParsedWireMessage:
     """The parts of a message that the checker needs."""
 
     kind: int
@@ -112,7 +112,7 @@ def _kind(value: Any) -> int:
 class Reader:
     """A parser for the messages and journal records of one chain."""
 
-    def __init__(self, terms: Terms) -> None:
+    def __init__(self, terms: KnownEpochs) -> None:
         self._terms = terms
         chain = terms.newest.chain
         self._prefix = {kind: bytes([len(purpose)]) + purpose + chain for kind, purpose in _PURPOSE.items()}
@@ -209,56 +209,56 @@ class Reader:
         seen.append(said)
         return said
 
-    def read_message(self, body: bytes) -> Heard:
+    def read_message(self, body: bytes) -> ParsedWireMessage:
         """Parse a message. A malformed one gives an empty result whose `is_readable` is False."""
         try:
             return self._message(unpack(body))
         except Unreadable:
-            return Heard(0, is_readable=False)
+            return ParsedWireMessage(0, is_readable=False)
 
-    def _message(self, value: Any) -> Heard:
+    def _message(self, value: Any) -> ParsedWireMessage:
         kind = _kind(value)
         seen: list[Statement] = []
         headers: list[Header] = []
         match kind:
             case 1:
                 own = self._signed(array(value, 2)[1], seen, headers)
-                return Heard(kind, tuple(seen), own, tuple(headers))
+                return ParsedWireMessage(kind, tuple(seen), own, tuple(headers))
             case 2:
-                return Heard(kind, self._certificate(array(value, 2)[1]).votes)
+                return ParsedWireMessage(kind, self._certificate(array(value, 2)[1]).votes)
             case 3:
                 _, epoch, view, is_active, committed = array(value, 5)
                 left = number(view) - (not is_active and view > 0)  # asking for the next view is not binding (P10b)
-                return Heard(kind, standing=(number(epoch), left, number(committed)))
+                return ParsedWireMessage(kind, standing=(number(epoch), left, number(committed)))
             case 4:
-                return Heard(kind, serial=number(array(value, 2)[1]))
+                return ParsedWireMessage(kind, serial=number(array(value, 2)[1]))
             case 5:
                 _, serial, held = array(value, 3)
                 for each in listed(held):
                     self._signed(each, seen, headers)
-                return Heard(kind, tuple(seen), headers=tuple(headers), serial=number(serial))
+                return ParsedWireMessage(kind, tuple(seen), headers=tuple(headers), serial=number(serial))
             case 10:
-                return Heard(kind, headers=(header_of(array(value, 2)[1]),))
+                return ParsedWireMessage(kind, headers=(header_of(array(value, 2)[1]),))
             case 12:
                 _, blocks, tail, certificate = array(value, 4)
                 sent = [header_of(array(block, 2)[0]) for block in listed(blocks)]
                 votes = self._certificate(certificate).votes
-                return Heard(kind, votes, headers=(*sent, *(header_of(each) for each in listed(tail))))
+                return ParsedWireMessage(kind, votes, headers=(*sent, *(header_of(each) for each in listed(tail))))
             case 14:
                 return self._relayed(array(value, 6))
             case _ if 1 <= kind <= 17:
-                return Heard(kind)
+                return ParsedWireMessage(kind)
             case _:
                 raise Unreadable(f"unknown kind of message: {kind}")
 
-    def _relayed(self, value: tuple[Any, ...]) -> Heard:
+    def _relayed(self, value: tuple[Any, ...]) -> ParsedWireMessage:
         """Parse a relayed message. The relaying node is responsible only for the envelope."""
         _, origin, _, _, body, _ = value
         try:
             inner = self._message(unpack(body))
         except Unreadable:
-            return Heard(RELAY, origin=sized(origin))
-        return Heard(
+            return ParsedWireMessage(RELAY, origin=sized(origin))
+        return ParsedWireMessage(
             inner.kind,
             inner.statements,
             inner.own,

@@ -14,7 +14,7 @@ from itertools import combinations
 from p2pledger.sim.checker import curve, deposits
 from p2pledger.sim.checker.blocks import Founding, Header, Receipt, Transaction
 from p2pledger.sim.checker.curve import Label
-from p2pledger.sim.checker.deposits import DepositBook
+from p2pledger.sim.checker.deposits import DepositChecker
 from p2pledger.sim.checker.encoding import Unreadable, holds, listed, pack, unpack
 from p2pledger.sim.checker.recoveries import Recoveries
 from p2pledger.sim.checker.violations import InvariantBroken
@@ -96,7 +96,7 @@ class Releases:
         self._drift_ms, self._heartbeat_ms = founding.drift_ms, founding.heartbeat_ms
         self._chain = founding.chain
         self._recoveries = Recoveries(founding.chain, reached)
-        self._deposits = DepositBook({seat.node: seat.key for seat in founding.seats}, self._threshold)
+        self._deposits = DepositChecker({seat.node: seat.key for seat in founding.seats}, self._threshold)
         self.liars: set[int] = set()
         """The Byzantine nodes, whose shares and disks are not checked."""
         self._is_watching = False

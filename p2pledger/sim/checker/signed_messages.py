@@ -8,7 +8,7 @@ from collections.abc import Iterator, Mapping
 
 from p2pledger.sim.checker.blocks import Header
 from p2pledger.sim.checker.encoding import holds
-from p2pledger.sim.checker.epochs import Terms
+from p2pledger.sim.checker.epochs import KnownEpochs
 from p2pledger.sim.checker.reader import COMMIT, NEW_VIEW, PREPARE, VIEW_CHANGE, Statement
 from p2pledger.sim.checker.violations import InvariantBroken
 
@@ -23,10 +23,10 @@ def named(said: Statement) -> str:
     return f"{_NAMES[said.kind]} of {said.author.hex()[:8]} for {where}"
 
 
-class Speech:
+class SignedMessageChecker:
     """All statements seen on the wire, and all that honest validators have made durable."""
 
-    def __init__(self, terms: Terms, liars: frozenset[bytes]) -> None:
+    def __init__(self, terms: KnownEpochs, liars: frozenset[bytes]) -> None:
         self._terms = terms
         self._liars = liars
         self._heard: set[tuple[bytes, bytes]] = set()

@@ -23,7 +23,7 @@ from p2pledger.primitives.ids import Epoch, Height, Millis, View
 from p2pledger.sim.core.host import Host, Wire, block_on
 
 
-class Accomplice(Protocol):
+class ByzantineContext(Protocol):
     """What a Byzantine behaviour needs from the simulation."""
 
     random: Random
@@ -36,31 +36,31 @@ class Accomplice(Protocol):
         """Register a new block, so that other hosts can fetch it."""
 
 
-class Misdeed(Protocol):
+class ByzantineBehaviour(Protocol):
     """A Byzantine behaviour, which sits between a host and the network."""
 
-    def outgoing(self, world: Accomplice, host: Host, wire: Wire) -> list[Wire]:
+    def outgoing(self, world: ByzantineContext, host: Host, wire: Wire) -> list[Wire]:
         """Return the messages to send to one receiver instead of `wire`."""
 
 
 class SilentHost:
     """A host that sends nothing."""
 
-    def outgoing(self, world: Accomplice, host: Host, wire: Wire) -> list[Wire]:
+    def outgoing(self, world: ByzantineContext, host: Host, wire: Wire) -> list[Wire]:
         return []
 
 
 class WithholdingHost:
     """A host that drops half of its messages at random."""
 
-    def outgoing(self, world: Accomplice, host: Host, wire: Wire) -> list[Wire]:
+    def outgoing(self, world: ByzantineContext, host: Host, wire: Wire) -> list[Wire]:
         return [wire] if world.random.random() < 0.5 else []
 
 
 class TwinHost:
     """One of two honest replicas that share a key. It alters nothing."""
 
-    def outgoing(self, world: Accomplice, host: Host, wire: Wire) -> list[Wire]:
+    def outgoing(self, world: ByzantineContext, host: Host, wire: Wire) -> list[Wire]:
         return [wire]
 
 
@@ -71,7 +71,7 @@ class DeceivingHost(TwinHost):
 class EquivocatingHost:
     """A primary that proposes different blocks to different validators, and votes for both."""
 
-    def outgoing(self, world: Accomplice, host: Host, wire: Wire) -> list[Wire]:
+    def outgoing(self, world: ByzantineContext, host: Host, wire: Wire) -> list[Wire]:
         said = wire.message if isinstance(wire, Signed) else None
         if not isinstance(said, PrePrepare) or said.author != host.id:
             return [wire]
@@ -94,20 +94,20 @@ class Undercutter:
     def __init__(self) -> None:
         self._shown: dict[View, list[Wire]] = {}
 
-    def outgoing(self, world: Accomplice, host: Host, wire: Wire) -> list[Wire]:
+    def outgoing(self, world: ByzantineContext, host: Host, wire: Wire) -> list[Wire]:
         said = wire.message if isinstance(wire, Signed) else None
         if not isinstance(said, NewView) or said.author != host.id or said.tip is None:
             return [wire]
         return [wire, *self.lies(world, host, said)]
 
-    def lies(self, world: Accomplice, host: Host, said: NewView) -> list[Wire]:
+    def lies(self, world: ByzantineContext, host: Host, said: NewView) -> list[Wire]:
         """Return the conflicting proposals and votes, which are the same for every receiver."""
         if said.view not in self._shown:
             tip = host.replica.committed if said.tip is None else said.tip.height
             self._shown[said.view] = list(self._undercut(world, host, said.view, tip))
         return self._shown[said.view]
 
-    def _undercut(self, world: Accomplice, host: Host, view: View, tip: Height) -> Iterator[Wire]:
+    def _undercut(self, world: ByzantineContext, host: Host, view: View, tip: Height) -> Iterator[Wire]:
         parent = host.replica.window.committed
         while parent.height < tip:
             parent = world.know(block_on(parent, world.now, b"undercut %d" % view))
@@ -123,7 +123,7 @@ class Forger:
     def __init__(self) -> None:
         self._undercutter = Undercutter()
 
-    def outgoing(self, world: Accomplice, host: Host, wire: Wire) -> list[Wire]:
+    def outgoing(self, world: ByzantineContext, host: Host, wire: Wire) -> list[Wire]:
         if world.random.random() < 0.7:
             return [wire]
         if isinstance(wire, Certificate):
@@ -141,7 +141,7 @@ class Forger:
         forged = self._forged(world, host, wire)
         return [wire] if forged is None else [forged, wire] if world.random.random() < 0.5 else [wire, forged]
 
-    def _single_signer_certificate(self, world: Accomplice, host: Host, said: Commit) -> Certificate:
+    def _single_signer_certificate(self, world: ByzantineContext, host: Host, said: Commit) -> Certificate:
         """Forge a commit certificate for an unseen block, by repeating the host's own vote q times."""
         header = world.know(block_on(host.replica.window.committed, world.now, b"forged"))
         host.held.add(header.hash)
@@ -149,7 +149,7 @@ class Forger:
         votes = (Vote(host.seat, vote.signature),) * host.founding.validators.q
         return Certificate("commit", said.epoch, said.view, header.height, header.hash, votes)
 
-    def _forged(self, world: Accomplice, host: Host, wire: Signed) -> Signed | None:
+    def _forged(self, world: ByzantineContext, host: Host, wire: Signed) -> Signed | None:
         message = wire.message
         others = [member.id for member in host.founding.validators.members if member.id != host.id]
         match message:
@@ -167,7 +167,7 @@ class Forger:
             case NewView():
                 return None
 
-    def _without_tip(self, world: Accomplice, message: NewView) -> NewView:
+    def _without_tip(self, world: ByzantineContext, message: NewView) -> NewView:
         claims = message.claims
         plain = [quoted for quoted in claims if quoted.claim is None] or [replace(claims[0], claim=None)]
         forged = world.random.choice(
@@ -180,7 +180,7 @@ class Forger:
         )
         return replace(message, claims=forged, certificate=None, headers=())
 
-    def _spoilt(self, world: Accomplice, certificate: Certificate) -> Certificate:
+    def _spoilt(self, world: ByzantineContext, certificate: Certificate) -> Certificate:
         votes = certificate.votes
         return world.random.choice(
             [
@@ -193,7 +193,7 @@ class Forger:
         )
 
 
-MISDEEDS: dict[str, type[Misdeed]] = {
+MISDEEDS: dict[str, type[ByzantineBehaviour]] = {
     "silent": SilentHost,
     "withholder": WithholdingHost,
     "twin": TwinHost,

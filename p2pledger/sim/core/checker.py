@@ -17,7 +17,7 @@ Place = tuple[int, int, BlockHash]
 """(view, height, hash)."""
 
 
-class Witness:
+class CoreChecker:
     """The checker for one core run. Its methods raise InvariantBroken, starting with the invariant's number."""
 
     def __init__(self, validators: ValidatorSet, genesis: Header, liars: frozenset[ValidatorId], window: int) -> None:

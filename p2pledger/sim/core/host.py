@@ -12,8 +12,8 @@ from typing import Protocol, TypeAlias, assert_never
 from msgspec.structs import replace
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charters, first_charter
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.epoch_config import EpochConfigs, first_epoch_config
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
 from p2pledger.consensus.certificates import check_certificate
@@ -22,12 +22,13 @@ from p2pledger.consensus.messages import Certificate, Message, Signed, slot, sta
 from p2pledger.consensus.replica import Replica
 from p2pledger.consensus.verification import verify_message
 from p2pledger.engine.ports import AppendBlock, LedgerWrite, PutJournal
+from p2pledger.moved import names_of
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import BlockHash, Height, Millis, ValidatorId
-from p2pledger.sim.byzantine_engine import make_heedless
+from p2pledger.sim.byzantine_engine import disable_rollback_detection
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.consortium import WALL_START_MS
-from p2pledger.sim.core.checker import Witness
+from p2pledger.sim.core.checker import CoreChecker
 from p2pledger.sim.core.signatures import Signatures
 from p2pledger.storage.memory import MemoryLedgerStore
 
@@ -67,13 +68,13 @@ def block_on(parent: Header, now: int, salt: bytes) -> Header:
     )
 
 
-class Door:
+class CachingVerifier:
     """The real verification of messages and certificates, with the result cached for each object."""
 
-    def __init__(self, founding: Founding, signatures: Signatures) -> None:
+    def __init__(self, founding: VerifiedGenesis, signatures: Signatures) -> None:
         self.signatures = signatures
         self._founding = founding
-        self._charters = Charters(founding)
+        self._charters = EpochConfigs(founding)
         self._verdicts: dict[int, tuple[Signed, on.Received | None]] = {}
         self._certificates: dict[int, tuple[Certificate, bool]] = {}
 
@@ -111,8 +112,8 @@ class HostSurroundings(Protocol):
     """The simulated environment in which a host runs."""
 
     now: int
-    judge: Witness
-    door: Door
+    judge: CoreChecker
+    door: CachingVerifier
 
     def signing(self, host: "Host") -> None:
         """Note that the host is about to sign a vote. May raise to crash the host."""
@@ -145,7 +146,7 @@ class HostSurroundings(Protocol):
 class Host:
     """One validator, or one copy of a twinned validator. Its store survives a crash; its replica does not."""
 
-    def __init__(self, index: int, seat: int, founding: Founding, surroundings: HostSurroundings) -> None:
+    def __init__(self, index: int, seat: int, founding: VerifiedGenesis, surroundings: HostSurroundings) -> None:
         self.index = index
         self.seat = seat
         self.founding = founding
@@ -167,7 +168,7 @@ class Host:
         """Every message ever journalled here. It is kept separately because the store prunes its journal."""
         self._evidence: set[ValidatorId] = set()
         self._asked_at: dict[ValidatorId, int] = {}
-        self.replica = Replica(first_charter(founding), self.id)
+        self.replica = Replica(first_epoch_config(founding), self.id)
 
     @property
     def is_superseded(self) -> bool:
@@ -181,9 +182,9 @@ class Host:
         self.incarnation += 1
         self.is_running = True
         self.timers, self.order = {}, None
-        self.replica = Replica(first_charter(self.founding), self.id)
+        self.replica = Replica(first_epoch_config(self.founding), self.id)
         if not self.is_honest:
-            make_heedless(self.replica)
+            disable_rollback_detection(self.replica)
         tip = self.store.tip()
         records = self.store.journal()
         self.held = self.kept([record.header.hash for record in records if isinstance(record, BlockRecord)])
@@ -365,3 +366,6 @@ class Host:
     def _need(self, block_hash: BlockHash, answer: on.Event, events: list[on.Event]) -> None:
         if block_hash in self.held or self._around.obtain(self, block_hash, answer):
             events.append(answer)
+
+
+__getattr__ = names_of(__name__)

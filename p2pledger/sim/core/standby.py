@@ -10,15 +10,15 @@ import random
 from collections.abc import Mapping
 from typing import Any, NoReturn, Protocol
 
-from p2pledger.chain.genesis import Founding, Parameters
+from p2pledger.chain.genesis import Parameters, VerifiedGenesis
 from p2pledger.consensus import events as on
 from p2pledger.consensus.journal import BlockRecord, VoteRecord
 from p2pledger.consensus.messages import Message, slot
 from p2pledger.engine.ports import LedgerWrite, PutJournal, TakeJournal
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import BlockHash, Bytes16
-from p2pledger.signer.double_sign_guard import Notary
-from p2pledger.signer.journal_updates import JournalNews
+from p2pledger.signer.double_sign_guard import DoubleSignGuard
+from p2pledger.signer.journal_updates import JournalUpdates
 from p2pledger.sim.core.campaign import HEIGHTS, CoreResult, draw_faults, run_world
 from p2pledger.sim.core.host import Host, HostSurroundings
 from p2pledger.sim.core.world import Core, CoreFaults
@@ -28,18 +28,23 @@ ASK_MS = 100
 """The interval at which a standby copy checks whether it may take over."""
 
 
-class SparedSurroundings(HostSurroundings, Protocol):
+class StandbySurroundings(HostSurroundings, Protocol):
     """The simulated environment of a host that has a standby."""
 
     def stop_here(self) -> NoReturn:
         """Crash the host that is currently running. It restarts later."""
 
 
-class SpareHost(Host):
+class StandbyHost(Host):
     """One of two copies of an honest validator."""
 
     def __init__(
-        self, index: int, seat: int, founding: Founding, surroundings: SparedSurroundings, notary: Notary
+        self,
+        index: int,
+        seat: int,
+        founding: VerifiedGenesis,
+        surroundings: StandbySurroundings,
+        notary: DoubleSignGuard,
     ) -> None:
         super().__init__(index, seat, founding, surroundings)
         self.notary = notary
@@ -47,7 +52,7 @@ class SpareHost(Host):
         self._spared = surroundings
         self._lacks: set[BlockHash] = set()
         """The uncommitted blocks in the journal whose bodies only the other copy has."""
-        self._news = JournalNews(Bytes16(bytes(16)), self.store)
+        self._news = JournalUpdates(Bytes16(bytes(16)), self.store)
 
     @property
     def life(self) -> Bytes16:
@@ -59,7 +64,7 @@ class SpareHost(Host):
 
     def speak(self, life: Bytes16) -> None:
         """Become the active copy, and start with the guard's journal of everything that either copy has signed."""
-        self._news = JournalNews(life, self.store)
+        self._news = JournalUpdates(life, self.store)
         journal = self.notary.entrust(life)
         if journal is not None:
             known = {record.header.hash for record in self.store.journal() if isinstance(record, BlockRecord)}
@@ -94,7 +99,7 @@ class SpareHost(Host):
         return super().say(message) if self.notary.holds(message) else []  # it may have left the view since
 
 
-class SparedWorld(Core):
+class StandbyWorld(Core):
     """A core simulation in which some or all honest validators have a standby.
 
     A block's body may exist only on an inactive copy, so a validator that fails over counts among the f faulty ones. If
@@ -111,15 +116,15 @@ class SparedWorld(Core):
     def make_hosts(self, liars: Mapping[int, str]) -> list[Host]:
         """Create a host for each validator, followed by the second copies."""
         ids = [member.id for member in self.founding.validators.members]
-        notaries = {seat: Notary(self.founding.chain, ids[seat]) for seat in sorted(self._spared)}
+        notaries = {seat: DoubleSignGuard(self.founding.chain, ids[seat]) for seat in sorted(self._spared)}
         hosts = super().make_hosts(liars)
         return [
-            SpareHost(index, seat, self.founding, self, notaries[seat]) if seat in notaries else hosts[seat]
+            StandbyHost(index, seat, self.founding, self, notaries[seat]) if seat in notaries else hosts[seat]
             for index, seat in enumerate([*range(self.n), *notaries])
         ]
 
     def _start(self, host: Host, a: Any, b: Any) -> None:
-        if not isinstance(host, SpareHost):
+        if not isinstance(host, StandbyHost):
             super()._start(host, a, b)
             return
         if self._has_speaker(host) and (self._healed or self.random.random() < 0.97):
@@ -132,8 +137,8 @@ class SparedWorld(Core):
         host.speak(Bytes16((self._order << 16 | host.index + 1).to_bytes(16, "big")))
         host.turn(on.WorkChanged(self._has_work))
 
-    def _has_speaker(self, host: SpareHost) -> bool:
-        copies = [copy for copy in self.hosts if isinstance(copy, SpareHost) and copy.notary is host.notary]
+    def _has_speaker(self, host: StandbyHost) -> bool:
+        copies = [copy for copy in self.hosts if isinstance(copy, StandbyHost) and copy.notary is host.notary]
         return any(map(self._speaks, copies))
 
     def tips(self) -> list[int]:
@@ -147,7 +152,7 @@ class SparedWorld(Core):
 
     def _crash(self, host: Host) -> None:
         super()._crash(host)
-        if not isinstance(host, SpareHost) or self._healed:
+        if not isinstance(host, StandbyHost) or self._healed:
             return
         if self.random.random() < 0.3:
             host.store = host.backup.copied()
@@ -156,7 +161,7 @@ class SparedWorld(Core):
             host.backup = host.store.copied()
 
 
-def draw(seed: int, n: int) -> SparedWorld:
+def draw(seed: int, n: int) -> StandbyWorld:
     """Create the world for a seed."""
     chance = random.Random(f"draw spares {seed} {n}")
     faults: CoreFaults = draw_faults(chance)
@@ -171,7 +176,7 @@ def draw(seed: int, n: int) -> SparedWorld:
         timeout_cap_ms=2_400,
         term_heights=chance.choice([7, 20, 10_000]),
     )
-    return SparedWorld(seed, n, faults, liars, parameters, set(spared))
+    return StandbyWorld(seed, n, faults, liars, parameters, set(spared))
 
 
 def run_seed(seed: int, n: int, heights: int = HEIGHTS) -> CoreResult:

@@ -24,9 +24,9 @@ from p2pledger.engine.ports import AppendBlock, LedgerWrite, PutJournal
 from p2pledger.primitives.errors import StoreError
 from p2pledger.primitives.ids import BlockHash, Height, ValidatorId
 from p2pledger.sim.consortium import Consortium, found
-from p2pledger.sim.core.byzantine import MISDEEDS, DeceivingHost, Misdeed
-from p2pledger.sim.core.checker import Witness
-from p2pledger.sim.core.host import Door, Host, HostAnswer, Wire, block_on
+from p2pledger.sim.core.byzantine import MISDEEDS, ByzantineBehaviour, DeceivingHost
+from p2pledger.sim.core.checker import CoreChecker
+from p2pledger.sim.core.host import CachingVerifier, Host, HostAnswer, Wire, block_on
 from p2pledger.sim.core.signatures import Ed25519, Oracle
 
 SYNC_BLOCKS_MAX = 64
@@ -110,12 +110,12 @@ class Core:
         """Messages that reached a running validator."""
         self.trace = 0
         self.founding = founding
-        self.judge = Witness(
+        self.judge = CoreChecker(
             founding.validators, founding.header, frozenset(members[i].id for i in liars), parameters.window
         )
-        self.door = Door(founding, Ed25519(keys) if is_really_signed else Oracle(keys))
+        self.door = CachingVerifier(founding, Ed25519(keys) if is_really_signed else Oracle(keys))
         self._amnesiacs = {seat for seat, kind in liars.items() if kind == "amnesiac"}
-        self._behaviours: dict[int, Misdeed] = {}
+        self._behaviours: dict[int, ByzantineBehaviour] = {}
         self._cut: set[tuple[int, int]] = set()
         self._isolated: dict[int, tuple[int, str]] = {}
         self._aimed: set[int] = set()

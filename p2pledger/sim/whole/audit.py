@@ -14,7 +14,7 @@ from p2pledger.node.node import MemberNode
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.ids import AccountKey, Height, Nonce, TransactionId
 from p2pledger.sim.checker import InvariantBroken
-from p2pledger.sim.whole.trace import Testimony
+from p2pledger.sim.whole.trace import RunRecorder
 from p2pledger.state import tree
 
 
@@ -43,7 +43,7 @@ def same_states(nodes: Sequence[MemberNode]) -> None:
             snapshot.close()
 
 
-def audit_stores(homes: Sequence[Home], testimony: Testimony) -> list[int]:
+def audit_stores(homes: Sequence[Home], testimony: RunRecorder) -> list[int]:
     """Reopen the stopped nodes' stores, check that each has every acknowledged transaction, and return
     their heights.
     """

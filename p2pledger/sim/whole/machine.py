@@ -13,7 +13,7 @@ from random import Random
 
 import trio
 
-from p2pledger.chain.epoch_config import NextCharter
+from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.chain.pruned import PrunedBatch
 from p2pledger.consensus.journal import CommittedRecord, JournalRecord
 from p2pledger.engine.events import BlockExecuted, EngineEvent, FromPeer, Now
@@ -21,7 +21,7 @@ from p2pledger.engine.ports import LedgerStore, LedgerWrite, StateFlush, StateSn
 from p2pledger.network.link import RECEIVE_BYTES
 from p2pledger.node.client_port.submissions import SUBMISSIONS_MAX
 from p2pledger.node.driver import INBOX_HIGH, Driver
-from p2pledger.node.environment import Surroundings
+from p2pledger.node.environment import NodeEnvironment
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.stores import opened_stores
 from p2pledger.node.node import MemberNode
@@ -32,7 +32,7 @@ from p2pledger.primitives.ids import BatchId, Height
 from p2pledger.sim.checker import InvariantBroken
 from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.sim.whole.memory_network import TICK_S, MemoryNetwork, MemoryTransport
-from p2pledger.sim.whole.trace import Testimony, kind_of
+from p2pledger.sim.whole.trace import RunRecorder, kind_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +67,7 @@ def name_of(index: int) -> str:
 class Machine:
     """A simulated computer that runs one node."""
 
-    def __init__(self, home: Home, index: int, network: MemoryNetwork, testimony: Testimony, chance: Random) -> None:
+    def __init__(self, home: Home, index: int, network: MemoryNetwork, testimony: RunRecorder, chance: Random) -> None:
         self.home = home
         self.index = index
         self.name = name_of(index)
@@ -85,7 +85,7 @@ class Machine:
         self._has_failed = False
         self._seats = {card.node: seat for seat, card in enumerate(home.founding.genesis.cards)}
         transport = MemoryTransport(network, self.name, home.node)
-        self._surroundings = Surroundings(self._now, self._disk, transport, transport)
+        self._surroundings = NodeEnvironment(self._now, self._disk, transport, transport)
 
     # What a node sees of its machine
 
@@ -307,7 +307,7 @@ class _WatchedLedger:
     def journal(self) -> list[JournalRecord]:
         return self._store.journal()
 
-    def charters(self) -> Sequence[NextCharter]:
+    def charters(self) -> Sequence[NextEpochConfig]:
         return self._store.charters()
 
     def reserved_serial(self) -> int:

@@ -39,7 +39,7 @@ from p2pledger.sim.whole.audit import audit_stores, same_receipts, same_states
 from p2pledger.sim.whole.machine import CALM, RUNNING, Hazards, Machine, name_of
 from p2pledger.sim.whole.member_clients import MemberClients
 from p2pledger.sim.whole.memory_network import MemoryNetwork, MemoryStream
-from p2pledger.sim.whole.trace import Testimony
+from p2pledger.sim.whole.trace import RunRecorder
 
 PEER_PORT, CLIENT_PORT = 7420, 7421
 LOOK_EVERY_S = 0.25
@@ -144,7 +144,7 @@ class Nodes:
         tolerated = (n - 1) // 3 if self.chance.random() < 0.3 else 0
         self.losers = frozenset(self.chance.sample(range(n), tolerated))
         """The machines, at most f, that may lose their disk when killed."""
-        self.testimony = Testimony(self.consortium, self.losers, events)
+        self.testimony = RunRecorder(self.consortium, self.losers, events)
         self.network = MemoryNetwork(self.chance, self._tap)
         self.network.delay_s = trouble.delay_s
         self.machines = [

@@ -7,7 +7,7 @@ import hashlib
 from collections.abc import Sequence
 from functools import cache
 
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.receipt import Executed
 from p2pledger.chain.transaction import Transaction
 from p2pledger.consensus.journal import VoteRecord
@@ -23,7 +23,7 @@ from p2pledger.sim.checker import InvariantBroken, Observer
 from p2pledger.sim.consortium import Consortium
 
 
-class Testimony:
+class RunRecorder:
     """The recorder that passes events to the checker and the trace. Nodes are numbered as in the consortium."""
 
     def __init__(self, consortium: Consortium, unreliable: frozenset[int], events: list[str] | None = None) -> None:
@@ -120,5 +120,5 @@ def _header(ledger: LedgerStore, height: int) -> bytes:
 
 
 @cache
-def _genesis_flush(founding: Founding) -> StateFlush:
+def _genesis_flush(founding: VerifiedGenesis) -> StateFlush:
     return genesis_flush(KNOWN, founding)

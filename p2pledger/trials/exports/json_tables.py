@@ -9,7 +9,7 @@ from typing import Any
 
 from p2pledger.client.plurals import counted
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.primitives.json_text import members_once, no_constant
+from p2pledger.primitives.json_text import no_constant, unique_members
 from p2pledger.trials.exports.entry import WHOLE_CHARACTERS_MAX, ExportEntry, fingerprint
 from p2pledger.trials.exports.participants import participant_column, require_participant
 
@@ -186,4 +186,4 @@ def _number(text: str) -> float:
     return rounded
 
 
-_DECODER = json.JSONDecoder(object_pairs_hook=members_once, parse_constant=no_constant, parse_float=_number)
+_DECODER = json.JSONDecoder(object_pairs_hook=unique_members, parse_constant=no_constant, parse_float=_number)

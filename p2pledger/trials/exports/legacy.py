@@ -13,7 +13,7 @@ from typing import IO, Any
 from xml.parsers import expat
 
 from p2pledger.primitives.errors import InvalidInput
-from p2pledger.primitives.json_text import members_once
+from p2pledger.primitives.json_text import unique_members
 from p2pledger.primitives.text import lines_of, pieces_of
 from p2pledger.trials.design import canonical
 from p2pledger.trials.exports.entry import WHOLE_CHARACTERS_MAX
@@ -80,7 +80,7 @@ def _csv(file: IO[bytes], source: str, participant: str | None) -> _Rows:
 
 
 def _dataset(file: IO[bytes], source: str, participant: str | None) -> _Rows:
-    decoder, lines = json.JSONDecoder(object_pairs_hook=members_once), lines_of(file, source, WHOLE_CHARACTERS_MAX)
+    decoder, lines = json.JSONDecoder(object_pairs_hook=unique_members), lines_of(file, source, WHOLE_CHARACTERS_MAX)
     first = next(lines).lstrip("\ufeff")
     try:
         header = decoder.decode(first)

@@ -7,7 +7,7 @@ from p2pledger.health.key_release import deposit_check
 from p2pledger.health.key_release.deposit_keeper import DepositKeeper, WriteDepositKey
 from p2pledger.health.key_release.deposits import DepositTable
 from p2pledger.health.key_release.policy import RecordOpening
-from p2pledger.health.threshold_key.key_keeper import Send, Tell
+from p2pledger.health.threshold_key.key_keeper import LogKeeperEvent, Send
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey
 from p2pledger.state.view import StateView
@@ -49,7 +49,7 @@ class Depositor:
             match effect:
                 case WriteDepositKey():
                     self.holder.keep(f"deposit-{effect.number}", effect.secret, "a deposit key")
-                case Send() | Tell():
+                case Send() | LogKeeperEvent():
                     self.holder.perform(effect)
                 case _:
                     assert_never(effect)

@@ -13,22 +13,22 @@ from typing import TYPE_CHECKING, assert_never
 from p2pledger.execution.contract import Duty
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.key_release import deposit_check, deposits, policy, recovery_release
-from p2pledger.health.key_release.deposit_check import ToCheck
-from p2pledger.health.key_release.policy import Moment, ReleaseEntry
+from p2pledger.health.key_release.deposit_check import VerifiedDeposit
+from p2pledger.health.key_release.policy import ReleaseClock, ReleaseEntry
 from p2pledger.health.key_release.recovery_release import ShareRequest
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key.contracts import LtsDeal
 from p2pledger.health.threshold_key.key_keeper import (
+    CeremonyRequest,
     DeleteSecret,
-    DropWish,
+    DropCeremonyRequest,
     KeeperEffect,
+    KeeperInput,
     KeyKeeper,
+    LogKeeperEvent,
     ReportsKnown,
     SecretName,
     Send,
-    Sight,
-    Tell,
-    Wish,
     WriteSecret,
 )
 from p2pledger.primitives.errors import Code, InvalidInput, Refused
@@ -122,7 +122,7 @@ class KeyHolder:
         """Of this life, made from what is on the disk."""
         if self._keeper is None:
             secrets = {_secret_name(name): self._file(name) for name in self.disk.names(SECRETS)}
-            wishes = [Wish(*map(int, name.split("-")[1:])) for name in self.disk.names("wish-")]
+            wishes = [CeremonyRequest(*map(int, name.split("-")[1:])) for name in self.disk.names("wish-")]
             chain, random = self.world.consortium.founding.chain, self.chance.randbytes
             self._keeper = KeyKeeper(chain, self.node.validator, secrets, self._entries(), wishes, random, begins=True)
         return self._keeper
@@ -196,7 +196,7 @@ class KeyHolder:
         block_ms = int(engine.executor.last.time_ms)
         are_all_up = all(node.engine is not None for node in self.world.nodes)
         state = engine.executor.state
-        sight = Sight(state, block_ms, max(wall_ms, block_ms), self.world.now, engine.is_at_tip, are_all_up)
+        sight = KeeperInput(state, block_ms, max(wall_ms, block_ms), self.world.now, engine.is_at_tip, are_all_up)
         try:
             self._wish(state)
             for effect in self.keeper().step(sight):
@@ -212,9 +212,9 @@ class KeyHolder:
             self.keep(str(wish), b"1", "a wish")
             self.keeper().wished(wish)
 
-    def good_of(self, work: ToCheck, holder: OneTimeHolder) -> tuple[int, ...]:
+    def good_of(self, work: VerifiedDeposit, holder: OneTimeHolder) -> tuple[int, ...]:
         """What it acknowledges of a deposit."""
-        return deposit_check.good_of(work, holder)
+        return deposit_check.valid_share_indices(work, holder)
 
     def perform(self, effect: KeeperEffect) -> None:
         """One effect of a keeper, in the order in which it asks."""
@@ -228,9 +228,9 @@ class KeyHolder:
                 self._boundary(f"before {words[0]}")
                 self.say(self.spoken(effect.operations))
                 self._boundary(f"after {words[0]}")
-            case DropWish():
+            case DropCeremonyRequest():
                 self.keep(str(effect.wish), None, "the end of a wish")
-            case Tell():
+            case LogKeeperEvent():
                 self._reached(effect.name)
             case ReportsKnown():
                 pass  # a keeper that starts again finds it out by itself
@@ -283,13 +283,13 @@ class KeyHolder:
         with suppress(_Crashed):
             reply(self.shares(promise))
 
-    def moment(self) -> Moment:
+    def moment(self) -> ReleaseClock:
         """What time it is for this node."""
         engine = self.node.engine
         assert engine is not None
         parameters = self.world.parameters
         wall_ms = self.node.moment().wall_ms
-        return Moment(int(engine.executor.last.time_ms), wall_ms, parameters.drift_ms, parameters.heartbeat_ms)
+        return ReleaseClock(int(engine.executor.last.time_ms), wall_ms, parameters.drift_ms, parameters.heartbeat_ms)
 
     def answer(self, request: ShareRequest, asker: bytes) -> "Answer | Code | Promise":
         """Judge and write down."""

@@ -8,7 +8,7 @@ from p2pledger.execution.contract import Duty
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.identity import guardian_state
 from p2pledger.health.key_release import policy, recovery_release
-from p2pledger.health.key_release.deposit_check import ToCheck
+from p2pledger.health.key_release.deposit_check import VerifiedDeposit
 from p2pledger.health.key_release.policy import ReleaseEntry
 from p2pledger.health.key_release.recovery_release import RecoverRequest, ShareRequest
 from p2pledger.health.records import batches
@@ -112,7 +112,7 @@ class LyingHolder(KeyHolder):
 class FalseWitness(KeyHolder):
     """Says of every one-time share that it is good, whether it opens or not."""
 
-    def good_of(self, work: ToCheck, holder: OneTimeHolder) -> tuple[int, ...]:
+    def good_of(self, work: VerifiedDeposit, holder: OneTimeHolder) -> tuple[int, ...]:
         good = super().good_of(work, holder)
         if len(good) < len(work.shown):
             self._reached("lie of FalseWitness")

@@ -18,7 +18,7 @@ from p2pledger.health.key_release import policy
 from p2pledger.health.records.batches import CompartmentCount, RecordBatch
 from p2pledger.health.records.commitments import RecordLeaf, RecordRef, record_root, scope_commit
 from p2pledger.health.threshold_key import contracts as threshold_key_contracts
-from p2pledger.health.threshold_key.key_keeper import Wish
+from p2pledger.health.threshold_key.key_keeper import CeremonyRequest
 from p2pledger.primitives import limits
 from p2pledger.primitives.codec import decode
 from p2pledger.primitives.crypto import SigningKey, sha256
@@ -103,7 +103,7 @@ class Ward(Clinic):
         if self.holders:
             self.holders[index].crashed()
 
-    def wish(self, state: StateView, node: int) -> Wish | None:
+    def wish(self, state: StateView, node: int) -> CeremonyRequest | None:
         """Which sharing the operator of a node wants begun: new shares up to the goal, by one first, in the end by all.
 
         In the middle of a run not before there were some accesses, so that shares of two sharings are about.
@@ -112,7 +112,7 @@ class Ward(Clinic):
         if active is None or active.key.share_epoch >= self.goal:
             return None
         is_first = node == active.key.share_epoch % len(active.holders) and len(self.visits) >= 4
-        return Wish(active.key.key_epoch, active.key.share_epoch + 1) if is_first or self.is_ending else None
+        return CeremonyRequest(active.key.key_epoch, active.key.share_epoch + 1) if is_first or self.is_ending else None
 
     # Steps
 

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.audit.accounting import ORAL_MS_MAX, Accounting, Proven, Suspension, account
+from p2pledger.audit.accounting import ORAL_MS_MAX, Accounting, ProvenLog, Suspension, account
 from p2pledger.audit.csv_table import COLUMNS, to_csv
-from p2pledger.audit.disclosures import PART2_NOTICE, Named, Slip
+from p2pledger.audit.disclosures import PART2_NOTICE, AccessStatement, DescribedLine
 from p2pledger.audit.report import to_html, to_pdf
 from p2pledger.client.times import years_before
 from p2pledger.health.records.commitments import commit
@@ -40,8 +40,8 @@ DAY = 86_400_000
 AGENCY = id16("Amt")
 
 
-def accounted(*rows: Named, made_ms: int = NOON + 10 * DAY, **options: Any) -> Accounting:
-    return account(Proven(PID, "Berg Hospital", CHAIN, 40, NOON, rows), made_ms, **options)
+def accounted(*rows: DescribedLine, made_ms: int = NOON + 10 * DAY, **options: Any) -> Accounting:
+    return account(ProvenLog(PID, "Berg Hospital", CHAIN, 40, NOON, rows), made_ms, **options)
 
 
 def legal(access: str = "access", **changes: Any) -> Any:
@@ -182,12 +182,12 @@ def test_a_suspension_that_is_no_json_is_refused() -> None:
 
 def test_slip_and_reason_open_the_line() -> None:
     """F-08: the record list and the reason, from their commitments."""
-    (row,) = rows_of(with_reason(), slips=[Slip.load(slip(reason=REASON).dump())])
+    (row,) = rows_of(with_reason(), slips=[AccessStatement.load(slip(reason=REASON).dump())])
     assert row.records == tuple(map(str, RECORDS)) and row.reason == REASON
 
 
 def test_a_slip_that_opens_something_else_is_refused() -> None:
-    other = Slip(id16("access"), hash32("other salt"), RECORDS, None)
+    other = AccessStatement(id16("access"), hash32("other salt"), RECORDS, None)
     with pytest.raises(InvalidInput, match="does not match the requested records"):
         rows_of(line(), slips=[other])
     with pytest.raises(InvalidInput, match="does not match the reason"):
@@ -196,7 +196,7 @@ def test_a_slip_that_opens_something_else_is_refused() -> None:
         rows_of(with_reason(), slips=[slip()])
     for text in ("", "{}", slip().dump().replace("slip/1", "slip/2"), slip().dump().replace("/4", "/four")):
         with pytest.raises(InvalidInput, match="not an access statement"):
-            Slip.load(text)
+            AccessStatement.load(text)
 
 
 def test_a_card_that_is_not_the_document_on_the_chain_is_refused() -> None:

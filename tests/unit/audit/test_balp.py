@@ -10,7 +10,7 @@ from fhir.resources.R4B.auditevent import AuditEvent
 from fhir.resources.R4B.bundle import Bundle
 
 from p2pledger.audit.balp import audit_bundle, audit_events
-from p2pledger.audit.disclosures import PART2_NOTICE, Named
+from p2pledger.audit.disclosures import PART2_NOTICE, DescribedLine
 from p2pledger.health.access.log import LogLine
 from p2pledger.primitives.errors import Code
 from tests.unit.client.papers import CHAIN, CUSTODIAN, card, consent, line, released, rows_of, slip
@@ -167,7 +167,7 @@ def test_the_check_accepts_ihe_s_examples_and_notices_what_is_taken_from_them(ex
 # What we export
 
 
-def given(*lines: LogLine, **papers: Any) -> list[Named]:
+def given(*lines: LogLine, **papers: Any) -> list[DescribedLine]:
     """Rows of readers who have the keys."""
     return rows_of(*lines, releases=released(*lines), **papers)
 

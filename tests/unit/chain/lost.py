@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.closing_statement import Closing, sign_closing
+from p2pledger.chain.closing_statement import ClosingStatement, sign_closing
 from p2pledger.chain.continuation import (
     Continuation,
     FormerMember,
@@ -13,7 +13,7 @@ from p2pledger.chain.continuation import (
     SignedNextGenesis,
     TipProof,
 )
-from p2pledger.chain.genesis import Founding, sign_genesis
+from p2pledger.chain.genesis import VerifiedGenesis, sign_genesis
 from p2pledger.chain.statement import BlockStatement, Claim, signing_bytes
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Epoch, Height, Millis, ValidatorId, View
@@ -30,7 +30,7 @@ class LostChain:
     """It stands at block 7, which all had prepared."""
 
     def __init__(self) -> None:
-        self.founding: Founding = founding_of(NAMES, rules=2)
+        self.founding: VerifiedGenesis = founding_of(NAMES, rules=2)
 
     @property
     def tip(self) -> Header:
@@ -48,13 +48,13 @@ class LostChain:
             votes.append((seat, key(f"validator of {name}").sign(signing_bytes(said, tip.chain, author))))
         return TipProof("prepare", View(view), tuple(sorted(votes)))
 
-    def closing(self, name: str, tip: Header | None = None, view: int = 0) -> Closing:
+    def closing(self, name: str, tip: Header | None = None, view: int = 0) -> ClosingStatement:
         """The last words of a member that has held a certificate of `tip`."""
         tip = tip or self.tip
         claim = Claim(View(view), tip.height, tip.hash)
         return sign_closing(self.founding.chain, Epoch(0), claim, key(f"validator of {name}"))
 
-    def continuation(self, closings: Sequence[Closing], state_root: bytes = bytes(32)) -> Continuation:
+    def continuation(self, closings: Sequence[ClosingStatement], state_root: bytes = bytes(32)) -> Continuation:
         cards = sorted(self.founding.genesis.cards, key=lambda card: card.organisation)
         return Continuation(
             chain=self.founding.chain,

@@ -6,8 +6,8 @@ from msgspec.structs import replace
 from p2pledger.chain import genesis as geneses
 from p2pledger.chain.closing_statement import check_closing
 from p2pledger.chain.continuation import Continuation, FormerMember, _check_closings, check_enough
-from p2pledger.chain.epoch_config import NextCharter
-from p2pledger.chain.genesis import Founding, parse_genesis
+from p2pledger.chain.epoch_config import NextEpochConfig
+from p2pledger.chain.genesis import VerifiedGenesis, parse_genesis
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import InvalidInput, UnknownRules
 from p2pledger.primitives.ids import Epoch, Height, Signature
@@ -19,8 +19,8 @@ LOST = LostChain()
 GOOD = LOST.continuation([LOST.closing("North"), LOST.closing("East")])
 
 
-def parsed(continued: Continuation) -> Founding:
-    return Founding(parse_genesis(encode(signed(LOST.genesis(continued)))))
+def parsed(continued: Continuation) -> VerifiedGenesis:
+    return VerifiedGenesis(parse_genesis(encode(signed(LOST.genesis(continued)))))
 
 
 def test_the_new_chain_stands_on_the_last_block_of_the_old_one() -> None:
@@ -49,7 +49,7 @@ def test_where_the_last_block_ends_an_epoch_both_sets_must_have_closed() -> None
     """Nobody goes on above it by the next charter either."""
     later = founding_of(("North", "A", "B", "C")).validators
     parameters = LOST.founding.parameters
-    charter = NextCharter(2, Epoch(1), Height(LOST.tip.height + 1), later.members, parameters)
+    charter = NextEpochConfig(2, Epoch(1), Height(LOST.tip.height + 1), later.members, parameters)
     last = replace(LOST.tip, next_validators_hash=charter.hash)
     closings = [LOST.closing(name, last) for name in ("North", "East", "A")]
     members = tuple(FormerMember(one, "somebody") for one in sorted(seat.organisation for seat in later.members))

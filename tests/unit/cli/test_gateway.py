@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.chain.epoch_config import NextCharter
+from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.cli.common.output import CommandContext
-from p2pledger.cli.services.gateway import house_in
+from p2pledger.cli.services.gateway import load_gateway_setup
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.node.genesis.ceremony import create_consortium
 from p2pledger.node.home.home import Home
@@ -52,14 +52,14 @@ def test_a_member_that_joined_later_has_a_gateway(tmp_path: Path, monkeypatch: p
         account, chain = joins_later(town), town.chain
         first, *others = chain.charter().validators.members
         seats = (replace(first, organisation=id16("Hill"), node=clinic.node), *others)
-        charter = NextCharter(1, chain._following, Height(chain.height + 2), seats, town.founding.parameters)
+        charter = NextEpochConfig(1, chain._following, Height(chain.height + 2), seats, town.founding.parameters)
         node, base = f"127.0.0.1:{port}={clinic.node.hex()}", "http://127.0.0.1:1/r4"
         create(tmp_path / "new", Addresses(base, base, base, node, node), town.genesis.read_bytes(), id16("Hill"))
         with pytest.raises(ConfigError, match=r"not (name )?a member's node"):
-            house_in(CommandContext(None, "text"), tmp_path / "new")
+            load_gateway_setup(CommandContext(None, "text"), tmp_path / "new")
         chain._pass_on(charter)
         chain.tick()
         chain.tick()
-        house = house_in(CommandContext(None, "text"), tmp_path / "new")
+        house = load_gateway_setup(CommandContext(None, "text"), tmp_path / "new")
         assert (house.card.organisation, house.card.name) == (id16("Hill"), "Hill Clinic")
         assert house.card.account == account.public

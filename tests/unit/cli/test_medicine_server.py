@@ -13,11 +13,11 @@ import trio
 from p2pledger.cli.applications.medicine_documents import now, tables
 from p2pledger.cli.applications.medicine_server import plan
 from p2pledger.health.medicines.stock import Fate
-from p2pledger.medicines.capture import Unsaid, read_partners
+from p2pledger.medicines.capture import CaptureOptions, read_partners
 from p2pledger.medicines.epcis.documents import CONTEXT, read_document
 from p2pledger.medicines.epcis.event_hash import event_id
 from p2pledger.medicines.server import app, capture
-from p2pledger.medicines.server.query import QueryDesk
+from p2pledger.medicines.server.query import EpcisQueryHandler
 from tests.attack import Without
 from tests.unit.cli import test_medicine_documents
 from tests.unit.cli.test_medicine_documents import GIVEN, TAKEN, House, fate
@@ -30,8 +30,8 @@ houses = test_medicine_documents.houses
 @asynccontextmanager
 async def served(house: House) -> AsyncIterator[httpx2.AsyncClient]:
     partners = read_partners(f"gln,address\n0614141000012,{CORNER.public.hex()}\n", "partners.csv")
-    desk = capture.CaptureDesk(partial(plan, house, Unsaid(partners=partners)), now)
-    transport = httpx2.ASGITransport(app.epcis_app(desk, QueryDesk(tables(house), now), b"token"))
+    desk = capture.EpcisCaptureHandler(partial(plan, house, CaptureOptions(partners=partners)), now)
+    transport = httpx2.ASGITransport(app.epcis_app(desk, EpcisQueryHandler(tables(house), now), b"token"))
     headers = {"Authorization": "Bearer token", "Content-Type": "application/ld+json"}
     async with (
         httpx2.AsyncClient(transport=transport, base_url="http://house", headers=headers) as client,

@@ -63,8 +63,10 @@ def test_versions_that_an_interruption_has_left_are_committed(town: Town) -> Non
 def test_two_versions_of_a_record_are_compared(town: Town, monkeypatch: pytest.MonkeyPatch) -> None:
     """F-28: status 5 where its custodian has said nothing of a label that it took away."""
     patient, home = town.enrol("patient.wallet", "patient"), town.as_organisation()
-    honest = commit.succession_of
-    monkeypatch.setattr(commit, "succession_of", lambda *found: (replace(one, lost=()) for one in honest(*found)))
+    honest = commit.supersede_operations
+    monkeypatch.setattr(
+        commit, "supersede_operations", lambda *found: (replace(one, lost=()) for one in honest(*found))
+    )
     mark = {"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}
     for value, marks in (("70 kg", [mark]), ("71 kg", [])):
         weight = {"resourceType": "Observation", "id": "w", "subject": {"reference": "Patient/p"}, "valueString": value}

@@ -7,7 +7,7 @@ from p2pledger.health.key_release.policy import ReleaseEntry
 from p2pledger.health.threshold_key.key_keeper import SecretName
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.ids import Bytes16, Bytes32
-from p2pledger.storage.release_entries import ReleaseEntries
+from p2pledger.storage.release_entries import ReleaseLog
 from p2pledger.storage.share_files import ShareFiles
 from p2pledger.threshold.capsule import Label
 from p2pledger.threshold.dkg import CeremonyId
@@ -60,7 +60,7 @@ def test_a_share_that_left_in_silence_is_named(town: Town) -> None:
     """I-1, I-9: status 5, as for a proof that does not hold."""
     home = home_of(town)
     home.data.mkdir(exist_ok=True)
-    entries = ReleaseEntries(home.releases, home.founding.chain, home.node, 2**24)
+    entries = ReleaseLog(home.releases, home.founding.chain, home.node, 2**24)
     label = Label("record", home.founding.chain, id16("custodian"), id16("patient"), id16("batch"), 0, 1)
     entries.add(
         [ReleaseEntry(AccessContext(Bytes16(id16("nobody's")), Bytes32(hash32("reader"))), label, hash32("capsule"))]

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 import click
 import pytest
 
-from p2pledger.cli.common.values import Instant, MonthsValue, Span
+from p2pledger.cli.common.values import DurationValue, Instant, MonthsValue
 from p2pledger.cli.consents.consent import purpose_of
 from p2pledger.primitives.errors import InvalidInput
 
@@ -28,13 +28,13 @@ HOUR_MS, DAY_MS = 3_600_000, 86_400_000
     ],
 )
 def test_a_span_of_time(typed: str, milliseconds: int) -> None:
-    assert Span().convert(typed, None, None) == milliseconds
+    assert DurationValue().convert(typed, None, None) == milliseconds
 
 
 @pytest.mark.parametrize("typed", ["", "5", "h", "0d", "-1d", "1.5h", "1 fortnight", "300y", "1d later", "500ms"])
 def test_what_is_no_span_is_refused(typed: str) -> None:
     with pytest.raises(click.BadParameter, match="is not a duration"):
-        Span().convert(typed, None, None)
+        DurationValue().convert(typed, None, None)
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry
 
 from p2pledger.cli.main import exit_status, root
 from p2pledger.custodian.daemon import VaultMetrics, own_store
-from p2pledger.custodian.ingest.seal import Prepared, prepare_bundle
+from p2pledger.custodian.ingest.seal import PreparedBatch, prepare_bundle
 from p2pledger.engine.ports import StateFlush
 from p2pledger.health import state_keys
 from p2pledger.health.records.batches import RecordedBatch
@@ -24,7 +24,7 @@ from p2pledger.records.vault import names_of
 from p2pledger.storage.state_store import LmdbStateStore
 from p2pledger.wallet.keyring import OrganisationWallet
 from tests.alerts import shows
-from tests.unit.custodian.test_ingest import PATIENT, Origin
+from tests.unit.custodian.test_ingest import PATIENT, IngestContext
 from tests.unit.fhir.samples import bundle
 from tests.unit.node.test_home import consortium
 
@@ -35,12 +35,12 @@ def home(tmp_path: Path) -> Path:
 
 
 @pytest.fixture
-def prepared(home: Path) -> Prepared:
+def prepared(home: Path) -> PreparedBatch:
     """A chart of 61 records in the home's vault."""
     loaded = Home.load(home, {})
     own = loaded.office()
     wallet = OrganisationWallet.of_seeds(loaded.card.organisation, own.account.seed, own.box.seed)
-    made = prepare_bundle(bundle("Luigi_Wiegand"), Origin(wallet.custodian), PATIENT)
+    made = prepare_bundle(bundle("Luigi_Wiegand"), IngestContext(wallet.custodian), PATIENT)
     store = own_store(loaded)
     for name, data in made.objects.items():
         store.put(name, data)
@@ -68,7 +68,7 @@ def test_sealed_objects_go_in_and_out_by_their_hash(home: Path, tmp_path: Path) 
     types(home, "put", tmp_path / "nothing", status=2)
 
 
-def test_a_list_says_what_is_named_and_what_is_missing(home: Path, prepared: Prepared) -> None:
+def test_a_list_says_what_is_named_and_what_is_missing(home: Path, prepared: PreparedBatch) -> None:
     store = own_store(Home.load(home, {}))
     store.put(sha256(b"left over"), b"left over")
     lost = names_of(prepared.manifest.entries[3])[0]
@@ -81,7 +81,7 @@ def test_a_list_says_what_is_named_and_what_is_missing(home: Path, prepared: Pre
     assert kinds[sha256(b"left over").hex()] == "named by no manifest"
 
 
-def test_an_audit_without_replicas_looks_at_our_own_store(home: Path, prepared: Prepared) -> None:
+def test_an_audit_without_replicas_looks_at_our_own_store(home: Path, prepared: PreparedBatch) -> None:
     """F-09, F-36: a changed byte ends it with status 1 and names the object; without a copy nothing mends it."""
     metrics = CollectorRegistry()
     metrics.register(VaultMetrics(ClientCounters(), lambda: 0, Home.load(home, {}).layout.vault_audit))
@@ -98,7 +98,7 @@ def test_an_audit_without_replicas_looks_at_our_own_store(home: Path, prepared: 
     types(home, "repair", status=75)
 
 
-def test_an_audit_misses_the_batches_that_the_chain_has(home: Path, prepared: Prepared) -> None:
+def test_an_audit_misses_the_batches_that_the_chain_has(home: Path, prepared: PreparedBatch) -> None:
     """A vault that was lost as a whole lists nothing; what the house has committed to says what should be there."""
     loaded = Home.load(home, {})
     other = replace(prepared.operation, batch_id=bytes(16), custodian=bytes(16))

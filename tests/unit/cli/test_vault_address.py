@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.chain.epoch_config import Charter
+from p2pledger.chain.epoch_config import EpochConfig
 from p2pledger.chain.validators import ValidatorSet
 from p2pledger.cli.common.connection import Connection
 from p2pledger.cli.common.output import CommandContext
@@ -28,7 +28,7 @@ def test_a_vault_answers_with_the_key_of_its_members_present_node(tmp_path: Path
     text, name = f"vault.example:7423={second.card.name}", second.card.name
     assert vault_address(connection, text) == VaultAddress(name, "vault.example", 7423, second.node)
     seats = [seat if seat.node != second.node else replace(seat, node=new) for seat in founding.validators.members]
-    epochs.charters.add(Charter(Epoch(1), founding.header, 1, ValidatorSet.of(tuple(seats)), founding.parameters))
+    epochs.charters.add(EpochConfig(Epoch(1), founding.header, 1, ValidatorSet.of(tuple(seats)), founding.parameters))
     assert vault_address(connection, text) == VaultAddress(name, "vault.example", 7423, new)
     assert vault_address(connection, f"vault.example:7423={later.hex()}").node == later
     with pytest.raises(InvalidInput, match="vault 'nowhere' does not have the form HOST:PORT="):

@@ -12,11 +12,11 @@ import trio
 from click.testing import CliRunner, Result
 from msgspec.structs import replace
 
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.transaction import parse
 from p2pledger.cli.common import clock
 from p2pledger.cli.main import exit_status, root
-from p2pledger.engine.diagnosis import Seen
+from p2pledger.engine.diagnosis import ValidatorHealth
 from p2pledger.execution import validator_set
 from p2pledger.execution.contract import Application
 from p2pledger.health import queries
@@ -117,7 +117,7 @@ def status_of(chain: Chain, number: int) -> StatusReply:
 def condition_of(chain: Chain, number: int) -> ConditionReply:
     """All is well."""
     cards, height = chain.founding.genesis.cards, Height(chain.height)
-    seen = tuple(Seen(card.node, card.name, True, True, height, 0, 0, promised=1) for card in cards)
+    seen = tuple(ValidatorHealth(card.node, card.name, True, True, height, 0, 0, promised=1) for card in cards)
     return ConditionReply(number, seen, (), MachineFacts(free_mib=9_000, used_mib=70, rules=1, settings=()))
 
 
@@ -137,7 +137,7 @@ class Town:
     port: int
 
     @property
-    def founding(self) -> Founding:
+    def founding(self) -> VerifiedGenesis:
         return self.chain.founding
 
     def home(self, name: str = NAMES[0]) -> Path:

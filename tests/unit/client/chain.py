@@ -9,7 +9,7 @@ from p2pledger.chain.block import Header, StateRoot
 from p2pledger.chain.receipt import Executed, ReceiptProof
 from p2pledger.consensus.anchor import Anchor, ReceiptEvidence
 from p2pledger.consensus.certificates import build_certificate
-from p2pledger.consensus.epoch_change import Passage
+from p2pledger.consensus.epoch_change import EpochChangeProof
 from p2pledger.consensus.messages import Certificate, ballot_statement
 from p2pledger.execution import validator_set
 from p2pledger.execution.execute import BlockEffects
@@ -35,7 +35,7 @@ class Chain(World):
         self.on_block: list[Callable[[], None]] = []
         """Called after every block."""
         self._tree: dict[bytes, bytes] = {}
-        self.passages: list[Passage] = []
+        self.passages: list[EpochChangeProof] = []
         """Out of every epoch but the last."""
         super().__init__(rules=rules)
 

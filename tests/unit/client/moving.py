@@ -3,11 +3,11 @@
 from msgspec.structs import replace
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charter, NextCharter, first_charter
+from p2pledger.chain.epoch_config import EpochConfig, NextEpochConfig, first_epoch_config
 from p2pledger.client.epochs import Epochs
 from p2pledger.consensus.anchor import Anchor
 from p2pledger.consensus.certificates import build_certificate
-from p2pledger.consensus.epoch_change import Passage
+from p2pledger.consensus.epoch_change import EpochChangeProof
 from p2pledger.consensus.messages import Certificate, ballot_statement
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code
@@ -20,21 +20,21 @@ class MovingChain(Chain):
     """As `Chain`, until somebody calls `move`."""
 
     def __init__(self) -> None:
-        self._later: list[Charter] = []
-        self._next: NextCharter | None = None
+        self._later: list[EpochConfig] = []
+        self._next: NextEpochConfig | None = None
         self.keys: dict[bytes, SigningKey] = {
             key(f"validator of {name}").public: key(f"validator of {name}") for name in SEATS
         }
         super().__init__()
 
-    def charter(self, epoch: int = -1) -> Charter:
+    def charter(self, epoch: int = -1) -> EpochConfig:
         """Of an epoch, or of the newest."""
-        return [first_charter(self.founding), *self._later][epoch]
+        return [first_epoch_config(self.founding), *self._later][epoch]
 
     def adopt(self, rules: int) -> None:
         """The same members go on with other rules."""
         seats = self.charter().validators.members
-        self._pass_on(NextCharter(rules, self._following, Height(self.height + 2), seats, self.founding.parameters))
+        self._pass_on(NextEpochConfig(rules, self._following, Height(self.height + 2), seats, self.founding.parameters))
         self.tick()
         self.tick()
 
@@ -45,7 +45,7 @@ class MovingChain(Chain):
             heirs = {key(f"{who} {epoch} of {seat.organisation.hex()}"): seat for seat in seats}
             self.keys |= {heir.public: heir for heir in heirs}
             members = tuple(replace(seat, id=ValidatorId(heir.public)) for heir, seat in heirs.items())
-            self._pass_on(NextCharter(1, epoch, Height(self.height + 2), members, self.founding.parameters))
+            self._pass_on(NextEpochConfig(1, epoch, Height(self.height + 2), members, self.founding.parameters))
         self.tick()
         self.tick()
 
@@ -53,11 +53,11 @@ class MovingChain(Chain):
     def _following(self) -> Epoch:
         return Epoch(self.charter().epoch + 1)
 
-    def _pass_on(self, following: NextCharter) -> None:
+    def _pass_on(self, following: NextEpochConfig) -> None:
         self._next = following
         self.tick()
         self._next, last = None, self.headers[-1]
-        self.passages.append(Passage(last, self.certificate(last), following))
+        self.passages.append(EpochChangeProof(last, self.certificate(last), following))
         self._later.append(following.after(last))
 
     def header(self) -> Header:

@@ -11,7 +11,7 @@ from p2pledger.chain.transaction import check_signatures, parse
 from p2pledger.client.epochs import Epochs
 from p2pledger.client.ledger import LedgerClient, open_ledger
 from p2pledger.client.links import Node
-from p2pledger.client.timeouts import Patience
+from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.execution import keys as ledger_keys
 from p2pledger.execution.execute import NOT_INDEXED
 from p2pledger.execution.windows import EMPTY, UsedNumbers
@@ -61,7 +61,7 @@ from p2pledger.primitives.ids import AccountKey, Nonce
 from tests.unit.client.chain import Chain
 from tests.unit.execution.ledger import key
 
-QUICK = Patience(silence_s=1.0, busy_first_s=0.01, busy_most_s=0.05, total_s=60.0)
+QUICK = ClientTimeouts(silence_s=1.0, busy_first_s=0.01, busy_most_s=0.05, total_s=60.0)
 Behaviour = Callable[["HonestNode", Request], Awaitable[Reply | None]]
 """Answers a request, or None to let the honest node answer."""
 
@@ -224,7 +224,7 @@ async def client_of(
     chain: Chain,
     nodes: Sequence[HonestNode],
     account: SigningKey,
-    patience: Patience = QUICK,
+    patience: ClientTimeouts = QUICK,
     epochs: Epochs | None = None,
 ) -> AsyncIterator[LedgerClient]:
     """A client that prefers the first node; every node behind a port of its own."""

@@ -8,13 +8,13 @@ from typing import Any
 
 import trio
 
-from p2pledger.client.ledger import LedgerClient, Patience, open_ledger
+from p2pledger.client.ledger import ClientTimeouts, LedgerClient, open_ledger
 from p2pledger.client.links import Node
-from p2pledger.custodian.ingest.seal import Capsules, Origin, Prepared, prepare_bundle
+from p2pledger.custodian.ingest.seal import Capsules, IngestContext, PreparedBatch, prepare_bundle
 from p2pledger.health import queries
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.key_release import policy
-from p2pledger.health.key_release.policy import Moment
+from p2pledger.health.key_release.policy import ReleaseClock
 from p2pledger.health.threshold_key import key_duties
 from p2pledger.network.api import GetShares, GetState, Reply, Request, SharesReply
 from p2pledger.network.certificates import make_certificate
@@ -68,7 +68,7 @@ class Holder(HonestNode):
         if decided is None or decided.author != session.account:
             raise Rejected(Code.E_ROLE, "not your access")
         parameters = chain.founding.parameters
-        moment = Moment(chain.now_ms - 1_000, chain.now_ms - 1_000, parameters.drift_ms, parameters.heartbeat_ms)
+        moment = ReleaseClock(chain.now_ms - 1_000, chain.now_ms - 1_000, parameters.drift_ms, parameters.heartbeat_ms)
         entries = policy.may_release(chain.state, chain.chain, request, moment)
         if isinstance(entries, Code):
             raise Rejected(entries, "no share")
@@ -99,9 +99,9 @@ class Ward:
                 assert late is not None
                 keeper.shares[1, 0] = late
         self.capsules = Capsules.to_key(active.key, self.chain.chain)
-        origin = Origin(CUSTODIAN, capsules=self.capsules)
+        origin = IngestContext(CUSTODIAN, capsules=self.capsules)
         self.source = bundle("Fidel_Bins")
-        self.prepared: Prepared = prepare_bundle(self.source, origin, Patient(PID, PATIENT_BOX.public))
+        self.prepared: PreparedBatch = prepare_bundle(self.source, origin, Patient(PID, PATIENT_BOX.public))
         self.vault = Vault(self.folder / "vault", CUSTODIAN.box)
         self.vault.put_batch(self.prepared.operation.batch_id, self.prepared.sealed_manifest, self.prepared.objects)
         assert self.chain.submit(BERG, self.prepared.operation) == Code.OK
@@ -133,7 +133,7 @@ class Ward:
 
     @asynccontextmanager
     async def reader(
-        self, holders: Sequence[Holder], patience: Patience = QUICK, account: SigningKey = DOCTOR
+        self, holders: Sequence[Holder], patience: ClientTimeouts = QUICK, account: SigningKey = DOCTOR
     ) -> AsyncIterator[LedgerClient]:
         """The physician, or somebody else, as a client of these nodes, each behind a port of its own."""
         chain = self.chain

@@ -6,13 +6,13 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.receipt import Executed
 from p2pledger.chain.transaction import parse
 from p2pledger.client import export
-from p2pledger.client.export import Export, of_reply, verify_export, write_export
+from p2pledger.client.export import Export, export_from_reply, verify_export, write_export
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.client.verify import check_founding, check_log_reply, check_state_reply
+from p2pledger.client.verify import check_log_reply, check_state_reply, verify_genesis_for_chain
 from p2pledger.consensus import anchor as anchors
 from p2pledger.consensus.anchor import Anchor, ReceiptEvidence, check_anchor, check_receipt
 from p2pledger.consensus.certificates import build_certificate
@@ -118,8 +118,8 @@ def test_a_header_is_final_by_a_quorum_of_the_founders_keys(
 ) -> None:
     anchor = lie(chain)
     with without(*check):
-        assert check_anchor(anchor, Charters(chain.founding)) == anchor.headers[0]
-    assert is_refused(lambda: check_anchor(anchor, Charters(chain.founding)))
+        assert check_anchor(anchor, EpochConfigs(chain.founding)) == anchor.headers[0]
+    assert is_refused(lambda: check_anchor(anchor, EpochConfigs(chain.founding)))
 
 
 @pytest.mark.attack("T38")
@@ -128,7 +128,7 @@ def test_a_lookalike_of_the_chain_is_another_chain(chain: Chain, without: Withou
     false, votes = lookalike(chain.founding)
     header = replace(chain.headers[-1], chain=false.chain, validators_hash=false.validators.hash)
     file = write_export(without_accesses(false, header, votes), false.chain)
-    with without(check_founding, "if founding.chain != chain"):
+    with without(verify_genesis_for_chain, "if founding.chain != chain"):
         assert verify_export(file, chain.chain).lines == ()
     assert is_refused(lambda: verify_export(file, chain.chain))
 
@@ -167,8 +167,8 @@ def test_a_receipt_stands_in_the_effects_tree_of_its_height(
 ) -> None:
     evidence = lie(chain)
     with without(*check):
-        assert check_receipt(evidence, Charters(chain.founding)) == evidence.executed
-    assert is_refused(lambda: check_receipt(evidence, Charters(chain.founding)))
+        assert check_receipt(evidence, EpochConfigs(chain.founding)) == evidence.executed
+    assert is_refused(lambda: check_receipt(evidence, EpochConfigs(chain.founding)))
 
 
 @pytest.mark.attack("T38")
@@ -322,7 +322,7 @@ def test_newer_lines_follow_the_proven_ones(chain: Chain, without: Without) -> N
 @pytest.mark.attack("T38")
 def test_what_people_read_is_what_the_bytes_say(chain: Chain, without: Without) -> None:
     """F-08: the parts verify, the text beside them lies."""
-    made: Export = of_reply(chain.log_reply(PID), chain.founding)
+    made: Export = export_from_reply(chain.log_reply(PID), chain.founding)
     file = write_export(made, chain.chain)
     document = json.loads(file)
     document["lines"][0]["reads"]["who"] = "Somebody else"
@@ -375,6 +375,6 @@ async def test_records_are_sealed_to_the_key_that_the_chain_knows(without: Witho
 
 def test_an_honest_node_is_believed(chain: Chain) -> None:
     """None of the lies above is made by the instrument."""
-    header = check_anchor(chain.anchor(chain.height), Charters(chain.founding))
+    header = check_anchor(chain.anchor(chain.height), EpochConfigs(chain.founding))
     assert header == chain.headers[-1]
     assert len(check_log_reply(chain.log_reply(PID), chain.founding, PID).lines) == 3

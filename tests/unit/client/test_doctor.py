@@ -5,10 +5,10 @@ from collections.abc import Sequence
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.client.doctor import CAUGHT_HEIGHTS, LAG_HEIGHTS, Ailment, Diagnosis
+from p2pledger.client.doctor import CAUGHT_HEIGHTS, LAG_HEIGHTS, ConsortiumDiagnosis, DoctorFinding
 from p2pledger.client.links import Node
-from p2pledger.client.node_survey import Visit
-from p2pledger.engine.diagnosis import Check, Problem, ProblemKind, Seen
+from p2pledger.client.node_survey import NodeSurvey
+from p2pledger.engine.diagnosis import Check, Problem, ProblemKind, ValidatorHealth
 from p2pledger.network.status_api import ConditionReply, Equivocation, MachineFacts, StatusReply, ValidatorStatus
 from p2pledger.primitives.ids import ChainId, Height, NodeId
 
@@ -42,17 +42,17 @@ def status(name: str) -> StatusReply:
     )
 
 
-def visit(name: str, *troubles: Problem) -> Visit:
-    seen = tuple(Seen(KEYS[one], one, True, True, Height(100), 0, 0) for one in NAMES)
-    return Visit(Node("localhost", 1, KEYS[name]), status(name), ConditionReply(0, seen, troubles))
+def visit(name: str, *troubles: Problem) -> NodeSurvey:
+    seen = tuple(ValidatorHealth(KEYS[one], one, True, True, Height(100), 0, 0) for one in NAMES)
+    return NodeSurvey(Node("localhost", 1, KEYS[name]), status(name), ConditionReply(0, seen, troubles))
 
 
-def silent(name: str) -> Visit:
-    return Visit(Node("localhost", 1, KEYS[name]), failure="Connection refused")
+def silent(name: str) -> NodeSurvey:
+    return NodeSurvey(Node("localhost", 1, KEYS[name]), failure="Connection refused")
 
 
-def only(visits: Sequence[Visit]) -> Ailment:
-    (found,) = Diagnosis(visits).findings
+def only(visits: Sequence[NodeSurvey]) -> DoctorFinding:
+    (found,) = ConsortiumDiagnosis(visits).findings
     return found
 
 
@@ -67,22 +67,22 @@ def test_who_is_concerned_has_the_best_words(own: str, theirs: str) -> None:
     """What the others see of it is the same trouble."""
     others = [visit(name, Problem(theirs, "something is wrong with City", "ask City", member="City")) for name in NAMES]
     others[1] = visit("City", Problem(own, "this node's clock, or this node", "mend it"))
-    assert only(others) == Ailment("City", "its clock, or its node", "mend it", NAMES)
+    assert only(others) == DoctorFinding("City", "its clock, or its node", "mend it", NAMES)
 
 
 def test_a_node_that_is_cut_off_does_not_speak_for_the_chain() -> None:
     """It moves as long as one node finds nothing in its way; where all say the same, it concerns everybody."""
-    found = Diagnosis([visit("Agency"), visit("City", CUT_OFF)])
+    found = ConsortiumDiagnosis([visit("Agency"), visit("City", CUT_OFF)])
     assert found.moves and [one.member for one in found.findings] == ["City"]
-    found = Diagnosis([visit("Agency", CUT_OFF), visit("City", CUT_OFF)])
+    found = ConsortiumDiagnosis([visit("Agency", CUT_OFF), visit("City", CUT_OFF)])
     assert not found.moves and [(one.member, one.told_by) for one in found.findings] == [(None, ("Agency", "City"))]
 
 
 def test_a_chain_without_a_quorum_has_no_member_to_spare() -> None:
     """And not fewer than none."""
-    alone = tuple(Seen(KEYS[one], one, one == "Agency", one == "Agency", Height(100), 0, 0) for one in NAMES)
+    alone = tuple(ValidatorHealth(KEYS[one], one, one == "Agency", one == "Agency", Height(100), 0, 0) for one in NAMES)
     node = Node("localhost", 1, KEYS["Agency"])
-    found = Diagnosis([Visit(node, status("Agency"), ConditionReply(0, alone, (CUT_OFF,)))])
+    found = ConsortiumDiagnosis([NodeSurvey(node, status("Agency"), ConditionReply(0, alone, (CUT_OFF,)))])
     assert (found.moves, found.spare) == (False, 0)
 
 
@@ -97,30 +97,32 @@ def test_which_of_its_ports_is_closed_shows_by_who_reaches_a_member() -> None:
     agency = visit("Agency", away)
     assert agency.condition is not None
     seen = tuple(replace(one, is_heard=one.organisation != "City") for one in agency.condition.validators)
-    unheard = Visit(agency.node, agency.status, replace(agency.condition, validators=seen))
+    unheard = NodeSurvey(agency.node, agency.status, replace(agency.condition, validators=seen))
     assert only([unheard, silent("City")]).reason == "its node does not answer: Connection refused"
 
 
 def test_an_older_program_is_named() -> None:
     """By its number, or because it does not know a question that others do; where all are old, nobody is."""
-    old = Visit(Node("localhost", 1, KEYS["City"]), replace(status("City"), version="0.1.0"))
+    old = NodeSurvey(Node("localhost", 1, KEYS["City"]), replace(status("City"), version="0.1.0"))
     assert "older release (0.1.0)" in only([visit("Agency"), old]).reason
-    assert Diagnosis([old]).findings == []
+    assert ConsortiumDiagnosis([old]).findings == []
 
 
-def runs_on(name: str, rules: int, **settings: int) -> Visit:
+def runs_on(name: str, rules: int, **settings: int) -> NodeSurvey:
     told = visit(name)
     assert told.condition is not None
     values = {"mempool.transactions_max": 20_000, "p2p.idle_s_max": 30} | {
         key.replace("__", "."): value for key, value in settings.items()
     }
     machine = MachineFacts(9_000, 70, rules, tuple((key, str(value)) for key, value in values.items()))
-    return Visit(told.node, told.status, replace(told.condition, machine=machine))
+    return NodeSurvey(told.node, told.status, replace(told.condition, machine=machine))
 
 
 def test_whose_settings_differ_is_told_and_no_fault() -> None:
     """Which ones, with what most have."""
-    found = Diagnosis([runs_on("Agency", 1), runs_on("City", 1, mempool__transactions_max=7), runs_on("Mutual", 1)])
+    found = ConsortiumDiagnosis(
+        [runs_on("Agency", 1), runs_on("City", 1, mempool__transactions_max=7), runs_on("Mutual", 1)]
+    )
     (unlike,) = found.remarks
     assert (found.findings, unlike.member) == ([], "City")
     assert unlike.reason.endswith("from the majority's (in brackets): mempool.transactions_max = 7 (20000)")
@@ -128,10 +130,12 @@ def test_whose_settings_differ_is_told_and_no_fault() -> None:
 
 def test_nodes_that_stand_still_are_missed_before_their_links_end() -> None:
     """Their votes counted a moment ago, so nobody else complains yet."""
-    still = [Visit(Node("", 0, KEYS[name]), failure="it says nothing", is_still=True) for name in ("City", "Mutual")]
-    found = Diagnosis([visit("Agency"), still[0]])
+    still = [
+        NodeSurvey(Node("", 0, KEYS[name]), failure="it says nothing", is_still=True) for name in ("City", "Mutual")
+    ]
+    found = ConsortiumDiagnosis([visit("Agency"), still[0]])
     assert (found.moves, found.spare, [one.member for one in found.findings]) == (True, 0, ["City"])
-    found = Diagnosis([visit("Agency"), *still])
+    found = ConsortiumDiagnosis([visit("Agency"), *still])
     assert not found.moves and found.findings[0].member is None
     assert found.findings[0].reason == "only 2 of 4 validators are voting and the quorum is 3; missing: City, Mutual"
 
@@ -139,16 +143,18 @@ def test_nodes_that_stand_still_are_missed_before_their_links_end() -> None:
 def test_two_nodes_without_a_direct_link_are_told_once() -> None:
     """By both, of whom one may know why; nothing fails by it."""
 
-    def without_link(name: str, other: str, failure: str) -> Visit:
+    def without_link(name: str, other: str, failure: str) -> NodeSurvey:
         told = visit(name)
         assert told.condition is not None
         seen = [
             replace(one, is_linked=False, failure=failure) if one.organisation == other else one
             for one in told.condition.validators
         ]
-        return Visit(told.node, told.status, replace(told.condition, validators=tuple(seen)))
+        return NodeSurvey(told.node, told.status, replace(told.condition, validators=tuple(seen)))
 
-    found = Diagnosis([without_link("City", "Agency", ""), without_link("Agency", "City", "Connection refused")])
+    found = ConsortiumDiagnosis(
+        [without_link("City", "Agency", ""), without_link("Agency", "City", "Connection refused")]
+    )
     (note,) = found.remarks
     assert (found.findings, note.member) == ([], "City")
     assert note.reason == (
@@ -164,18 +170,22 @@ def test_a_program_that_does_not_know_the_newest_rules_is_named() -> None:
 def test_whose_key_contradicts_itself_is_named_for_a_while() -> None:
     """By whoever saw it; what the chain has known for long is history."""
 
-    def caught(recorded: int | None) -> Visit:
+    def caught(recorded: int | None) -> NodeSurvey:
         told = Equivocation("City", KEYS["City"], "prepare", 0, 3, 7, None if recorded is None else Height(recorded))
         height = Height(CAUGHT_HEIGHTS + 100)
         agency = visit("Agency")
-        return Visit(agency.node, replace(status("Agency"), height=height, equivocations=(told,)), agency.condition)
+        return NodeSurvey(
+            agency.node, replace(status("Agency"), height=height, equivocations=(told,)), agency.condition
+        )
 
     for recorded in (None, 101):
         assert (only([caught(recorded)]).member, only([caught(recorded)]).told_by) == ("City", ("Agency",))
-    assert Diagnosis([caught(100)]).findings == []
+    assert ConsortiumDiagnosis([caught(100)]).findings == []
 
 
 def test_a_node_of_0_1_0_is_behind_where_others_are_far_ahead() -> None:
-    old = Visit(Node("localhost", 1, KEYS["City"]), status("City"))
-    ahead = Visit(Node("localhost", 1, KEYS["Agency"]), replace(status("Agency"), height=Height(101 + LAG_HEIGHTS)))
+    old = NodeSurvey(Node("localhost", 1, KEYS["City"]), status("City"))
+    ahead = NodeSurvey(
+        Node("localhost", 1, KEYS["Agency"]), replace(status("Agency"), height=Height(101 + LAG_HEIGHTS))
+    )
     assert only([old, ahead]).reason == f"its node is at height 100, others are at {101 + LAG_HEIGHTS}"

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from p2pledger.client.epochs import Epochs, Forked
 from p2pledger.client.feed import open_feed
 from p2pledger.client.receipts import proven_receipt
-from p2pledger.client.verify import check_line, check_log_reply, check_present
+from p2pledger.client.verify import check_epoch_is_current, check_line, check_log_reply
 from p2pledger.consensus.anchor import check_anchor
 from p2pledger.health.records.versions import RecordSupersede
 from p2pledger.network.api import Reply, Request
@@ -111,7 +111,7 @@ async def test_members_who_were_replaced_say_nothing_about_now(without: Without)
     """Their keys may have been stolen since: a log without the access, flawless, signed by those of the genesis."""
     chain, past = lived(3), MovingChain()
     past.tick()
-    with without(check_present, "if epoch + 1 < newest"):
+    with without(check_epoch_is_current, "if epoch + 1 < newest"):
         assert check_log_reply(past.log_reply(PID), known(chain).charters, PID).lines == ()
     with pytest.raises(ProofError, match="the answer is of epoch 0, and the chain has reached epoch 3"):
         check_log_reply(past.log_reply(PID), known(chain).charters, PID)

@@ -12,7 +12,7 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from p2pledger.client.expiry import expiry_of, troubles_of
+from p2pledger.client.expiry import expiry_findings, expiry_of
 
 NOW = datetime.now(UTC)
 NOW_MS = int(NOW.timestamp()) * 1000
@@ -32,13 +32,13 @@ def certificate_file(path: Path, days: float) -> str:
 @pytest.mark.parametrize(("days", "faults"), [(21.5, []), (20.5, [False]), (7.5, [False]), (6.5, [True]), (-1, [True])])
 def test_an_end_is_a_note_first_and_then_a_fault(tmp_path: Path, days: float, faults: list[bool]) -> None:
     found = expiry_of(certificate_file(tmp_path / "tls.pem", days))
-    assert [is_fault for is_fault, _ in troubles_of([found], "City", NOW_MS)] == faults
+    assert [is_fault for is_fault, _ in expiry_findings([found], "City", NOW_MS)] == faults
 
 
 def test_what_cannot_be_checked_is_a_fault(tmp_path: Path) -> None:
     (tmp_path / "text").write_text("no certificate")
     found = [expiry_of(place) for place in (str(tmp_path / "text"), str(tmp_path / "absent"), "https://")]
-    assert [is_fault for is_fault, _ in troubles_of(found, None, NOW_MS)] == [True] * 3
+    assert [is_fault for is_fault, _ in expiry_findings(found, None, NOW_MS)] == [True] * 3
 
 
 async def test_a_server_is_judged_as_this_machine_trusts_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

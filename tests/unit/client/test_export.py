@@ -11,9 +11,9 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.genesis import Founding, assemble, combine, sign_card, sign_genesis
+from p2pledger.chain.genesis import VerifiedGenesis, assemble, combine, sign_card, sign_genesis
 from p2pledger.chain.validators import Validator, ValidatorSet
-from p2pledger.client.export import Export, of_reply, read_export, verify_export, write_export
+from p2pledger.client.export import Export, export_from_reply, read_export, verify_export, write_export
 from p2pledger.client.verify import (
     check_final,
     check_log_lines,
@@ -51,7 +51,7 @@ def chain() -> Chain:
 
 @pytest.fixture(scope="module")
 def export(chain: Chain) -> Export:
-    return of_reply(chain.log_reply(PID), chain.founding)
+    return export_from_reply(chain.log_reply(PID), chain.founding)
 
 
 @pytest.fixture(scope="module")
@@ -91,7 +91,7 @@ def test_an_export_verifies_and_says_who_why_when(chain: Chain, file: bytes) -> 
 
 def test_an_empty_log_is_proven_to_be_empty(chain: Chain) -> None:
     """A patient whom nobody asked about gets a proof that there is no line."""
-    file = write_export(of_reply(chain.log_reply(id16("somebody else")), chain.founding), chain.chain)
+    file = write_export(export_from_reply(chain.log_reply(id16("somebody else")), chain.founding), chain.chain)
     assert verify_export(file, chain.chain).lines == ()
 
 
@@ -116,7 +116,7 @@ def test_what_people_read_is_what_the_bytes_say(chain: Chain, file: bytes) -> No
         verify_export(lying, chain.chain)
 
 
-def lookalike(real: Founding) -> tuple[Founding, dict[bytes, SigningKey]]:
+def lookalike(real: VerifiedGenesis) -> tuple[VerifiedGenesis, dict[bytes, SigningKey]]:
     """The same organisations and names, founded by whoever made these other keys."""
     keys_of = {
         card.name: [key(f"{what} of false {card.name}") for what in ("account", "vote", "node")]
@@ -130,10 +130,10 @@ def lookalike(real: Founding) -> tuple[Founding, dict[bytes, SigningKey]]:
     genesis = assemble(real.genesis.name, real.genesis.created_ms, real.parameters, cards)
     signatures = {keys[0].public: sign_genesis(genesis, keys[0]) for keys in keys_of.values()}
     votes = {keys[1].public: keys[1] for keys in keys_of.values()}
-    return Founding(combine(genesis, signatures)), votes
+    return VerifiedGenesis(combine(genesis, signatures)), votes
 
 
-def without_accesses(founding: Founding, header: Header, votes: dict[bytes, SigningKey]) -> Export:
+def without_accesses(founding: VerifiedGenesis, header: Header, votes: dict[bytes, SigningKey]) -> Export:
     """A log that says nobody ever looked, certified by these keys for a header like the real one."""
     root, records = tree.update({}.get, {b"any other key": b"value"})
     false = replace(header, state_roots=(replace(header.state_roots[0], root=root),))

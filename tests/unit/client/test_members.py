@@ -2,7 +2,7 @@
 
 import pytest
 
-from p2pledger.chain.epoch_config import NextCharter
+from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.chain.genesis import Parameters
 from p2pledger.client.members import membership
 from p2pledger.execution import keys
@@ -11,7 +11,7 @@ from p2pledger.primitives.errors import Unavailable
 
 
 def charter(epoch: int) -> bytes:
-    return encode(NextCharter(2, epoch, 100 * epoch, (), Parameters()))
+    return encode(NextEpochConfig(2, epoch, 100 * epoch, (), Parameters()))
 
 
 class Answers:

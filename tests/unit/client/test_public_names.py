@@ -8,9 +8,16 @@ import pytest
 import p2pledger.client
 
 
-@pytest.mark.parametrize("name", p2pledger.client.__all__)
+@pytest.mark.parametrize("name", sorted({*p2pledger.client.__all__} - {"Founding"}))
 def test_each_name_is_there_under_its_own_name(name):
     assert getattr(p2pledger.client, name).__name__ == name
+
+
+def test_the_released_name_of_the_verified_genesis_is_still_exported():
+    assert "Founding" in p2pledger.client.__all__
+    with pytest.deprecated_call() as caught:
+        assert p2pledger.client.Founding is p2pledger.client.VerifiedGenesis
+    assert caught[0].filename == __file__
 
 
 def test_the_program_imports_what_is_there():

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.client.export import of_reply, read_export, verify_export, write_export
+from p2pledger.client.export import export_from_reply, read_export, verify_export, write_export
 from p2pledger.client.releases import Release
 from p2pledger.client.verify import check_log_page, check_log_reply
 from p2pledger.health.key_release import release_log
@@ -129,7 +129,7 @@ def test_a_page_that_goes_beyond_the_head_is_refused(chain: Chain) -> None:
 
 def test_an_exported_log_proves_its_releases(chain: Chain) -> None:
     """F-08. What people read of them is written from the proven bytes; a changed word does not verify."""
-    data = write_export(of_reply(chain.log_reply(PID), chain.founding), chain.chain)
+    data = write_export(export_from_reply(chain.log_reply(PID), chain.founding), chain.chain)
     assert verify_export(data, chain.chain).released.about(ACCESS).records == 3
     assert len(read_export(data).releases) == 4
     for old, new in ((b"yes: 3 records", b"yes: 1 records"), (b'"keys released": "no"', b'"keys released": "yes"')):

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.consensus.anchor import Anchor, check_anchor, check_receipt, effects_root_in
 from p2pledger.primitives.errors import ProofError
 from p2pledger.primitives.ids import ChainId, Epoch, Height
@@ -29,19 +29,19 @@ def anchor_of(stage: Stage, *headers: Header, **changes: Any) -> Anchor:
 
 def refused(stage: Stage, anchor: Anchor, why: str) -> None:
     with pytest.raises(ProofError, match=why):
-        check_anchor(anchor, Charters(stage.founding))
+        check_anchor(anchor, EpochConfigs(stage.founding))
 
 
 def test_the_first_header_is_believed(stage: Stage) -> None:
     chain = stage.chain_of(3)
-    assert check_anchor(anchor_of(stage, *chain), Charters(stage.founding)) == chain[0]
-    assert check_anchor(anchor_of(stage, chain[0]), Charters(stage.founding)) == chain[0]
+    assert check_anchor(anchor_of(stage, *chain), EpochConfigs(stage.founding)) == chain[0]
+    assert check_anchor(anchor_of(stage, chain[0]), EpochConfigs(stage.founding)) == chain[0]
 
 
 def test_a_later_epoch_is_believed_while_its_validators_are_known(stage: Stage) -> None:
     """Rules may have changed since: for a proof only matters who signs."""
     later = replace(stage.block(), epoch=Epoch(3), version=2)
-    assert check_anchor(anchor_of(stage, later), Charters(stage.founding)) == later
+    assert check_anchor(anchor_of(stage, later), EpochConfigs(stage.founding)) == later
     refused(stage, anchor_of(stage, replace(later, validators_hash=bytes(32))), "validators")
 
 
@@ -94,7 +94,7 @@ def test_a_receipt_is_believed_with_its_events_and_its_anchor() -> None:
     chain.tick()
     chain.tick()
     good = chain.evidence(executed)
-    charters = Charters(chain.founding)
+    charters = EpochConfigs(chain.founding)
     for is_anchored in (False, True):
         assert check_receipt(good, charters, is_anchored) == executed
     unproven = replace(good, anchor=replace(good.anchor, certificate=replace(good.anchor.certificate, votes=())))

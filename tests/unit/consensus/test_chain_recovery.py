@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.chain.validators import ValidatorSet
 from p2pledger.consensus.certificates import build_certificate, check_certificate
 from p2pledger.consensus.chain_recovery import check_history, rival_tip, voters_of
@@ -77,8 +77,8 @@ def test_signatures_of_one_chain_mean_nothing_on_the_other() -> None:
 @pytest.mark.attack("T105")
 def test_clients_know_the_last_members_by_the_old_chain_itself(without: Without) -> None:
     """A genesis whose 'last members' were never members of the old chain is refused, however many have signed."""
-    check_history(CONTINUED, Charters(LOST.founding))
-    strangers = Charters(founding_of(("Mallory", "Mallet", "Malice", "Malware"), rules=2))
+    check_history(CONTINUED, EpochConfigs(LOST.founding))
+    strangers = EpochConfigs(founding_of(("Mallory", "Mallet", "Malice", "Malware"), rules=2))
     with without(check_history, "if voters != continued.voters"):
         check_history(CONTINUED, strangers)
     with pytest.raises(ProofError, match="were not those that the new genesis names"):

@@ -5,7 +5,7 @@ import pytest
 from p2pledger.consensus import effects as do
 from p2pledger.consensus.journal import BlockRecord
 from p2pledger.consensus.messages import Commit, Message, Prepare, slot
-from p2pledger.consensus.recovery import FLOOR_LAG_HEIGHTS, FirstStart, Mark, Recovery, is_forgotten
+from p2pledger.consensus.recovery import FLOOR_LAG_HEIGHTS, FirstStart, HighWaterMark, Recovery, is_forgotten
 from p2pledger.primitives.ids import Epoch, Height, View
 from tests.scenarios.stage import Stage
 
@@ -121,7 +121,7 @@ def test_a_lost_journal_silences_as_far_as_it_went_in_each_epoch(
     recovery, following = stage.replica.recovery, Recovery(answers_needed=2)
     following.follow(recovery, Epoch(1))
     assert not following.is_silent
-    recovery.recall(stage.replica.charter, Mark(Height(9), Epoch(epoch), View(7)), None)
+    recovery.recall(stage.replica.charter, HighWaterMark(Height(9), Epoch(epoch), View(7)), None)
     following.follow(recovery, Epoch(1))
     height = 9 + stage.charter.parameters.window + FLOOR_LAG_HEIGHTS
     assert (recovery.silent_height, recovery.silent_view) == (height, now)
@@ -146,7 +146,7 @@ def test_what_is_found_out_as_an_epoch_ends_is_still_to_be_noted(stage: Stage) -
 
 def test_a_mark_rises_by_height_and_by_epoch_and_view() -> None:
     """Each on its own; a view counts within its epoch."""
-    low, high = Mark(Height(5), Epoch(1), View(0)), Mark(Height(4), Epoch(0), View(7))
+    low, high = HighWaterMark(Height(5), Epoch(1), View(0)), HighWaterMark(Height(4), Epoch(0), View(7))
     assert low.raised(high) == high.raised(low) == low
 
 

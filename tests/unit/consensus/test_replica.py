@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.chain.epoch_config import first_charter
+from p2pledger.chain.epoch_config import first_epoch_config
 from p2pledger.consensus import effects as do
 from p2pledger.consensus import events as on
 from p2pledger.consensus.messages import Commit, Prepare, PrePrepare, Signed, ViewChange
@@ -20,7 +20,7 @@ def stage() -> Stage:
 @pytest.fixture
 def observer(stage: Stage) -> Stage:
     """A replica without a seat, on the stage of validator d."""
-    stage.replica = Replica(first_charter(stage.founding), None)
+    stage.replica = Replica(first_epoch_config(stage.founding), None)
     stage.sent, stage.effects = [], []
     stage._perform(stage.replica.start())
     return stage
@@ -62,7 +62,7 @@ def test_who_is_alone_needs_no_answers_and_no_votes_of_others() -> None:
 
 def test_before_anybody_has_answered_nothing_is_said(stage: Stage) -> None:
     """P20: from the start on, not only from the inquiry on."""
-    fresh = Replica(first_charter(stage.founding), stage.id("d"))
+    fresh = Replica(first_epoch_config(stage.founding), stage.id("d"))
     assert not fresh.recovery.is_waiting, "it has not started"
     assert do.SendInquiry() in fresh.start() and not fresh.may_sign
     assert fresh.committed == Height(0)

@@ -3,7 +3,7 @@
 import msgspec
 import pytest
 
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.consensus.messages import Message, PrePrepare
 from p2pledger.consensus.verification import verify_message
 from p2pledger.primitives.errors import InvalidInput
@@ -20,12 +20,12 @@ def stage() -> Stage:
 
 def taken(stage: Stage, message: Message) -> None:
     signed = stage.signed(message)
-    assert verify_message(signed, Charters(stage.founding)).signed is signed
+    assert verify_message(signed, EpochConfigs(stage.founding)).signed is signed
 
 
 def refused(stage: Stage, message: Message, why: str) -> None:
     with pytest.raises(InvalidInput, match=why):
-        verify_message(stage.signed(message), Charters(stage.founding))
+        verify_message(stage.signed(message), EpochConfigs(stage.founding))
 
 
 def test_a_block_is_of_this_epoch_and_above_the_genesis(stage: Stage) -> None:

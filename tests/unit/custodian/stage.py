@@ -9,11 +9,11 @@ from pathlib import Path
 import trio
 
 from p2pledger.client.ledger import LedgerClient
-from p2pledger.custodian.client import HouseOffice
-from p2pledger.custodian.service.dispatch import Desk
+from p2pledger.custodian.client import CustodianClient
+from p2pledger.custodian.service.dispatch import CustodianDispatcher
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.key_release import policy
-from p2pledger.health.key_release.policy import Moment, ReleaseRequest
+from p2pledger.health.key_release.policy import ReleaseClock, ReleaseRequest
 from p2pledger.network.api import Reply, Request
 from p2pledger.network.certificates import make_certificate
 from p2pledger.network.clients import ClientServer, Session
@@ -23,8 +23,8 @@ from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, NodeId
 from p2pledger.records.vault_service import RecordService
 from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.custodian_wire import OfficeQuestion
-from p2pledger.vault.links import VaultLinks
+from p2pledger.vault.custodian_wire import CustodianRequest
+from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.vault.replicas import Replicas
 from p2pledger.vault.service import Caller, vault_port
 from p2pledger.vault.wire import Answer, FetchRecords, Question
@@ -52,10 +52,10 @@ class BergsNode(Holder):
         return ForeseeReply(request.id, tuple(Foreseen(int(one.code), None) for one in found))
 
     @property
-    def moment(self) -> Moment:
+    def moment(self) -> ReleaseClock:
         """Now."""
         chain, parameters = self.chain, self.chain.founding.parameters
-        return Moment(chain.now_ms - 1_000, chain.now_ms - 1_000, parameters.drift_ms, parameters.heartbeat_ms)
+        return ReleaseClock(chain.now_ms - 1_000, chain.now_ms - 1_000, parameters.drift_ms, parameters.heartbeat_ms)
 
 
 @dataclass
@@ -65,7 +65,7 @@ class House:
     ward: Ward
     folder: Path
     node: BergsNode = field(init=False)
-    office: Desk = field(init=False)
+    office: CustodianDispatcher = field(init=False)
     ledger: LedgerClient = field(init=False)
     port: ClientServer = field(init=False)
     asked: Counter[str] = field(default_factory=Counter)
@@ -80,7 +80,7 @@ class House:
         return self.folder / "staff.csv"
 
     @asynccontextmanager
-    async def open(self, account: SigningKey = GATEWAY) -> AsyncIterator[HouseOffice]:
+    async def open(self, account: SigningKey = GATEWAY) -> AsyncIterator[CustodianClient]:
         """The office, as a program with this key sees it."""
         chain = self.ward.chain
         async with (
@@ -91,7 +91,7 @@ class House:
             replicas = Replicas(vault.store, [], VAULT, chain.chain, 1, vault.can_open)
             tables, labels = self.folder / "office.db", self.folder / "labels"
             more = (replicas, tables, labels, self.staff_list, own, self.folder / "emergency")
-            self.office = Desk(lambda: self.ledger, lambda: self.wallet, vault, *more)
+            self.office = CustodianDispatcher(lambda: self.ledger, lambda: self.wallet, vault, *more)
 
             records = RecordService(vault, replicas, self.judge, lambda ref, found: None)
 
@@ -99,14 +99,14 @@ class House:
                 self.asked[type(question).__name__] += 1
                 if isinstance(question, FetchRecords):
                     return await records.fetch(caller.key, question)
-                assert isinstance(question, OfficeQuestion)
+                assert isinstance(question, CustodianRequest)
                 return await self.office.answer(caller, question)
 
             gateways = own | {AccountKey(PARTNER.public)}
             self.port = vault_port(VAULT, make_certificate(VAULT), chain.chain, {}, answer, gateways)
             number = await nursery.start(self.port.serve, HOST, 0)
             address = VaultAddress("Berg", HOST, number, NodeId(VAULT.public))
-            yield HouseOffice(VaultLinks(nursery, chain.chain, account), address, id16("Berg"))
+            yield CustodianClient(VaultConnectionPool(nursery, chain.chain, account), address, id16("Berg"))
             nursery.cancel_scope.cancel()
 
     async def judge(self, request: ReleaseRequest, reader: AccountKey) -> Code:

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.custodian.ingest.seal import Origin, prepare_bundle
+from p2pledger.custodian.ingest.seal import IngestContext, prepare_bundle
 from p2pledger.fhir.spans import extract_bundle
 from p2pledger.health.consent.contracts import ConsentRevoke, PolicyException
 from p2pledger.health.records.commitments import scope_commit
@@ -14,7 +14,7 @@ from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.records.reader import ask_for, read_records
 from p2pledger.records.vault import Vault
 from p2pledger.records.vault_service import VaultSource
-from p2pledger.wallet.consents import Compartment, Represented, decision_of, grant_consent
+from p2pledger.wallet.consents import Compartment, RepresentedPatient, decision_of, grant_consent
 from p2pledger.wallet.keyring import Patient, Persona
 from tests.unit.client.readers import CUSTODIAN, PATIENT_BOX, PHYSICIAN, Ward
 from tests.unit.custodian.stage import GATEWAY, PARTNER, STRANGER, House, classes
@@ -111,14 +111,14 @@ async def test_a_consent_that_means_the_reader_needs_its_card(house: House) -> N
     handles = sorted({handle for entry in allergies.entries for handle in entry.compartments})
     now = ward.chain.now_ms
     grant, card = grant_consent(
-        Represented(PID, id16("Berg")),
+        RepresentedPatient(PID, id16("Berg")),
         PHYSICIAN.did,
         [Compartment(one) for one in handles],
         ["TREAT"],
         now,
         now + DAY_MS,
     )
-    _, false = grant_consent(Represented(PID, id16("Berg")), PHYSICIAN.did, [], ["TREAT"], now, now + DAY_MS)
+    _, false = grant_consent(RepresentedPatient(PID, id16("Berg")), PHYSICIAN.did, [], ["TREAT"], now, now + DAY_MS)
     assert ward.chain.submit(PATIENT, grant) == Code.OK
     ward.chain.tick()
     async with house.open() as office:
@@ -135,7 +135,7 @@ async def test_a_consent_that_means_the_reader_needs_its_card(house: House) -> N
 async def test_a_patient_hands_in_its_own_cards_and_nobody_else_does(house: House) -> None:
     """Not even the reader whom the card is for."""
     chain = house.ward.chain
-    patient, until_ms = Represented(PID, id16("Berg")), chain.now_ms + DAY_MS
+    patient, until_ms = RepresentedPatient(PID, id16("Berg")), chain.now_ms + DAY_MS
     grant, card = grant_consent(patient, PHYSICIAN.did, [], ["TREAT"], chain.now_ms, until_ms)
     assert chain.submit(PATIENT, grant) == Code.OK
     chain.tick()
@@ -152,7 +152,7 @@ async def test_records_that_the_chain_does_not_have_yet_are_not_there(house: Hou
     ward = house.ward
     ward.consent(ward.chart, compartments=None)
     patient = Patient(PID, PATIENT_BOX.public)
-    more = prepare_bundle(bundle("Luigi_Wiegand"), Origin(CUSTODIAN, capsules=ward.capsules), patient)
+    more = prepare_bundle(bundle("Luigi_Wiegand"), IngestContext(CUSTODIAN, capsules=ward.capsules), patient)
     ward.vault.put_batch(more.operation.batch_id, more.sealed_manifest, more.objects)
     async with house.open() as office:
         (before,) = await office.allowed(PHYSICIAN, PID, "TREAT")

@@ -6,11 +6,11 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from p2pledger.chain.epoch_config import NextCharter
+from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.client.epochs import _MARK
 from p2pledger.client.links import Node as NodeAddress
 from p2pledger.consensus.certificates import build_certificate
-from p2pledger.consensus.epoch_change import Passage
+from p2pledger.consensus.epoch_change import EpochChangeProof
 from p2pledger.consensus.messages import Certificate, ballot_statement
 from p2pledger.custodian.daemon import (
     OwnNode,
@@ -18,8 +18,8 @@ from p2pledger.custodian.daemon import (
     copies_of,
     custodians,
     holders_of,
-    keepers_of,
     own_store,
+    replica_holder_names,
     replicas_of,
 )
 from p2pledger.health.records.commitments import RecordRef
@@ -104,7 +104,7 @@ def test_a_member_with_another_machine_keeps_copies_as_before(roots: list[Path])
     running = process_of(Home.load(roots[0], {"P2PLEDGER_VAULT__REPLICAS": f"{second.card.name}=10.0.0.2:7423"}))
     founding, new = first.founding, NodeId(sha256(b"another machine"))
     seats = tuple(seat if seat.node != second.node else replace(seat, node=new) for seat in founding.validators.members)
-    following = NextCharter(1, Epoch(1), Height(2), seats, founding.parameters)
+    following = NextEpochConfig(1, Epoch(1), Height(2), seats, founding.parameters)
     last = replace(founding.header, height=Height(1), parent=founding.header.hash, next_validators_hash=following.hash)
     bare = Certificate("commit", Epoch(0), View(0), last.height, last.hash, ())
     signed = {
@@ -112,7 +112,7 @@ def test_a_member_with_another_machine_keeps_copies_as_before(roots: list[Path])
         for home in (first, second, *others)
     }
     certificate = build_certificate("commit", (Epoch(0), View(0), last.height), last.hash, signed, founding.validators)
-    put_private(first.layout.passages, _MARK + encode((Passage(last, certificate, following),)))
+    put_private(first.layout.passages, _MARK + encode((EpochChangeProof(last, certificate, following),)))
     first = Home.load(roots[0], {"P2PLEDGER_VAULT__REPLICAS": f"{second.card.name}=10.0.0.2:7423"})
     assert [holder.node for holder in holders_of(first)] == [new]
     assert custodians(first) == {seat.node: seat.organisation for seat in seats}
@@ -122,10 +122,10 @@ def test_a_member_with_another_machine_keeps_copies_as_before(roots: list[Path])
     assert [holder.node for holder in running.replicas.holders] == [new]
     first = Home.load(roots[0], {"P2PLEDGER_VAULT__REPLICAS": f"{new.hex()}=10.0.0.2:7423"})
     assert [holder.node for holder in holders_of(first)] == [new]
-    assert [*keepers_of(first)] == [second.card.organisation]
+    assert [*replica_holder_names(first)] == [second.card.organisation]
     first = Home.load(roots[0], {"P2PLEDGER_VAULT__REPLICAS": f"{'ab' * 32}=10.0.0.2:7423"})
     with pytest.raises(ConfigError, match="belongs to no member that this home knows"):
-        keepers_of(first)
+        replica_holder_names(first)
 
 
 @pytest.mark.parametrize(

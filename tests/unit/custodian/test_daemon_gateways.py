@@ -6,8 +6,8 @@ import pytest
 import trio
 
 from p2pledger.client.links import Node as NodeAddress
-from p2pledger.custodian.client import HouseOffice
-from p2pledger.custodian.daemon import VaultProcess, holders_of, own_store, stand_ins_of
+from p2pledger.custodian.client import CustodianClient
+from p2pledger.custodian.daemon import VaultProcess, failover_replicas_of, holders_of, own_store
 from p2pledger.custodian.node_client import OwnNode
 from p2pledger.node.home.home import Home
 from p2pledger.primitives.crypto import SigningKey, sha256
@@ -15,7 +15,7 @@ from p2pledger.primitives.errors import Code, ConfigError, InvalidInput, Rejecte
 from p2pledger.primitives.ids import AccountKey, NodeId
 from p2pledger.records.vault import Vault
 from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.links import VaultLinks
+from p2pledger.vault.links import VaultConnectionPool
 from p2pledger.wallet.keyring import Wallet
 from tests.unit.cli.town import NAMES, Town, run, town_in
 
@@ -55,7 +55,7 @@ async def _asked(town: Town) -> None:
     async with process._node.reached(), trio.open_nursery() as nursery:
         ports = await nursery.start(process.run)
         address = VaultAddress(NAMES[0], "127.0.0.1", ports["vault"], NodeId(home.node))
-        office = HouseOffice(VaultLinks(nursery, chain.chain, OURS), address, home.card.organisation)
+        office = CustodianClient(VaultConnectionPool(nursery, chain.chain, OURS), address, home.card.organisation)
         assert await office.person("urn:mrn", "7") == (home.card.organisation, PID)
         for nobodys in ("", "7" * 1000):
             with pytest.raises(InvalidInput):
@@ -66,7 +66,7 @@ async def _asked(town: Town) -> None:
         house = AccountKey(home.office().account.public)
         entered = await office.enrol("anna", anna, bytes(32), house, chain.chain, until_ms)
         assert (entered.did, entered.role) == (anna.did, "physician")
-        partner = HouseOffice(VaultLinks(nursery, chain.chain, THEIRS), address, home.card.organisation)
+        partner = CustodianClient(VaultConnectionPool(nursery, chain.chain, THEIRS), address, home.card.organisation)
         assert await partner.allowed(anna, PID, "TREAT") == []
         with pytest.raises(Rejected) as refused:
             await partner.person("urn:mrn", "7")
@@ -88,6 +88,6 @@ def test_a_stand_in_is_one_of_the_replicas(tmp_path: Path, monkeypatch: pytest.M
     with town_in(tmp_path, monkeypatch) as town:
         named = {"P2PLEDGER_VAULT__STAND_INS": second}
         home = Home.load(town.home(), named | {"P2PLEDGER_VAULT__REPLICAS": f"{first},{second}"})
-        assert [holders_of(home)[place].name for place in stand_ins_of(home)] == [NAMES[2]]
+        assert [holders_of(home)[place].name for place in failover_replicas_of(home)] == [NAMES[2]]
         with pytest.raises(ConfigError, match=r"needs the same line in vault\.replicas"):
-            stand_ins_of(Home.load(town.home(), named))
+            failover_replicas_of(Home.load(town.home(), named))

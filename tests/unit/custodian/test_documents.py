@@ -7,14 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.custodian.ingest.documents import Stated, document, prepare_document
+from p2pledger.custodian.ingest.documents import DocumentMetadata, document, prepare_document
 from p2pledger.primitives.errors import InvalidInput, Rejected
 from p2pledger.records.media import ending_of, line_of, media_type_of
 from p2pledger.records.vault import Vault
 from tests.unit.custodian.test_ingest import CUSTODIAN, ORIGIN, PATIENT
 
 PDF = b"%PDF-1.7\n\x00\xff scanned"
-STATED = Stated(date="2022-03-05", labels=("N",))
+STATED = DocumentMetadata(date="2022-03-05", labels=("N",))
 
 
 @pytest.mark.parametrize(
@@ -40,7 +40,7 @@ def test_among_others_a_document_is_a_line_of_json() -> None:
 
 def test_a_document_is_a_record_with_what_its_custodian_states(tmp_path: Path) -> None:
     """Its exact bytes come back; consents find it by class, labels, author, encounter and id."""
-    stated = Stated("2022-03-05", ("PSY",), ("Practitioner/7",), "e1", "letter")
+    stated = DocumentMetadata("2022-03-05", ("PSY",), ("Practitioner/7",), "e1", "letter")
     made = prepare_document(document(PDF, "application/pdf", stated), ORIGIN, PATIENT)
     (entry,) = made.manifest.entries
     assert (entry.media_type, entry.size, entry.month) == ("application/pdf", len(PDF), 202203)
@@ -76,15 +76,17 @@ def test_what_a_clinical_document_says_of_itself_counts_too(encoding: str) -> No
     [
         (PDF, "application/zip", STATED, "'application/zip' is not one of"),
         (b"", "application/pdf", STATED, "document of 0 bytes"),
-        (PDF, "application/pdf", Stated("2022", ()), "a document needs a label"),
-        (PDF, "application/pdf", Stated("2022", ("SECRET",)), "'SECRET' is not one of"),
+        (PDF, "application/pdf", DocumentMetadata("2022", ()), "a document needs a label"),
+        (PDF, "application/pdf", DocumentMetadata("2022", ("SECRET",)), "'SECRET' is not one of"),
     ],
 )
-def test_what_is_not_stated_or_not_known_is_refused(data: bytes, kind: str, stated: Stated, reason: str) -> None:
+def test_what_is_not_stated_or_not_known_is_refused(
+    data: bytes, kind: str, stated: DocumentMetadata, reason: str
+) -> None:
     with pytest.raises(InvalidInput, match=reason):
         document(data, kind, stated)
 
 
 def test_a_date_that_is_none_is_refused() -> None:
     with pytest.raises(Rejected, match="date"):
-        prepare_document(document(PDF, "application/pdf", Stated("soon", ("N",))), ORIGIN, PATIENT)
+        prepare_document(document(PDF, "application/pdf", DocumentMetadata("soon", ("N",))), ORIGIN, PATIENT)

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.audit.disclosures import Slip
+from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.health.records.commitments import SALT_BYTES
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.wallet.consents import request_access
@@ -22,7 +22,7 @@ async def test_partners_hand_in_the_reason_that_the_chain_has_once_and_read_none
     request = request_access(PHYSICIAN, chain.chain, pid=PID, compartments=[NOTES], not_after_ms=2**50, **why)
     chain.run(chain.signed(PHYSICIAN.signing, request))
     chain.tick()
-    slip = Slip(request.access_id, salt, (), "a fall")
+    slip = AccessStatement(request.access_id, salt, (), "a fall")
     async with house.open(STRANGER) as office:
         with pytest.raises(Rejected, match="gateways"):
             await office.keep_slip(slip.access_id, slip.dump())

@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from p2pledger.custodian.backup import Backups, BackupSet
 from p2pledger.custodian.erasure import (
     EraseLetter,
-    House,
-    Papers,
+    ErasureContext,
+    ErasureFiles,
     carry_out,
     check_order,
     erase_in_replica,
@@ -25,7 +25,7 @@ from p2pledger.custodian.erasure import (
     recheck,
     sign_order,
 )
-from p2pledger.custodian.ingest.seal import Capsules, Origin, Prepared, batch_operation, prepare_bundle
+from p2pledger.custodian.ingest.seal import Capsules, IngestContext, PreparedBatch, batch_operation, prepare_bundle
 from p2pledger.fhir.spans import extract_bundle
 from p2pledger.health.records import erasure
 from p2pledger.health.records.commitments import RecordRef, check_record
@@ -50,7 +50,7 @@ CUSTODIAN = Custodian.of_box_seed(id16("Berg"), sha256(b"custodian's box"))
 WHO = Patient(PID, PATIENT_BOX.public)
 CHAIN = ChainId(hash32("chain"))
 CAPSULES = Capsules.to_key(shared_key(4)[0].key, CHAIN)
-ORIGIN = Origin(CUSTODIAN, received=datetime(2026, 11, 21, tzinfo=UTC), capsules=CAPSULES)
+ORIGIN = IngestContext(CUSTODIAN, received=datetime(2026, 11, 21, tzinfo=UTC), capsules=CAPSULES)
 GONE = (3, 17, 181)
 NOW_MS = 1_800_000_000_000
 
@@ -60,7 +60,7 @@ class Case:
     """A custodian's house with a chart of 182 records and two backups; the chain has decided to erase some."""
 
     root: Path
-    prepared: Prepared
+    prepared: PreparedBatch
     world: World
 
     @property
@@ -68,9 +68,11 @@ class Case:
         return self.prepared.operation.batch_id
 
     @property
-    def house(self) -> House:
+    def house(self) -> ErasureContext:
         vault = Vault(self.root / "vault", CUSTODIAN.box)
-        return House(vault, CHAIN, CUSTODIAN, Backups(self.root / "vault-backups"), Papers(self.root / "erasures"))
+        return ErasureContext(
+            vault, CHAIN, CUSTODIAN, Backups(self.root / "vault-backups"), ErasureFiles(self.root / "erasures")
+        )
 
     def decide(self, *indices: int, name: str = "") -> Erasure:
         """Ask and accept; none: the whole batch."""
@@ -117,12 +119,12 @@ def scan(root: Path, secrets: list[bytes]) -> list[str]:
 
 
 @pytest.fixture(scope="module")
-def prepared() -> Prepared:
+def prepared() -> PreparedBatch:
     return prepare_bundle(bundle("Fidel_Bins"), ORIGIN, WHO)
 
 
 @pytest.fixture
-def case(tmp_path: Path, prepared: Prepared) -> Case:
+def case(tmp_path: Path, prepared: PreparedBatch) -> Case:
     made = Case(tmp_path / "home", prepared, World())
     made.root.mkdir(mode=0o700)
     assert made.world.submit(BERG, prepared.operation) == Code.OK

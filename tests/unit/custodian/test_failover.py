@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 import trio
 
-from p2pledger.custodian.client import HouseOffice
+from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.failover import StandIn
-from p2pledger.custodian.service.replica_handover import TERM_MS, Briefer
+from p2pledger.custodian.service.failover import FailoverReplica
+from p2pledger.custodian.service.replica_handover import TERM_MS, FailoverUpdater
 from p2pledger.gateway.backends.failover import Failover, FailoverLinks
 from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.network.certificates import make_certificate
@@ -41,12 +41,12 @@ class Outage:
     """Berg's vault answers nobody; `office` is how a partner's gateway asks it all the same."""
 
     ward: Ward
-    stand_in: StandIn
+    stand_in: FailoverReplica
     tables: Tables
     """The stand-in's."""
     address: VaultAddress
-    briefer: Briefer
-    office: HouseOffice
+    briefer: FailoverUpdater
+    office: CustodianClient
 
     async def brief(self) -> None:
         async with open_vault(self.address, VAULT, self.ward.chain.chain) as connection:
@@ -65,7 +65,7 @@ async def outage(tmp_path: Path, nursery: trio.Nursery) -> AsyncIterator[Outage]
     for name in ward.vault.wanted():
         copies.put(name, ward.vault.store.get(name))
     tables = Tables(tmp_path / "stand-in.db", Custodian.of_box_seed(id16("Tal"), bytes(range(32))))
-    stand_in = StandIn(copies, tables, lambda: house.ledger, house.judge)
+    stand_in = FailoverReplica(copies, tables, lambda: house.ledger, house.judge)
 
     async def at_tal(caller: Caller, question: Question) -> Answer:
         if isinstance(question, AskStandIn):
@@ -84,9 +84,9 @@ async def outage(tmp_path: Path, nursery: trio.Nursery) -> AsyncIterator[Outage]
     (berg, tal), links = places, FailoverLinks(nursery, chain.chain, PARTNER)
     links.failovers[berg] = Failover(id16("Berg"), tal, math.inf)
     vault = Vault(ward.vault.store, CUSTODIAN.box, withheld=tmp_path / "withheld")
-    briefer = Briefer(vault, Tables(tmp_path / "office.db", CUSTODIAN), [PARTNER.public], lambda: chain.now_ms)
+    briefer = FailoverUpdater(vault, Tables(tmp_path / "office.db", CUSTODIAN), [PARTNER.public], lambda: chain.now_ms)
     async with house.open():
-        yield Outage(ward, stand_in, tables, tal, briefer, HouseOffice(links, berg, id16("Berg")))
+        yield Outage(ward, stand_in, tables, tal, briefer, CustodianClient(links, berg, id16("Berg")))
 
 
 async def test_a_stand_in_gives_what_the_custodian_would(outage: Outage, tmp_path: Path) -> None:

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from p2pledger.custodian.ingest.existing import earlier_identifiers, earlier_records, earlier_stays
 from p2pledger.custodian.ingest.seal import (
     Capsules,
-    Origin,
-    Prepared,
+    IngestContext,
+    PreparedBatch,
     batch_operation,
     prepare_bundle,
     prepare_ndjson,
@@ -39,16 +39,16 @@ PATIENT_BOX = BoxKey(sha256(b"patient's box"))
 STRANGER_BOX = BoxKey(sha256(b"stranger's box"))
 CUSTODIAN = Custodian.of_box_seed(id16("Berg"), sha256(b"custodian's box"))
 PATIENT = Patient(PID, PATIENT_BOX.public)
-ORIGIN = Origin(CUSTODIAN, received=datetime(2026, 11, 21, tzinfo=UTC))
+ORIGIN = IngestContext(CUSTODIAN, received=datetime(2026, 11, 21, tzinfo=UTC))
 
 
 @pytest.fixture(scope="module")
-def prepared() -> Prepared:
+def prepared() -> PreparedBatch:
     return prepare_bundle(bundle("Fidel_Bins"), ORIGIN, PATIENT)
 
 
 @pytest.fixture
-def vault(tmp_path: Path, prepared: Prepared) -> Vault:
+def vault(tmp_path: Path, prepared: PreparedBatch) -> Vault:
     """A vault that holds the batch."""
     vault = Vault(tmp_path / "vault", CUSTODIAN.box)
     vault.put_batch(prepared.operation.batch_id, prepared.sealed_manifest, prepared.objects)
@@ -59,7 +59,7 @@ def files(root: Path) -> list[Path]:
     return sorted(path for path in root.rglob("*") if path.is_file())
 
 
-def test_every_record_comes_back_byte_for_byte(vault: Vault, prepared: Prepared) -> None:
+def test_every_record_comes_back_byte_for_byte(vault: Vault, prepared: PreparedBatch) -> None:
     """All 182, each proven to be in the root that the chain is told."""
     items = extract_bundle(bundle("Fidel_Bins"))
     assert prepared.operation.n == len(items) == 182
@@ -70,7 +70,7 @@ def test_every_record_comes_back_byte_for_byte(vault: Vault, prepared: Prepared)
     assert leaf.commitment == prepared.manifest.entries[17].commitment
 
 
-def test_the_chain_accepts_the_batch_once(prepared: Prepared) -> None:
+def test_the_chain_accepts_the_batch_once(prepared: PreparedBatch) -> None:
     """The real contract takes the operation; the same file again is E_DUP, in the vault and on the chain."""
     world = World()
     assert world.submit(BERG, prepared.operation) == Code.OK
@@ -79,14 +79,16 @@ def test_the_chain_accepts_the_batch_once(prepared: Prepared) -> None:
     assert world.submit(BERG, again.operation) == Code.E_DUP
 
 
-def test_a_batch_is_kept_once(vault: Vault, prepared: Prepared) -> None:
+def test_a_batch_is_kept_once(vault: Vault, prepared: PreparedBatch) -> None:
     with pytest.raises(Rejected) as refused:
         vault.put_batch(prepared.operation.batch_id, prepared.sealed_manifest, prepared.objects)
     assert refused.value.code is Code.E_DUP
     assert list(vault.batches()) == [prepared.operation.batch_id]
 
 
-def test_after_a_crash_before_submitting_the_vault_gives_the_same_operation(vault: Vault, prepared: Prepared) -> None:
+def test_after_a_crash_before_submitting_the_vault_gives_the_same_operation(
+    vault: Vault, prepared: PreparedBatch
+) -> None:
     assert batch_operation(vault.manifest(prepared.operation.batch_id)) == prepared.operation
 
 
@@ -120,7 +122,7 @@ def test_a_page_without_a_patient_is_taken_in_if_its_records_are_about_one() -> 
     assert prepare_bundle(json.dumps(document).encode(), ORIGIN, PATIENT).operation.n == 60
 
 
-def test_the_patient_reads_the_same_records_with_its_own_key(prepared: Prepared) -> None:
+def test_the_patient_reads_the_same_records_with_its_own_key(prepared: PreparedBatch) -> None:
     """Manifest and records are sealed to the patient as well, and to nobody else."""
     batch_id = prepared.operation.batch_id
     manifest = open_manifest(prepared.sealed_manifest, batch_id, PATIENT_BOX)
@@ -138,7 +140,7 @@ def test_the_patient_reads_the_same_records_with_its_own_key(prepared: Prepared)
             attempt()
 
 
-def test_a_changed_byte_names_its_record(tmp_path: Path, vault: Vault, prepared: Prepared) -> None:
+def test_a_changed_byte_names_its_record(tmp_path: Path, vault: Vault, prepared: PreparedBatch) -> None:
     """F-36: wherever in the object the byte lies."""
     entry = prepared.manifest.entries[7]
     path = tmp_path / "vault" / "objects" / entry.object.hex()[:2] / entry.object.hex()
@@ -158,7 +160,7 @@ def test_a_changed_byte_names_its_record(tmp_path: Path, vault: Vault, prepared:
         vault.open_record(ref)
 
 
-def test_a_custodian_who_rewrites_a_record_is_found_out_by_the_root(tmp_path: Path, prepared: Prepared) -> None:
+def test_a_custodian_who_rewrites_a_record_is_found_out_by_the_root(tmp_path: Path, prepared: PreparedBatch) -> None:
     """With its own keys it can seal other bytes consistently; only the root on the chain tells."""
     other = prepare_bundle(bundle("Fidel_Bins").replace(b"Fidel", b"Fidal"), ORIGIN, PATIENT)
     ref = RecordRef(other.operation.batch_id, 0)
@@ -171,7 +173,7 @@ def test_a_custodian_who_rewrites_a_record_is_found_out_by_the_root(tmp_path: Pa
 
 
 def test_a_changed_manifest_and_an_unknown_record_are_told_apart(
-    tmp_path: Path, vault: Vault, prepared: Prepared
+    tmp_path: Path, vault: Vault, prepared: PreparedBatch
 ) -> None:
     batch_id = prepared.operation.batch_id
     for ref in (RecordRef(batch_id, 182), RecordRef(bytes(16), 0)):
@@ -215,7 +217,7 @@ def test_no_string_of_a_bundle_reaches_the_chain(name: str) -> None:
     assert leaked == []
 
 
-def test_compartments_are_handles_that_only_their_owner_can_read(prepared: Prepared) -> None:
+def test_compartments_are_handles_that_only_their_owner_can_read(prepared: PreparedBatch) -> None:
     """Seven allergies under one handle; another patient and another custodian get other handles."""
     (allergies,) = prepared.manifest.compartments("allergy")
     counts = {compartment.handle: compartment.count for compartment in prepared.operation.compartments}
@@ -252,7 +254,7 @@ def test_the_whole_bundle_can_be_marked() -> None:
 def test_a_record_is_as_sensitive_as_what_it_refers_to_in_an_earlier_file(tmp_path: Path) -> None:
     """The drug for the condition of last week; of another patient's chart nothing is taken over."""
 
-    def taken_in(patient: Patient, **resource: object) -> Prepared:
+    def taken_in(patient: Patient, **resource: object) -> PreparedBatch:
         entries = [{"resource": {"resourceType": "Patient", "id": "p"}}, {"resource": resource}]
         data = json.dumps({"resourceType": "Bundle", "entry": entries}).encode()
         origin = dataclasses.replace(ORIGIN, earlier=earlier_records(vault), identified=earlier_identifiers(vault))
@@ -291,7 +293,7 @@ def test_a_ward_of_an_earlier_file_is_still_a_part_of_its_stay(tmp_path: Path) -
     assert encounters(visit("room", "ward")) == ["stay"]
 
 
-def test_a_chart_is_found_without_opening_the_batches_of_others(tmp_path: Path, prepared: Prepared) -> None:
+def test_a_chart_is_found_without_opening_the_batches_of_others(tmp_path: Path, prepared: PreparedBatch) -> None:
     """From the second time on; a file of notes that is damaged or lost costs time only."""
     notes, other = tmp_path / "charts", Patient(id16("somebody else"), PATIENT.box)
     vault = Vault(tmp_path / "vault", CUSTODIAN.box, notes)
@@ -308,7 +310,7 @@ def test_a_chart_is_found_without_opening_the_batches_of_others(tmp_path: Path, 
 
 
 def test_who_asks_about_many_patients_has_the_vault_listed_once(
-    tmp_path: Path, prepared: Prepared, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, prepared: PreparedBatch, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """So the time for one of them does not grow with all; what is kept or dropped meanwhile is known."""
     vault = Vault(tmp_path / "vault", CUSTODIAN.box, tmp_path / "charts")
@@ -330,11 +332,11 @@ def test_who_asks_about_many_patients_has_the_vault_listed_once(
     assert (list(listed.chart(PID)), listings) == ([], 0)
 
 
-def test_it_is_told_how_many_records_no_table_could_judge(prepared: Prepared) -> None:
+def test_it_is_told_how_many_records_no_table_could_judge(prepared: PreparedBatch) -> None:
     assert 100 < prepared.unjudged < len(prepared.manifest.entries)
 
 
-def test_undated_records_count_for_the_month_in_which_they_came(prepared: Prepared) -> None:
+def test_undated_records_count_for_the_month_in_which_they_came(prepared: PreparedBatch) -> None:
     dated = [entry.month for entry in prepared.manifest.entries if entry.clinical_date is not None]
     undated = {entry.month for entry in prepared.manifest.entries if entry.clinical_date is None}
     assert undated == {202611}
@@ -353,7 +355,7 @@ def test_progress_is_told_to_the_end(tmp_path: Path) -> None:
     assert kept == seen
 
 
-def test_an_interrupted_batch_is_not_there_and_can_be_taken_in_again(tmp_path: Path, prepared: Prepared) -> None:
+def test_an_interrupted_batch_is_not_there_and_can_be_taken_in_again(tmp_path: Path, prepared: PreparedBatch) -> None:
     """The disk fails after some objects: no batch; the next attempt completes it."""
 
     class Interrupted(Exception):
@@ -404,7 +406,7 @@ def test_secrets_do_not_show() -> None:
 
 
 def test_another_author_is_named_in_every_leaf() -> None:
-    origin = Origin(CUSTODIAN, id16("Tal"), ORIGIN.received)
+    origin = IngestContext(CUSTODIAN, id16("Tal"), ORIGIN.received)
     made = prepare_bundle(bundle("Luigi_Wiegand"), origin, PATIENT)
     assert made.operation.author_org == id16("Tal")
     assert {leaf.author_org for leaf in made.manifest.leaves()} == {id16("Tal")}
@@ -449,14 +451,14 @@ def test_the_vault_gives_what_a_reader_needs_of_a_record(tmp_path: Path) -> None
         vault.sealed_record(prepared.manifest.ref(182))
 
 
-def test_without_a_joint_key_no_reader_is_given_anything(tmp_path: Path, prepared: Prepared) -> None:
+def test_without_a_joint_key_no_reader_is_given_anything(tmp_path: Path, prepared: PreparedBatch) -> None:
     vault = Vault(tmp_path / "vault", CUSTODIAN.box)
     vault.put_batch(prepared.operation.batch_id, prepared.sealed_manifest, prepared.objects)
     with pytest.raises(Rejected, match="E_CAPSULE"):
         vault.sealed_record(prepared.manifest.ref(0))
 
 
-def test_a_leaf_says_what_a_request_is_compared_with(prepared: Prepared) -> None:
+def test_a_leaf_says_what_a_request_is_compared_with(prepared: PreparedBatch) -> None:
     """F-05: class, sensitive labels, authors and encounter, as the handles that consents name them by."""
     manifest, custodian = prepared.manifest, CUSTODIAN
     for entry, leaf in zip(manifest.entries, manifest.leaves(), strict=True):

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.custodian.ingest.labelling import Judges
+from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.relabelling import relabelled, withhold
-from p2pledger.custodian.ingest.seal import Prepared, prepare_bundle
+from p2pledger.custodian.ingest.seal import PreparedBatch, prepare_bundle
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.records.patient_export import own_batches
 from p2pledger.records.vault import Vault
@@ -18,17 +18,17 @@ from tests.unit.custodian.test_ingest import CUSTODIAN, ORIGIN, PATIENT
 LOCAL = "https://hospital.example/codes"
 
 
-def taken_in(folder: Path) -> Prepared:
+def taken_in(folder: Path) -> PreparedBatch:
     """A patient with two conditions in codes of the hospital."""
     conditions = [
         {"resourceType": "Condition", "code": {"coding": [{"system": LOCAL, "code": code}]}} for code in ("A1", "B1")
     ]
     entries = [{"resource": one} for one in ({"resourceType": "Patient", "id": "p"}, *conditions)]
-    origin = dataclasses.replace(ORIGIN, judges=Judges.of_folder(folder))
+    origin = dataclasses.replace(ORIGIN, judges=LabellingPolicy.of_folder(folder))
     return prepare_bundle(json.dumps({"resourceType": "Bundle", "entry": entries}, indent=1).encode(), origin, PATIENT)
 
 
-def labels(prepared: Prepared) -> list[tuple[str, ...]]:
+def labels(prepared: PreparedBatch) -> list[tuple[str, ...]]:
     return [entry.labels for entry in prepared.manifest.entries]
 
 
@@ -91,10 +91,10 @@ def test_records_that_turn_out_to_be_more_sensitive_are_withheld(tmp_path: Path)
     made = taken_in(tmp_path / "labels")
     vault = Vault(tmp_path / "vault", CUSTODIAN.box, withheld=tmp_path / "labels" / ".withheld")
     vault.put_batch(made.operation.batch_id, made.sealed_manifest, made.objects)
-    assert list(relabelled(vault, PATIENT.pid, Judges())) == []
+    assert list(relabelled(vault, PATIENT.pid, LabellingPolicy())) == []
     (tmp_path / "labels").mkdir()
     (tmp_path / "labels" / "own.csv").write_text(f"{LOCAL},A1,HIV\n")
-    (found,) = relabelled(vault, PATIENT.pid, Judges.of_folder(tmp_path / "labels"))
+    (found,) = relabelled(vault, PATIENT.pid, LabellingPolicy.of_folder(tmp_path / "labels"))
     assert (found.ref, found.entry.labels, found.labels) == (made.manifest.ref(1), ("N",), ("HIV", "R"))
     withhold(tmp_path / "labels" / ".withheld", [found.ref], vault.withheld())
     for reader in (vault, vault.over(vault.store)):
@@ -103,7 +103,7 @@ def test_records_that_turn_out_to_be_more_sensitive_are_withheld(tmp_path: Path)
         assert refused.value.code is Code.E_LABEL
     with pytest.raises(Rejected, match="E_CAPSULE"):
         vault.sealed_records([made.manifest.ref(2)])
-    assert Judges.of_folder(tmp_path / "labels").tables
+    assert LabellingPolicy.of_folder(tmp_path / "labels").tables
 
 
 def test_relabelling_finds_the_records_of_a_visit_whose_diagnosis_came_later(tmp_path: Path) -> None:
@@ -132,6 +132,6 @@ def test_a_chart_is_judged_anew_with_one_look_at_each_manifest(tmp_path: Path) -
 
     store = Watched(tmp_path / "vault")
     Vault(store, CUSTODIAN.box).put_batch(made.operation.batch_id, made.sealed_manifest, made.objects)
-    list(relabelled(Vault(store, CUSTODIAN.box), PATIENT.pid, Judges()))
+    list(relabelled(Vault(store, CUSTODIAN.box), PATIENT.pid, LabellingPolicy()))
     own_batches(store, PATIENT.pid, [CUSTODIAN.box])
     assert looks.count(made.operation.batch_id) == 2

@@ -11,13 +11,13 @@ from msgspec.structs import replace
 
 from p2pledger.audit import words
 from p2pledger.custodian.ingest import reingest
-from p2pledger.custodian.ingest.documents import Stated, commit_document, document, prepare_document
-from p2pledger.custodian.ingest.exclusions import outgrown
+from p2pledger.custodian.ingest.documents import DocumentMetadata, commit_document, document, prepare_document
+from p2pledger.custodian.ingest.exclusions import consents_missing_copies
 from p2pledger.custodian.ingest.existing import earlier_records, earlier_stays
-from p2pledger.custodian.ingest.labelling import Judges
-from p2pledger.custodian.ingest.pipeline import Taking
-from p2pledger.custodian.ingest.reingest import ChartStanding
-from p2pledger.custodian.ingest.seal import Capsules, Origin, Prepared
+from p2pledger.custodian.ingest.labelling import LabellingPolicy
+from p2pledger.custodian.ingest.pipeline import IngestRun
+from p2pledger.custodian.ingest.reingest import ChartComparison
+from p2pledger.custodian.ingest.seal import Capsules, IngestContext, PreparedBatch
 from p2pledger.custodian.ingest.split_by_patient import Charts
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.records.commitments import RecordRef, record_handle
@@ -71,9 +71,9 @@ class House:
         *resources: dict[str, Any],
         indent: int | None = None,
         bundle: Any = None,
-        judges: Judges | None = None,
+        judges: LabellingPolicy | None = None,
         server: str = "",
-    ) -> Taking:
+    ) -> IngestRun:
         """One search result with these resources, whose addresses are on `server`."""
         self.files += 1
         path = self.folder / f"{self.files}.json"
@@ -87,29 +87,29 @@ class House:
         path.write_text(json.dumps(whole, indent=indent))
         return await self.take_again(path, judges)
 
-    async def take_again(self, path: Path, judges: Judges | None = None) -> Taking:
+    async def take_again(self, path: Path, judges: LabellingPolicy | None = None) -> IngestRun:
         charts = Charts(self.folder, lambda why, place: self.left_out.append(why))
         charts.read([path])
-        origin = Origin(
+        origin = IngestContext(
             CUSTODIAN,
             capsules=self.capsules,
-            judges=judges or Judges(),
+            judges=judges or LabellingPolicy(),
             earlier=earlier_records(self.vault),
             stays=earlier_stays(self.vault),
             tells_reasons=self.rules == 2,
             source=self.source,
         )
-        taking = Taking(charts, origin, self.vault)
+        taking = IngestRun(charts, origin, self.vault)
         self.chain.tick()  # so that its state can be proven
         async with client_of(self.chain, [HonestNode(self.chain)], BERG) as ledger:
             await taking.take(ledger, {"anna": WHO})
         return taking
 
-    def prepared_file(self, text: bytes) -> tuple[Prepared, ChartStanding]:
+    def prepared_file(self, text: bytes) -> tuple[PreparedBatch, ChartComparison]:
         """A letter, which has the same id whatever it says."""
-        item = document(text, "application/pdf", Stated("2022-03-05", ["N"], identifier="letter"))
-        standing = ChartStanding(self.vault, PID, Origin(CUSTODIAN), knows_versions=True)
-        return prepare_document(item, Origin(CUSTODIAN, tells_reasons=True), WHO, standing), standing
+        item = document(text, "application/pdf", DocumentMetadata("2022-03-05", ["N"], identifier="letter"))
+        standing = ChartComparison(self.vault, PID, IngestContext(CUSTODIAN), knows_versions=True)
+        return prepare_document(item, IngestContext(CUSTODIAN, tells_reasons=True), WHO, standing), standing
 
     async def file(self, text: bytes) -> bytes:
         """Take in a letter; its batch."""
@@ -130,7 +130,7 @@ def house(tmp_path: Path) -> House:
     return House(tmp_path)
 
 
-def batches(taking: Taking) -> Iterator[bytes]:
+def batches(taking: IngestRun) -> Iterator[bytes]:
     return (operation.batch_id for operation, _ in taking.committed)
 
 
@@ -210,12 +210,12 @@ async def test_copies_from_before_servers_were_told_apart_get_the_new_version_to
     """None of them stays behind as if it were another record."""
     house = House(tmp_path, rules=1)
     old = [next(batches(await house.take(weight(value), server=server))) for value, server in (("1", ""), ("2", SOUTH))]
-    standing = reingest.ChartStanding(house.vault, PID, Origin(CUSTODIAN, source=SOUTH), knows_versions=True)
+    standing = reingest.ChartComparison(house.vault, PID, IngestContext(CUSTODIAN, source=SOUTH), knows_versions=True)
     charts = Charts(tmp_path)
     (tmp_path / "next.json").write_text(json.dumps(weight("3")))
     charts.read([tmp_path / "next.json"])
     (part,) = charts.parts("anna")
-    (portion,) = standing.portions(reingest.replace(part, judged=Origin(CUSTODIAN).judges.label(part.items)))
+    (portion,) = standing.portions(reingest.replace(part, judged=IngestContext(CUSTODIAN).judges.label(part.items)))
     assert sorted(ref.batch_id for _, ref in portion.taken or () if ref is not None) == sorted(old)
 
 
@@ -308,12 +308,12 @@ async def test_under_rules_1_a_changed_record_stands_beside_the_earlier_one(tmp_
     (second,) = batches(taking)
     assert (taking.unchanged, taking.revised, taking.beside) == (1, 0, 1)
     assert house.vault.manifest(second).revisions == {}
-    standing = reingest.ChartStanding(house.vault, PID, Origin(CUSTODIAN), knows_versions=True)
+    standing = reingest.ChartComparison(house.vault, PID, IngestContext(CUSTODIAN), knows_versions=True)
     charts = Charts(tmp_path)
     (tmp_path / "next.json").write_text(json.dumps(weight("72 kg")))
     charts.read([tmp_path / "next.json"])
     (part,) = charts.parts("anna")
-    (portion,) = standing.portions(reingest.replace(part, judged=Origin(CUSTODIAN).judges.label(part.items)))
+    (portion,) = standing.portions(reingest.replace(part, judged=IngestContext(CUSTODIAN).judges.label(part.items)))
     assert portion.taken == [(0, RecordRef(first, 0)), (0, RecordRef(second, 0))]
 
 
@@ -375,7 +375,7 @@ async def test_a_consent_to_a_record_reaches_its_new_version(house: House) -> No
     (first,) = batches(await house.take(weight("70 kg")))
     terms = house.chain.consent(records=(record_handle(first, 0),))
     await house.take(weight("71 kg"))
-    assert outgrown([Consent(terms, Height(1))], list(house.vault.chart(PID)), 0) == []
+    assert consents_missing_copies([Consent(terms, Height(1))], list(house.vault.chart(PID)), 0) == []
 
 
 HIV = {"system": "http://terminology.hl7.org/CodeSystem/v3-ActCode", "code": "HIV"}

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.custodian.repair import mend
+from p2pledger.custodian.repair import repair_vault
 from p2pledger.health.records import erasure
 from p2pledger.health.records.erasure import ErasedPart
 from p2pledger.primitives.crypto import sha256
@@ -50,7 +50,7 @@ async def restored(case: Case, see: Holder, *, is_lost: bool = True):
     vault = case.house.vault
     async with see.up():
         copies = replicas(vault.store, see, copies=1, check=vault.can_open)
-        return await mend(vault, CUSTODIAN, copies, of_chain(case), await copies.known() if is_lost else ())
+        return await repair_vault(vault, CUSTODIAN, copies, of_chain(case), await copies.known() if is_lost else ())
 
 
 async def test_a_lost_vault_comes_back_without_what_was_erased(case: Case, see: Holder, tmp_path: Path) -> None:
@@ -98,5 +98,5 @@ async def test_nothing_is_written_before_the_chain_has_said_what_is_erased(
     async with see.up():
         copies = replicas(vault.store, see, copies=1, check=vault.can_open)
         with pytest.raises(Unavailable, match="no node answers"):
-            await mend(vault, CUSTODIAN, copies, silent, await copies.known())
+            await repair_vault(vault, CUSTODIAN, copies, silent, await copies.known())
     assert list(vault.store.names()) == []

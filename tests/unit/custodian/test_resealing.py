@@ -8,17 +8,17 @@ import pytest
 from p2pledger.custodian.ingest import deposits
 from p2pledger.custodian.ingest.commit import keep_and_commit
 from p2pledger.custodian.ingest.deposits import deposit
-from p2pledger.custodian.ingest.labelling import Judges
+from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.custodian.ingest.relabelling import Relabelled, relabelled
 from p2pledger.custodian.ingest.resealing import (
     earlier_with_one_time_secrets,
     lasting_into,
     prepared_for,
-    sealed_anew,
+    reseal_records,
     with_one_time_secrets,
     with_shares,
 )
-from p2pledger.custodian.ingest.seal import Capsules, Origin
+from p2pledger.custodian.ingest.seal import Capsules, IngestContext
 from p2pledger.health.consent.record_versions import explained
 from p2pledger.health.key_release.deposits import DepositAck, DepositKey, bits_of, newest_table
 from p2pledger.health.records.commitments import RecordRef
@@ -41,21 +41,21 @@ def house(tmp_path: Path) -> House:
     return House(tmp_path)
 
 
-def judges(folder: Path, rows: str) -> Judges:
+def judges(folder: Path, rows: str) -> LabellingPolicy:
     """A house with a table of its own."""
     (folder / "labels").mkdir(exist_ok=True)
     (folder / "labels" / "own.csv").write_text(rows)
-    return Judges.of_folder(folder / "labels")
+    return LabellingPolicy.of_folder(folder / "labels")
 
 
-def found(house: House, judges: Judges, *, also_less: bool = False) -> list[Relabelled]:
+def found(house: House, judges: LabellingPolicy, *, also_less: bool = False) -> list[Relabelled]:
     return list(relabelled(house.vault, PID, judges, tells_reasons=True, also_less=also_less))
 
 
-async def renew(house: House, judges: Judges, *, also_less: bool = False) -> bytes:
+async def renew(house: House, judges: LabellingPolicy, *, also_less: bool = False) -> bytes:
     """The batch with the new versions."""
     some = found(house, judges, also_less=also_less)
-    (made,) = sealed_anew(house.vault, some, Origin(CUSTODIAN, judges=judges), WHO, also_less=also_less)
+    (made,) = reseal_records(house.vault, some, IngestContext(CUSTODIAN, judges=judges), WHO, also_less=also_less)
     async with client_of(house.chain, [HonestNode(house.chain)], BERG) as ledger:
         await keep_and_commit(ledger, house.vault, made)
     return made.operation.batch_id
@@ -94,8 +94,8 @@ async def test_a_record_of_rules_1_learns_whether_it_has_other_reasons(house: Ho
     house.rules = 1  # as it was when the record came
     (first,) = batches(await house.take(weight("70 kg", meta={"security": [RESTRICTED, HIV]})))
     assert house.vault.manifest(first).entries[0].labels == ("HIV", "R")
-    assert found(house, Judges()) == []
-    second = await renew(house, Judges(), also_less=True)
+    assert found(house, LabellingPolicy()) == []
+    second = await renew(house, LabellingPolicy(), also_less=True)
     assert house.vault.manifest(second).entries[0].labels == ("HIV", "r")
     restricted = CUSTODIAN.handle(PID, "label", "R")
     assert house.chain.log()[-1].labels == (restricted,)
@@ -122,8 +122,8 @@ async def test_records_are_sealed_to_those_who_will_have_seats(house: House) -> 
     assert house.chain.submit(keepers[0].node, DepositKey(secret_of(keepers[0], "later").public)) == Code.OK
     new = newest_table(house.chain.state)
     assert new is not None
-    origin = Origin(CUSTODIAN, capsules=Capsules.one_time(new, house.chain.chain))
-    (made,) = sealed_anew(house.vault, some, origin, WHO, also_less=True)
+    origin = IngestContext(CUSTODIAN, capsules=Capsules.one_time(new, house.chain.chain))
+    (made,) = reseal_records(house.vault, some, origin, WHO, also_less=True)
     house.chain.tick()
     async with client_of(house.chain, [HonestNode(house.chain)], BERG) as ledger:
         await keep_and_commit(ledger, house.vault, made)
@@ -136,7 +136,9 @@ async def test_earlier_versions_that_said_something_else_are_named(house: House)
     house.capsules = Capsules.one_time(announce(house.chain, keepers_of(house.chain)), house.chain.chain)
     (first,) = batches(await house.take(weight("70 kg"), weight("180 cm", "height")))
     await house.take(weight("71 kg"), weight("180 cm", "height"))
-    for made in sealed_anew(house.vault, list(with_one_time_secrets(house.vault, PID, None)), Origin(CUSTODIAN), WHO):
+    for made in reseal_records(
+        house.vault, list(with_one_time_secrets(house.vault, PID, None)), IngestContext(CUSTODIAN), WHO
+    ):
         async with client_of(house.chain, [HonestNode(house.chain)], BERG) as ledger:
             await keep_and_commit(ledger, house.vault, made)
     assert list(with_one_time_secrets(house.vault, PID, None)) == []
@@ -182,9 +184,9 @@ async def test_a_time_can_be_prepared_for_its_exclusion(house: House) -> None:
 
     async def prepare(first: int) -> int:
         some = list(lasting_into(house.vault, PID, first))
-        origin = prepared_for(Origin(CUSTODIAN, capsules=house.capsules), [PID], first)
+        origin = prepared_for(IngestContext(CUSTODIAN, capsules=house.capsules), [PID], first)
         async with client_of(house.chain, [HonestNode(house.chain)], BERG) as ledger:
-            for made in sealed_anew(house.vault, some, origin, WHO):
+            for made in reseal_records(house.vault, some, origin, WHO):
                 await keep_and_commit(ledger, house.vault, made)
         return len(some)
 

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from p2pledger.client.drafts import Draft
-from p2pledger.custodian.client import HouseOffice
+from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service.staff import TABLE, Enrolled, Staff
 from p2pledger.health.identity import credentials, directory
 from p2pledger.health.identity.directory import Identity
@@ -35,7 +35,7 @@ def house(tmp_path: Path) -> House:
     return made
 
 
-async def enrol(house: House, office: HouseOffice, subject: str, person: Persona) -> int:
+async def enrol(house: House, office: CustodianClient, subject: str, person: Persona) -> int:
     chain = house.ward.chain
     account, until_ms = AccountKey(BERG.public), chain.now_ms + DAY_MS
     found = await office.enrol(subject, person, bytes(32), account, chain.chain, until_ms)

@@ -29,7 +29,7 @@ from p2pledger.engine.events import (
 from p2pledger.engine.events import Write as WriteEffect
 from p2pledger.engine.executor import genesis_flush
 from p2pledger.engine.ports import AppendBlock, PutBody
-from p2pledger.engine.statesync.install import take_in
+from p2pledger.engine.statesync.install import install_staged_state
 from p2pledger.messages import PeerMessage, parse_message
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import Height, NodeId
@@ -37,7 +37,7 @@ from p2pledger.sim.consortium import WALL_START_MS
 from p2pledger.sim.faults import Faults
 from p2pledger.sim.world import World
 from p2pledger.storage.memory import MemoryLedgerStore, MemoryStateStore
-from p2pledger.storage.staging import MemoryShelf
+from p2pledger.storage.staging import MemoryStagingStore
 
 TIP = 200
 STEP_MS = 50
@@ -84,7 +84,7 @@ class Neighbour:
     index: int
     ledger: MemoryLedgerStore
     state: MemoryStateStore = field(default_factory=MemoryStateStore)
-    shelf: MemoryShelf = field(default_factory=MemoryShelf)
+    shelf: MemoryStagingStore = field(default_factory=MemoryStagingStore)
     engine: Engine = field(init=False)
     notes: list[str] = field(default_factory=list)
     disconnected: list[str] = field(default_factory=list)
@@ -97,7 +97,7 @@ class Neighbour:
         world = chain()
         if self.state.is_new:
             self.state.flush(genesis_flush({1: world.application}, world.consortium.founding))
-        take_in(self.shelf, self.ledger, self.state)
+        install_staged_state(self.shelf, self.ledger, self.state)
         self.engine = Engine(
             world.consortium.founding,
             {1: world.application},

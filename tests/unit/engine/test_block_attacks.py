@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from p2pledger import sync
 from p2pledger.chain.batch import batch_id
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charters, first_charter
+from p2pledger.chain.epoch_config import EpochConfigs, first_epoch_config
 from p2pledger.engine import proposals
 from p2pledger.engine.executor import Executor, genesis_flush
 from p2pledger.engine.proposals import OriginWindows, Verdict, judge
@@ -38,7 +38,7 @@ from tests.unit.engine.test_proposals import (
 def executor() -> Executor:
     rules, state = {1: RegisterApplication()}, MemoryStateStore()
     state.flush(genesis_flush(rules, FOUNDING))
-    return Executor(Charters(FOUNDING), rules, MemoryLedgerStore(FOUNDING.chain, GENESIS.hash), state)
+    return Executor(EpochConfigs(FOUNDING), rules, MemoryLedgerStore(FOUNDING.chain, GENESIS.hash), state)
 
 
 def is_refused(act: Callable[[], object]) -> bool:
@@ -82,7 +82,7 @@ def test_each_field_of_a_header_is_checked(
     forged = replace(block(executor, batch), **change)
 
     def verdict() -> Verdict:
-        return judge(forged, GENESIS, bodies(batch), windows(), executor, first_charter(FOUNDING), NOW).verdict
+        return judge(forged, GENESIS, bodies(batch), windows(), executor, first_epoch_config(FOUNDING), NOW).verdict
 
     with without(*check):
         assert verdict() is Verdict.GOOD
@@ -95,7 +95,7 @@ def test_roots_of_heights_that_are_not_executed_are_waited_for(executor: Executo
     forged = replace(block(executor), executed_height=Height(1))
 
     def verdict() -> Verdict:
-        return judge(forged, GENESIS, [], windows(), executor, first_charter(FOUNDING), NOW).verdict
+        return judge(forged, GENESIS, [], windows(), executor, first_epoch_config(FOUNDING), NOW).verdict
 
     with without(proposals._roots, "if not max("):
         assert verdict() is Verdict.WAIT
@@ -108,7 +108,7 @@ def test_a_node_with_other_parameters_proposes_nothing_that_others_accept(execut
     forged = replace(block(executor), parameters_hash=replace(FOUNDING.parameters, window=8).hash)
 
     def verdict() -> Verdict:
-        return judge(forged, GENESIS, [], windows(), executor, first_charter(FOUNDING), NOW).verdict
+        return judge(forged, GENESIS, [], windows(), executor, first_epoch_config(FOUNDING), NOW).verdict
 
     with without(proposals.structure_fault, "if header.parameters_hash"):
         assert verdict() is Verdict.GOOD
@@ -131,7 +131,7 @@ def test_block_time_stays_within_the_drift_of_our_clock(
     header = block(executor)
 
     def judged() -> Verdict:
-        return judge(header, GENESIS, [], windows(), executor, first_charter(FOUNDING), wall_ms).verdict
+        return judge(header, GENESIS, [], windows(), executor, first_epoch_config(FOUNDING), wall_ms).verdict
 
     with without(*check):
         assert judged() is Verdict.GOOD
@@ -148,7 +148,7 @@ def test_a_batch_stands_in_the_chain_once(executor: Executor, without: Without) 
 
     def verdict() -> Verdict:
         stands = windows(n0=used)
-        return judge(header, GENESIS, bodies(batch), stands, executor, first_charter(FOUNDING), NOW).verdict
+        return judge(header, GENESIS, bodies(batch), stands, executor, first_epoch_config(FOUNDING), NOW).verdict
 
     with without(proposals._contents, "if not seen.use(batch)"):
         assert verdict() is Verdict.GOOD
@@ -160,8 +160,8 @@ def test_a_block_names_a_batch_once(executor: Executor, without: Without) -> Non
     batch = pooled(0, 1)
     doubled = replace(block(executor, batch), batches=(batch.id, batch.id))
     with without(proposals.structure_fault, "if len(set(header.batches))"):
-        assert proposals.structure_fault(doubled, GENESIS, first_charter(FOUNDING)) == ""
-    assert proposals.structure_fault(doubled, GENESIS, first_charter(FOUNDING)) == "it names a batch twice"
+        assert proposals.structure_fault(doubled, GENESIS, first_epoch_config(FOUNDING)) == ""
+    assert proposals.structure_fault(doubled, GENESIS, first_epoch_config(FOUNDING)) == "it names a batch twice"
 
 
 @pytest.mark.attack("T17")
@@ -172,7 +172,9 @@ def test_a_block_has_a_largest_size(executor: Executor, without: Without, monkey
     monkeypatch.setattr(limits, "BLOCK_BYTES_MAX", 10)
 
     def verdict() -> Verdict:
-        return judge(header, GENESIS, bodies(batch), OriginWindows({}), executor, first_charter(FOUNDING), NOW).verdict
+        return judge(
+            header, GENESIS, bodies(batch), OriginWindows({}), executor, first_epoch_config(FOUNDING), NOW
+        ).verdict
 
     with without(proposals._contents, "if len(ids) > limits.BLOCK_TRANSACTIONS_MAX or"):
         assert verdict() is Verdict.GOOD
@@ -263,7 +265,7 @@ def shown(without: Without, check: Check, forged: Callable[[Stage], RangeReply])
     reply = forged(stage)
 
     def taken() -> bool:
-        return not is_refused(lambda: sync.check_range(reply, stage.genesis, Charters(stage.founding)))
+        return not is_refused(lambda: sync.check_range(reply, stage.genesis, EpochConfigs(stage.founding)))
 
     with without(*check):
         assert taken()
@@ -275,7 +277,7 @@ def test_a_tail_must_be_linked_to_its_range(without: Without) -> None:
     """The certificate of a descendant vouches for a block only through every hash between them."""
     stage = Stage("a")
     reply = with_a_tail_that_is_not_linked(stage)
-    charters = Charters(stage.founding)
+    charters = EpochConfigs(stage.founding)
     with without(sync.check_range, "raise InvalidInput(f'header {header.height} after"):
         assert len(sync.check_range(reply, stage.genesis, charters)) == 1
     with pytest.raises(InvalidInput, match="after a synced range does not follow"):
@@ -285,5 +287,5 @@ def test_a_tail_must_be_linked_to_its_range(without: Without) -> None:
 def test_a_genuine_history_is_taken() -> None:
     stage = Stage("a")
     reply = genuine(stage)
-    taken = sync.check_range(reply, stage.genesis, Charters(stage.founding))
+    taken = sync.check_range(reply, stage.genesis, EpochConfigs(stage.founding))
     assert all(child.header.parent == parent.header.hash for parent, child in pairwise(taken))

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from p2pledger import sync
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.engine.catchup import range_reply
 from p2pledger.engine.certificates import REACH
 from p2pledger.messages import Certified, HeaderReply, PeerMessage, RangeReply
@@ -52,7 +52,7 @@ def test_disk_after_disk_is_renewed_from_the_others(subtests: pytest.Subtests) -
                 assert reply is not None and len(reply.tail) <= limits.WINDOW_MAX
                 before = ledger.block(Height(start - 1))
                 tip = founding.header if before is None else before.header
-                assert check_range(reply, tip, Charters(founding))
+                assert check_range(reply, tip, EpochConfigs(founding))
 
 
 @pytest.mark.parametrize("distance", [REACH + limits.WINDOW_MAX + 1, TIP])
@@ -99,7 +99,7 @@ def test_what_nobody_asked_for_keeps_no_other_peer_from_being_asked(monkeypatch:
 def test_a_certificate_on_the_way_down_does_not_begin_it_anew() -> None:
     """P21: else a liar that shows the next lower one each time keeps us up there."""
     records = [chain().nodes[0].ledger.block(Height(height)) for height in range(TIP, TIP - 20, -1)]
-    descent = sync.Descent()
+    descent = sync.HeaderBackfill()
     for record in records:
         assert record is not None and record.certificate is not None
         descent.begin(record.certificate, Height(0))

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from p2pledger.chain.batch import batch_id, parse_batch, seal
 from p2pledger.chain.block import Header, is_checkpoint, unsettled_after
-from p2pledger.chain.epoch_config import Charters, first_charter
+from p2pledger.chain.epoch_config import EpochConfigs, first_epoch_config
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.transaction import parse, sign
 from p2pledger.consensus.journal import CommittedRecord
@@ -71,7 +71,9 @@ class Chain:
 
     def append(self, batches: list[PooledBatch]) -> Header:
         """Build, execute and keep the next block; flush where that may be done."""
-        header = build(self.executor.last, Selection(batches), self.executor, first_charter(FOUNDING), WALL_START_MS)
+        header = build(
+            self.executor.last, Selection(batches), self.executor, first_epoch_config(FOUNDING), WALL_START_MS
+        )
         self.executor.apply(header, [(batch.batch, batch.transactions) for batch in batches])
         kept = [PutBody(batch.id, batch.data) for batch in batches]
         self.ledger.apply([*kept, AppendBlock(CommittedRecord(header, None))])
@@ -86,7 +88,7 @@ class Chain:
 def executor_of(ledger: MemoryLedgerStore) -> tuple[MemoryStateStore, Executor]:
     state = MemoryStateStore()
     state.flush(genesis_flush({1: RegisterApplication()}, FOUNDING))
-    return state, Executor(Charters(FOUNDING), {1: RegisterApplication()}, ledger, state)
+    return state, Executor(EpochConfigs(FOUNDING), {1: RegisterApplication()}, ledger, state)
 
 
 @cache
@@ -123,7 +125,7 @@ def test_who_executes_the_chain_again_settles_at_the_same_heights() -> None:
     state, again = executor_of(chain.ledger)
     again.recover(Height(5))
     assert (state.height(), again.checkpoint, again.last.unsettled) == (3, 3, 2_600)
-    again = Executor(Charters(FOUNDING), {1: RegisterApplication()}, chain.ledger, state)
+    again = Executor(EpochConfigs(FOUNDING), {1: RegisterApplication()}, chain.ledger, state)
     again.recover(Height(6))
     assert state.height() == 6
     assert again.state_roots == {height: root for height, root in chain.executor.state_roots.items() if height >= 3}

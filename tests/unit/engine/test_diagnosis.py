@@ -5,7 +5,16 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from p2pledger.engine.diagnosis import MISSED_MS_MAX, Check, Condition, Problem, ProblemKind, Seen, failed, judge
+from p2pledger.engine.diagnosis import (
+    MISSED_MS_MAX,
+    Check,
+    Condition,
+    Problem,
+    ProblemKind,
+    ValidatorHealth,
+    failed,
+    judge,
+)
 from p2pledger.primitives.ids import Height, NodeId, View
 
 NAMES = ("Agency", "City", "Lakeside", "Mutual")
@@ -26,7 +35,8 @@ WELL = Condition(
     ahead_ms=-500,
     set_ms=0,
     seen=tuple(
-        Seen(NodeId(bytes([at]) * 32), name, True, True, Height(9), 0, 20 * at) for at, name in enumerate(NAMES)
+        ValidatorHealth(NodeId(bytes([at]) * 32), name, True, True, Height(9), 0, 20 * at)
+        for at, name in enumerate(NAMES)
     ),
 )
 """As the Agency's node sees itself and the others."""

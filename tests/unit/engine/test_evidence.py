@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.chain.batch import check_batch, parse_batch, seal
-from p2pledger.chain.epoch_config import Charter, Charters, first_charter
+from p2pledger.chain.epoch_config import EpochConfig, EpochConfigs, first_epoch_config
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.transaction import Transaction, parse, sign
 from p2pledger.chain.validators import ValidatorSet
@@ -52,7 +52,7 @@ class Desk:
             state = MemoryStateStore()
             state.flush(genesis_flush({1: self.application}, FOUNDING))
             ledger = MemoryLedgerStore(FOUNDING.chain, FOUNDING.header.hash)
-            executor = Executor(Charters(FOUNDING), {1: self.application}, ledger, state)
+            executor = Executor(EpochConfigs(FOUNDING), {1: self.application}, ledger, state)
         self.executor = executor
         self.mempool = Mempool() if mempool is None else mempool
         self.admission = Admission(FOUNDING, self.executor, self.mempool)
@@ -61,7 +61,7 @@ class Desk:
         self.duties = NodeAccount(FOUNDING, self.key, self.executor, self.admission, self.timers)
         me = NodeId(self.key.public)
         self.evidence = Evidence(
-            first_charter(FOUNDING), me, self.duties, self.executor, self.timers, lambda: self.is_at_tip
+            first_epoch_config(FOUNDING), me, self.duties, self.executor, self.timers, lambda: self.is_at_tip
         )
 
     def keep(self, *seats: int) -> None:
@@ -117,10 +117,10 @@ def test_validators_take_turns_from_the_seat_after_the_liars(liar: int) -> None:
         assert desk.wait(300 * turn) == ["evidence_offered"]
 
 
-def epoch_without(seat: int) -> Charter:
+def epoch_without(seat: int) -> EpochConfig:
     """The next one, with everybody else."""
     others = ValidatorSet.of([*SEATS[:seat], *SEATS[seat + 1 :]])
-    return changed(first_charter(FOUNDING), epoch=Epoch(1), validators=others)
+    return changed(first_epoch_config(FOUNDING), epoch=Epoch(1), validators=others)
 
 
 def test_a_liar_does_not_escape_by_leaving() -> None:
@@ -222,7 +222,7 @@ def test_a_node_without_a_seat_offers_nothing() -> None:
     """P14: it has no account for that."""
     desk = Desk()
     stranger = NodeId(SigningKey(bytes(32)).public)
-    evidence = Evidence(first_charter(FOUNDING), stranger, desk.duties, desk.executor, desk.timers, lambda: True)
+    evidence = Evidence(first_epoch_config(FOUNDING), stranger, desk.duties, desk.executor, desk.timers, lambda: True)
     assert len(list(evidence.keep(pair(0)))) == 1
     assert desk.timers.next() is None
 

@@ -10,11 +10,11 @@ from p2pledger.observers import (
     STALE_PATIENCE_MS,
     STRIKES_MAX,
     WANTED,
-    Guests,
     ObserverPass,
+    ObserverSources,
     Reception,
+    ServedObservers,
     ServingNode,
-    Sources,
     is_good_pass,
     issue_pass,
 )
@@ -33,14 +33,14 @@ def pass_of(observer: int, member: int = 0) -> ObserverPass:
     return issue_pass(CHAIN, MEMBERS[member], OBSERVERS[observer], WALL_MS)
 
 
-def guests(places: int, *listed: int) -> Guests:
+def guests(places: int, *listed: int) -> ServedObservers:
     """Of the first member."""
-    made = Guests(CHAIN, MEMBERS[0])
+    made = ServedObservers(CHAIN, MEMBERS[0])
     made.places, made.listed = places, frozenset(OBSERVERS[i] for i in listed)
     return made
 
 
-def come(to: Guests, observer: int, shown: ObserverPass | None = None) -> tuple[Reception, NodeId | None]:
+def come(to: ServedObservers, observer: int, shown: ObserverPass | None = None) -> tuple[Reception, NodeId | None]:
     return to.receive(OBSERVERS[observer], shown, f"host{observer}:1", VOTERS, WALL_MS)
 
 
@@ -60,7 +60,7 @@ def test_who_is_listed_gets_a_pass_that_others_take() -> None:
     """Whoever is not, and has none, learns nothing."""
     reception, _ = come(guests(1, 0), 0)
     assert reception.refusal == ""
-    other = Guests(CHAIN, MEMBERS[1])
+    other = ServedObservers(CHAIN, MEMBERS[1])
     other.places = 1
     assert come(other, 0, reception.observer_pass)[0].refusal == ""
     assert come(other, 1)[0] == Reception("no member has admitted this node as an observer", None, ())
@@ -71,7 +71,7 @@ def test_a_stranger_is_not_served(without: Without) -> None:
     """It has signed a pass for itself."""
     own_key = seeded_key("observer", 0)
     forged = issue_pass(CHAIN, own_key, OBSERVERS[0], WALL_MS)
-    with without(Guests.receive, "if not is_listed and"):
+    with without(ServedObservers.receive, "if not is_listed and"):
         assert come(guests(1), 0, forged)[0].refusal == ""
     assert come(guests(1), 0, forged)[0].refusal
 
@@ -114,9 +114,9 @@ def test_who_is_taken_off_the_list_has_to_go() -> None:
     assert host.unwelcome(WALL_MS + PASS_MS) == OBSERVERS[:2]
 
 
-def following(*own: int, told: tuple[int, ...] = ()) -> Sources:
+def following(*own: int, told: tuple[int, ...] = ()) -> ObserverSources:
     """An observer that follows all whom it can, of these in its settings and of those that it was told of."""
-    sources = Sources(OBSERVERS[7], draw=lambda below: 0)
+    sources = ObserverSources(OBSERVERS[7], draw=lambda below: 0)
     sources.settle({OBSERVERS[i]: f"host{i}:1" for i in own})
     hosts = tuple(ServingNode(OBSERVERS[i], f"host{i}:1") for i in told)
     for _ in range(2):
@@ -164,7 +164,7 @@ def test_a_pass_is_renewed_in_time() -> None:
 
 def test_of_two_that_try_each_other_one_gives_way() -> None:
     """Else they would refuse each other for ever."""
-    one, other = (Sources(node, draw=lambda below: 0) for node in OBSERVERS[:2])
+    one, other = (ObserverSources(node, draw=lambda below: 0) for node in OBSERVERS[:2])
     one.settle({other.me: "other:1"})
     other.settle({one.me: "one:1"})
     assert one.due(0, WALL_MS, ())

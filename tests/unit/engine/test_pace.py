@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from p2pledger.engine.proposer import Pace
+from p2pledger.engine.proposer import BlockSizeTarget
 from p2pledger.mempool import UNDECIDED_LEAST, Mempool
 from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Height, Nonce
@@ -14,14 +14,14 @@ from tests.unit.engine.test_pools import transaction
 TIME_MS = 500
 
 
-def timed(pace: Pace, height: int, transactions: int, took_ms: int) -> int:
+def timed(pace: BlockSizeTarget, height: int, transactions: int, took_ms: int) -> int:
     pace.built(Height(height), transactions, 1_000)
     pace.executed(Height(height), 1_000 + took_ms)
     return pace.transactions
 
 
 def test_blocks_that_take_too_long_get_smaller_and_grow_again() -> None:
-    pace = Pace(TIME_MS)
+    pace = BlockSizeTarget(TIME_MS)
     assert pace.transactions == BLOCK_TRANSACTIONS_TARGET
     assert timed(pace, 1, 1_000, TIME_MS + 1) == 500
     assert timed(pace, 2, 500, TIME_MS + 1) == 250
@@ -30,7 +30,7 @@ def test_blocks_that_take_too_long_get_smaller_and_grow_again() -> None:
 
 
 def test_blocks_that_are_under_way_together_are_timed_from_one_to_the_next() -> None:
-    pace = Pace(TIME_MS)
+    pace = BlockSizeTarget(TIME_MS)
     for height in (1, 2, 3):
         pace.built(Height(height), 1_000, 0)
     pace.executed(Height(1), TIME_MS)
@@ -42,7 +42,7 @@ def test_blocks_that_are_under_way_together_are_timed_from_one_to_the_next() -> 
 
 
 def test_a_block_that_was_lost_is_forgotten() -> None:
-    pace = Pace(TIME_MS)
+    pace = BlockSizeTarget(TIME_MS)
     pace.built(Height(5), 1_000, 0)
     pace.executed(Height(4), 10_000)
     assert pace.transactions == BLOCK_TRANSACTIONS_TARGET
@@ -53,7 +53,7 @@ def test_a_block_that_was_lost_is_forgotten() -> None:
 
 @given(blocks=st.lists(st.tuples(st.integers(0, 5_000), st.integers(0, 3_000))))
 def test_the_size_stays_within_its_bounds(blocks: list[tuple[int, int]]) -> None:
-    pace = Pace(TIME_MS)
+    pace = BlockSizeTarget(TIME_MS)
     for height, (transactions, took_ms) in enumerate(blocks, 1):
         timed(pace, height, transactions, took_ms)
         assert BLOCK_TRANSACTIONS_LEAST <= pace.transactions <= BLOCK_TRANSACTIONS_TARGET

@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from p2pledger.consensus.messages import Commit, Signed
 from p2pledger.engine.events import Now
-from p2pledger.engine.peer_activity import SILENCE_MS_LEAST, Pulse
+from p2pledger.engine.peer_activity import SILENCE_MS_LEAST, PeerActivity
 from p2pledger.engine.timers import Timers
 from p2pledger.messages import CLOCK, Agreement, HeaderRequest, Status
 from p2pledger.primitives import limits
@@ -22,7 +22,7 @@ class Listener:
         self.replica = stage.replica
         self.timers = Timers(Now(0, 0))
         self.members = stage.founding.validators.members
-        self.pulse = Pulse(self.replica, self.timers)
+        self.pulse = PeerActivity(self.replica, self.timers)
 
     def node(self, number: int) -> NodeId:
         return self.members[number].node

@@ -5,7 +5,7 @@ import pytest
 
 from p2pledger.chain.batch import Batch, batch_id, parse_batch, seal
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charters, first_charter
+from p2pledger.chain.epoch_config import EpochConfigs, first_epoch_config
 from p2pledger.chain.genesis import Parameters
 from p2pledger.chain.transaction import Transaction, parse, sign
 from p2pledger.engine.executor import Executor, genesis_flush
@@ -33,7 +33,7 @@ def pooled(origin: int, sequence: int, nonce: int = 1) -> PooledBatch:
 def executor() -> Executor:
     rules, state = {1: RegisterApplication()}, MemoryStateStore()
     state.flush(genesis_flush(rules, FOUNDING))
-    return Executor(Charters(FOUNDING), rules, MemoryLedgerStore(FOUNDING.chain, GENESIS.hash), state)
+    return Executor(EpochConfigs(FOUNDING), rules, MemoryLedgerStore(FOUNDING.chain, GENESIS.hash), state)
 
 
 def windows(**used: UsedNumbers) -> OriginWindows:
@@ -44,7 +44,7 @@ def block(executor: Executor, *batches: PooledBatch) -> Header:
     pool = BatchPool()
     for batch in batches:
         pool.add(batch)
-    return build(GENESIS, select(pool, windows()), executor, first_charter(FOUNDING), NOW)
+    return build(GENESIS, select(pool, windows()), executor, first_epoch_config(FOUNDING), NOW)
 
 
 def bodies(*batches: PooledBatch) -> list[tuple[Batch, list[Transaction]]]:
@@ -52,7 +52,7 @@ def bodies(*batches: PooledBatch) -> list[tuple[Batch, list[Transaction]]]:
 
 
 def verdict(header: Header, executor: Executor, *batches: PooledBatch, wall_ms: int = NOW) -> Verdict:
-    return judge(header, GENESIS, bodies(*batches), windows(), executor, first_charter(FOUNDING), wall_ms).verdict
+    return judge(header, GENESIS, bodies(*batches), windows(), executor, first_epoch_config(FOUNDING), wall_ms).verdict
 
 
 def test_what_is_built_is_found_good(executor: Executor) -> None:
@@ -102,7 +102,7 @@ def test_beyond_the_clocks_time_goes_on_by_the_least_there_is(executor: Executor
     times = (GENESIS.time_ms, GENESIS.time_ms + 1, GENESIS.time_ms + 2)
     headers = [msgspec.structs.replace(block(executor), time_ms=time_ms) for time_ms in times]
     assert [verdict(header, executor, wall_ms=early) for header in headers] == [Verdict.BAD, Verdict.GOOD, Verdict.WAIT]
-    assert build(GENESIS, Selection(), executor, first_charter(FOUNDING), early).time_ms == GENESIS.time_ms + 1
+    assert build(GENESIS, Selection(), executor, first_epoch_config(FOUNDING), early).time_ms == GENESIS.time_ms + 1
 
 
 def test_no_batch_stands_twice_in_a_block_or_in_the_chain(executor: Executor) -> None:
@@ -112,7 +112,9 @@ def test_no_batch_stands_twice_in_a_block_or_in_the_chain(executor: Executor) ->
     doubled = msgspec.structs.replace(header, batches=(batch.id, twin.id))
     assert verdict(doubled, executor, batch, twin) is Verdict.BAD
     used = windows(n0=UsedNumbers().use(1) or UsedNumbers())
-    assert judge(header, GENESIS, bodies(batch), used, executor, first_charter(FOUNDING), NOW).verdict is Verdict.BAD
+    assert (
+        judge(header, GENESIS, bodies(batch), used, executor, first_epoch_config(FOUNDING), NOW).verdict is Verdict.BAD
+    )
 
 
 def test_a_batch_may_push_another_out_of_the_window_within_one_block(executor: Executor) -> None:
@@ -124,7 +126,7 @@ def test_a_batch_may_push_another_out_of_the_window_within_one_block(executor: E
     assert moved.use(new.batch)
     assert not moved.admits(old.batch)
     header = msgspec.structs.replace(block(executor, old), batches=(new.id, old.id))
-    judgement = judge(header, GENESIS, bodies(new, old), windows(n0=start), executor, first_charter(FOUNDING), NOW)
+    judgement = judge(header, GENESIS, bodies(new, old), windows(n0=start), executor, first_epoch_config(FOUNDING), NOW)
     assert judgement.verdict is Verdict.BAD
     assert "outside its window" in judgement.reason
 

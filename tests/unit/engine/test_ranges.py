@@ -2,7 +2,7 @@
 
 import pytest
 
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.consensus.epoch_change import follow
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.consensus.messages import Certificate
@@ -16,7 +16,7 @@ from p2pledger.sync import check_range
 from tests.scenarios.epochs import FIRST, FOUNDING, NEWCOMERS, certificate, last_block, passage
 
 PASSAGE = passage(FIRST, NEWCOMERS)
-CHARTERS = Charters(FOUNDING)
+CHARTERS = EpochConfigs(FOUNDING)
 follow([PASSAGE], CHARTERS)
 NEXT = last_block(CHARTERS.of(Epoch(1)), None)
 

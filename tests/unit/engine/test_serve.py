@@ -2,7 +2,7 @@
 
 from p2pledger.engine.events import Now
 from p2pledger.engine.rate_limit import RateLimit
-from p2pledger.engine.statesync.serve import GROWTH_MAX, IDLE_MS, SCAN_IDLE_MS, SCANS_MAX, VIEW_MS, Showing
+from p2pledger.engine.statesync.serve import GROWTH_MAX, IDLE_MS, SCAN_IDLE_MS, SCANS_MAX, VIEW_MS, StateServer
 from p2pledger.engine.timers import Timers
 from p2pledger.messages import RowsReply, RowsRequest, StateShown
 from p2pledger.primitives.ids import Height, NodeId
@@ -20,7 +20,7 @@ class Stage:
         node.engine.start()
         self.timers = Timers(Now(0, 0))
         self.limit = RateLimit(self.timers)
-        self.showing = Showing(node.engine.executor, node.ledger, self.timers, self.limit)
+        self.showing = StateServer(node.engine.executor, node.ledger, self.timers, self.limit)
 
     def passes(self, ms: int) -> None:
         self.timers.now = Now(self.timers.monotonic_ms + ms, 0)

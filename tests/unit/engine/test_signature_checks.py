@@ -6,16 +6,16 @@ import pytest
 from msgspec import structs
 
 from p2pledger.chain.batch import seal
-from p2pledger.chain.epoch_config import Charters, first_charter
-from p2pledger.chain.genesis import Founding, Parameters
+from p2pledger.chain.epoch_config import EpochConfigs, first_epoch_config
+from p2pledger.chain.genesis import Parameters, VerifiedGenesis
 from p2pledger.chain.transaction import Transaction, parse, refusals, sign
 from p2pledger.engine.events import BatchVerified, MessageBad, Now, VerifyBatch
-from p2pledger.engine.signature_checks import Checker
+from p2pledger.engine.signature_checks import SignatureChecker
 from p2pledger.execution.contract import Call
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, BatchId, Epoch, Height, Millis, NodeId, Nonce, TransactionId
-from p2pledger.primitives.signatures import Check, Judge, cofactored, exact
+from p2pledger.primitives.signatures import Check, SignatureRule, cofactored, exact
 from p2pledger.sim.application import Put, RegisterApplication
 from p2pledger.sim.members import adopt
 from p2pledger.sim.world import World
@@ -25,7 +25,7 @@ from tests.vectors.odd import OddKey
 ORIGIN = CONSORTIUM.nodes[0]
 LIAR, BEARER = NodeId(ORIGIN.public), NodeId(CONSORTIUM.nodes[1].public)
 RULES = {1: RegisterApplication(), 2: RegisterApplication(2)}
-SECOND = replace(first_charter(FOUNDING), epoch=Epoch(1), rules=2)
+SECOND = replace(first_epoch_config(FOUNDING), epoch=Epoch(1), rules=2)
 HONEST = SigningKey(bytes(32))
 ODD = OddKey(bytes(32))
 """The same key, used by somebody who wants to set the members against each other."""
@@ -51,8 +51,8 @@ def batch(key: SigningKey) -> VerifyBatch:
 
 def test_an_odd_signature_waits_for_the_rules_that_let_it_in() -> None:
     """Whoever brings it from an epoch that this node has not reached keeps its link."""
-    charters = Charters(FOUNDING)
-    checker = Checker(charters, RULES)
+    charters = EpochConfigs(FOUNDING)
+    checker = SignatureChecker(charters, RULES)
     early, never = checker.batch(batch(ODD)), checker.batch(batch(FORGER))
     assert isinstance(early, MessageBad) and isinstance(never, MessageBad)
     assert (early.is_forged, early.junk_of, early.epoch) == (False, LIAR, 0)
@@ -65,25 +65,27 @@ def test_an_odd_signature_waits_for_the_rules_that_let_it_in() -> None:
 
 def test_no_correct_node_takes_in_an_odd_signature() -> None:
     """Else a client could have it called a liar by members who are still in the epoch before."""
-    charters = Charters(FOUNDING)
+    charters = EpochConfigs(FOUNDING)
     charters.add(SECOND)
-    found = Checker(charters, RULES).submitted([transaction(key) for key in (HONEST, ODD, FORGER)])
+    found = SignatureChecker(charters, RULES).submitted([transaction(key) for key in (HONEST, ODD, FORGER)])
     assert [refusal and refusal.code for refusal in found] == [None, Code.E_SIG, Code.E_SIG]
 
 
 def test_where_no_member_was_ever_held_to_exact_signatures_clients_are_not_either() -> None:
     """They are checked many at once then."""
     signed = FOUNDING.signed
-    founding = Founding(structs.replace(signed, genesis=structs.replace(signed.genesis, version=2)))
-    found = Checker(Charters(founding), RULES).submitted([transaction(key) for key in (HONEST, ODD, FORGER)])
+    founding = VerifiedGenesis(structs.replace(signed, genesis=structs.replace(signed.genesis, version=2)))
+    found = SignatureChecker(EpochConfigs(founding), RULES).submitted(
+        [transaction(key) for key in (HONEST, ODD, FORGER)]
+    )
     assert [refusal and refusal.code for refusal in found] == [None, None, Code.E_SIG]
 
 
 def test_rules_that_nobody_here_knows_are_left_to_the_engine() -> None:
     """It stops with a word about them; a worker that fails first would hide it."""
-    charters = Charters(FOUNDING)
+    charters = EpochConfigs(FOUNDING)
     charters.add(replace(SECOND, rules=3))
-    checker = Checker(charters, RULES)
+    checker = SignatureChecker(charters, RULES)
     assert isinstance(checker.batch(batch(HONEST)), BatchVerified)
     assert isinstance(checker.batch(batch(FORGER)), MessageBad)
     assert checker.submitted([transaction(HONEST)]) == [None]
@@ -152,6 +154,6 @@ def test_proofs_that_hold_are_checked_once_and_others_by_the_rules_of_their_bloc
     assert call(lambda _: [False], frozenset([proof(ODD)])).is_proven(*proof(ODD))
 
 
-def call(judge: Judge, proofs: frozenset[Check] = frozenset()) -> Call:
+def call(judge: SignatureRule, proofs: frozenset[Check] = frozenset()) -> Call:
     author = AccountKey(HONEST.public)
     return Call(FOUNDING.chain, Height(1), Millis(0), TransactionId(bytes(32)), author, (), judge, proofs)

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from p2pledger.chain.pruned import prunable
 from p2pledger.engine.ports import PutBody, PutPruned, StateFlush
 from p2pledger.engine.statesync import install, pruned_blocks, serve
-from p2pledger.engine.statesync.received import HeldState
+from p2pledger.engine.statesync.received import ReceivedState
 from p2pledger.messages import (
     STATE_WANTED,
     HeaderRequest,
@@ -174,7 +174,7 @@ def test_who_sends_something_false_is_named_and_the_others_help(name: str) -> No
 @pytest.mark.attack("T26")
 def test_a_poisoned_row_does_not_keep_a_member_away(without: Without) -> None:
     """Without a look at each row the state has another root in the end, and everything is taken again and again."""
-    with without(HeldState.take, "if record[PAIR_BYTES * place + 32:PAIR_BYTES * (place + 1)] != digest"):
+    with without(ReceivedState.take, "if record[PAIR_BYTES * place + 32:PAIR_BYTES * (place + 1)] != digest"):
         around = street(MISDEEDS["another value"])
         around.passes(10_000)
         assert around.nodes[LATE].ledger.tip() == 0

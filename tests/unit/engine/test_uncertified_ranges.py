@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from p2pledger.consensus.journal import CommittedRecord
 from p2pledger.engine.ports import KeepCertificate
-from p2pledger.engine.uncertified_ranges import BareStretches
+from p2pledger.engine.uncertified_ranges import UncertifiedRanges
 from p2pledger.primitives.ids import Height
 from p2pledger.storage.memory import MemoryLedgerStore
 from tests.unit.engine.neighbours import TIP, chain, ledger_with
@@ -28,7 +28,7 @@ class CountingStore:
 def test_no_stretch_is_read_twice() -> None:
     """Whoever catches up asks from many heights, and a new member begins below them all."""
     ledger = CountingStore(ledger_with(lambda height: height == TIP))
-    bare = BareStretches(ledger)  # type: ignore[arg-type]
+    bare = UncertifiedRanges(ledger)  # type: ignore[arg-type]
     starts = [*range(TIP // 2, TIP + 1), *range(TIP // 2, 0, -1)]
     for start in starts:
         found = bare.certified_from(Height(start))
@@ -44,7 +44,7 @@ def test_no_stretch_is_read_twice() -> None:
 def test_it_answers_as_the_ledger_does(certified: set[int], steps: list[tuple[int, bool, bool]]) -> None:
     """Also for certificates that come later, and while one is on its way to the disk."""
     ledger = ledger_with(lambda height: height in certified)
-    bare = BareStretches(ledger)
+    bare = UncertifiedRanges(ledger)
     for height, is_filled, is_asked_meanwhile in steps:
         record = chain().nodes[0].ledger.block(Height(height)) if is_filled else None
         if record is not None and record.certificate is not None:

@@ -8,9 +8,9 @@ from p2pledger.chain import batch as batches
 from p2pledger.chain.block import Header
 from p2pledger.chain.genesis import (
     Card,
-    Founding,
     OrganisationKind,
     Parameters,
+    VerifiedGenesis,
     assemble,
     combine,
     sign_card,
@@ -49,7 +49,7 @@ def founding_of(
     parameters: Parameters | None = None,
     rules: int = 1,
     kinds: Mapping[str, OrganisationKind] | None = None,
-) -> Founding:
+) -> VerifiedGenesis:
     """A consortium of these names, whose chain begins with these rules; of hospitals, but for those in `kinds`."""
     cards = [
         Card(
@@ -67,13 +67,13 @@ def founding_of(
     signed = [sign_card(card, key(card.name)) for card in cards]
     genesis = assemble("test", Millis(GENESIS_MS), parameters or Parameters(), signed, rules)
     signatures = {card.account: sign_genesis(genesis, key(card.name)) for card in cards}
-    return Founding(combine(genesis, signatures))
+    return VerifiedGenesis(combine(genesis, signatures))
 
 
 class Ledger:
     """Executes one block after the other; `now_ms` is the time of the next."""
 
-    def __init__(self, application: Application, founding: Founding) -> None:
+    def __init__(self, application: Application, founding: VerifiedGenesis) -> None:
         self.application = application
         self.founding = founding
         self.chain = founding.chain

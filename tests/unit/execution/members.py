@@ -2,9 +2,9 @@
 
 from msgspec.structs import replace
 
-from p2pledger.chain.epoch_config import NextCharter, Opening
+from p2pledger.chain.epoch_config import EpochStart, NextEpochConfig
 from p2pledger.chain.genesis import Card, sign_card
-from p2pledger.chain.new_member import Newcomer
+from p2pledger.chain.new_member import CandidateValidator
 from p2pledger.execution import epoch_configs, proposals
 from p2pledger.execution.execute import execute_block
 from p2pledger.execution.governance import CastVote, Propose, Ready
@@ -23,7 +23,7 @@ def validator(name: str, number: int = 1) -> ValidatorId:
     return ValidatorId(key(_owner("validator", name, number)).public)
 
 
-def newcomer(name: str, number: int = 1, node: int | None = None) -> Newcomer:
+def newcomer(name: str, number: int = 1, node: int | None = None) -> CandidateValidator:
     """The card of a member for its seat of this number, with a node of its own or that of an earlier one."""
     node_key = key(_owner("node", name, number if node is None else node))
     card = Card(
@@ -36,7 +36,7 @@ def newcomer(name: str, number: int = 1, node: int | None = None) -> Newcomer:
         NodeId(node_key.public),
         make_certificate(node_key),
     )
-    return Newcomer.of(sign_card(card, key(name)))
+    return CandidateValidator.of(sign_card(card, key(name)))
 
 
 def removal(*names: str) -> SeatsChange:
@@ -59,11 +59,11 @@ class Members(Ledger):
         super().__init__(two.RULES, founding_of(names))
 
     @property
-    def present(self) -> NextCharter:
+    def present(self) -> NextEpochConfig:
         return epoch_configs.present(Height(self.height + 1), self.state)
 
     @property
-    def adopted(self) -> NextCharter | None:
+    def adopted(self) -> NextEpochConfig | None:
         return epoch_configs.adopted(self.state)
 
     @property
@@ -96,7 +96,7 @@ class Members(Ledger):
         self.height = adopted.first - 1
         last = replace(self.header(), height=Height(self.height), epoch=Epoch(adopted.epoch - 1))
         last = replace(last, next_validators_hash=adopted.hash)
-        opening = Opening(adopted.after(last), adopted.rules != self.present.rules)
+        opening = EpochStart(adopted.after(last), adopted.rules != self.present.rules)
         effects = execute_block(self.application, self.chain, self.header(), [], self.state, opening)
         self.state.apply(effects.writes, effects.memory)
         self.height += 1

@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.chain.continuation import SignedNextGenesis
-from p2pledger.chain.genesis import Card, Founding
+from p2pledger.chain.genesis import Card, VerifiedGenesis
 from p2pledger.execution import epoch_configs, keys, validator_set
 from p2pledger.execution.chain_recovery import take_over
 from p2pledger.execution.governance import Propose
@@ -31,7 +31,7 @@ def old() -> Ledger:
     return ledger
 
 
-def taken_over(old: Ledger, founding: Founding) -> Overlay:
+def taken_over(old: Ledger, founding: VerifiedGenesis) -> Overlay:
     state = Overlay(NOTHING)
     state.apply(take_over(two.RULES, founding, CONTINUED, list(old.state.scan(b""))))
     return state
@@ -39,7 +39,7 @@ def taken_over(old: Ledger, founding: Founding) -> Overlay:
 
 def test_accounts_go_along_and_seats_begin_anew(old: Ledger) -> None:
     """Numbers and used nonces are those of the old chain; who is lost votes no more, nor does what was proposed."""
-    founding = Founding(signed(LOST.genesis(CONTINUED)))
+    founding = VerifiedGenesis(signed(LOST.genesis(CONTINUED)))
     state = taken_over(old, founding)
     for name in ("North", "South"):
         account = AccountKey(key(name).public)
@@ -57,7 +57,7 @@ def test_accounts_go_along_and_seats_begin_anew(old: Ledger) -> None:
 
 def test_a_lost_key_gets_no_seat_on_the_new_chain_either(old: Ledger) -> None:
     """Copies of it may lie anywhere (G3)."""
-    founding = Founding(signed(LOST.genesis(CONTINUED)))
+    founding = VerifiedGenesis(signed(LOST.genesis(CONTINUED)))
     new = Ledger(two.RULES, founding)
     new.state = taken_over(old, founding)
     new.height, new.nonces = founding.header.height, old.nonces
@@ -72,7 +72,7 @@ def test_who_joins_is_whom_its_card_names(old: Ledger) -> None:
 
     def with_card(card: Card) -> Overlay:
         others = [one for one in genesis.cards if one.organisation != card.organisation]
-        return taken_over(old, Founding(SignedNextGenesis(replace(genesis, cards=(*others, card)), ())))
+        return taken_over(old, VerifiedGenesis(SignedNextGenesis(replace(genesis, cards=(*others, card)), ())))
 
     assert keys.account_number(fresh.account, with_card(fresh)) is not None
     north = next(card for card in genesis.cards if card.name == "North")

@@ -68,7 +68,7 @@ def test_two_statements_for_one_place_are_proof(ledger: Ledger, pair: tuple[Stat
     effects = ledger.run(ledger.signed(NODE, proof(pair)))
     assert codes(effects) == [Code.OK]
     kept = evidence.caught(ValidatorId(LIAR.public), ledger.state)
-    assert kept == evidence.Caught(Height(1), NodeId(NODE.public), proof(pair))
+    assert kept == evidence.RecordedEvidence(Height(1), NodeId(NODE.public), proof(pair))
     assert list(evidence.all_caught(ledger.state)) == [kept]
     (event,) = (decode_event(data) for data in effects.receipts[0].events)
     assert event == EquivocationRecorded(ValidatorId(LIAR.public), *place_of(pair[0]))

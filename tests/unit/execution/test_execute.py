@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 
 import pytest
 
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.chain.receipt import ReceiptProof, effects_root_of
 from p2pledger.execution import keys
 from p2pledger.execution.contract import Application, Call, Outcome
@@ -55,7 +55,7 @@ FAULTS: Mapping[str, BaseException] = {
 class Notes(Application):
     """A small application that is not about health."""
 
-    def genesis_writes(self, founding: Founding) -> Writes:
+    def genesis_writes(self, founding: VerifiedGenesis) -> Writes:
         return {keys.account(AccountKey(ALICE.public)): encode(1), keys.NEXT_ACCOUNT: encode(2)}
 
     def decode(self, operations: bytes) -> Sequence[Record]:

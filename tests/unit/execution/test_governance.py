@@ -4,9 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.chain.genesis import Parameters, sign_card
-from p2pledger.chain.new_member import Newcomer
+from p2pledger.chain.new_member import CandidateValidator
 from p2pledger.execution import governance, proposals
-from p2pledger.execution.governance import CastVote, Propose, candidates_in_vain
+from p2pledger.execution.governance import CastVote, Propose, lapsed_candidates
 from p2pledger.execution.proposals import Change, ParametersChange, RulesChange, SeatsChange
 from p2pledger.health.identity.membership import OrganisationSuspend
 from p2pledger.primitives import limits
@@ -163,7 +163,7 @@ def test_a_candidate_is_let_go_when_its_time_is_over(four: Members) -> None:
     agree(four, "Tal", "See")
 
     def in_vain() -> frozenset[NodeId]:
-        return candidates_in_vain(Height(four.height), four.now_ms, four.state, two.PERIODS)
+        return lapsed_candidates(Height(four.height), four.now_ms, four.state, two.PERIODS)
 
     assert in_vain() == set()
     four.now_ms += limits.PROPOSAL_NOTICE_MS + limits.PROPOSAL_READY_MS + 1
@@ -322,10 +322,10 @@ def test_a_card_is_its_organisation_s(four: Members) -> None:
     assert four.propose("Tal", admission("Feld")) == Code.OK
 
 
-def _signed_by(owner: str, organisation: str | None = None, name: str | None = None) -> Newcomer:
+def _signed_by(owner: str, organisation: str | None = None, name: str | None = None) -> CandidateValidator:
     card = newcomer(owner).card
     changed = replace(card, organisation=id16(organisation or owner), name=name or card.name)
-    return Newcomer.of(sign_card(changed, key(owner)))
+    return CandidateValidator.of(sign_card(changed, key(owner)))
 
 
 def test_a_change_that_has_become_impossible_is_not_adopted(four: Members) -> None:

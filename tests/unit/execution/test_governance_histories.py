@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from p2pledger.chain.epoch_config import NextCharter
+from p2pledger.chain.epoch_config import NextEpochConfig
 from p2pledger.chain.validators import quorum
 from p2pledger.execution import proposals
 from p2pledger.execution.proposals import SeatsChange
@@ -81,7 +81,13 @@ class History:
             self.keys[name] += 1
 
     def check(
-        self, number: int, before: NextCharter, after: NextCharter, seated: set[str], subjects: set[str], is_own: bool
+        self,
+        number: int,
+        before: NextEpochConfig,
+        after: NextEpochConfig,
+        seated: set[str],
+        subjects: set[str],
+        is_own: bool,
     ) -> None:
         in_favour = {name for name, agrees in self.words[number].items() if agrees and name in seated - subjects}
         assert is_own or len(in_favour) >= quorum(len(before.validators))

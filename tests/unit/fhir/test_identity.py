@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from p2pledger.fhir.identity import name_of
-from p2pledger.fhir.spans import Extracted
+from p2pledger.fhir.spans import ExtractedResource
 
 LASTING = {"system": "urn:lab", "value": "7"}
 
@@ -24,4 +24,4 @@ def test_a_record_is_known_by_its_id_or_its_first_lasting_identifier(
     resource: dict[str, Any], name: str | None
 ) -> None:
     """Whatever else a source writes there."""
-    assert name_of(Extracted(0, b"{}", resource | {"resourceType": "Observation"}, None, {}, "entry 0")) == name
+    assert name_of(ExtractedResource(0, b"{}", resource | {"resourceType": "Observation"}, None, {}, "entry 0")) == name

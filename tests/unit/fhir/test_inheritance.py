@@ -4,16 +4,16 @@ from typing import Any
 
 import pytest
 
-from p2pledger.fhir.inheritance import Known, Related, inherited
+from p2pledger.fhir.inheritance import EarlierRecord, RecordLinks, inherited
 from p2pledger.fhir.sensitivity import Label
-from p2pledger.fhir.spans import Extracted
+from p2pledger.fhir.spans import ExtractedResource
 
 PSY: set[Label] = {"PSY"}
 
 
-def labelled(resources: list[dict[str, Any]], sensitive: str, *earlier: Known) -> dict[str, set[Label]]:
+def labelled(resources: list[dict[str, Any]], sensitive: str, *earlier: EarlierRecord) -> dict[str, set[Label]]:
     """What each has in the end where the one with this id is about psychiatry."""
-    records = [Related.of(Extracted(index, b"", one)) for index, one in enumerate(resources)]
+    records = [RecordLinks.of(ExtractedResource(index, b"", one)) for index, one in enumerate(resources)]
     own = [PSY if one["id"] == sensitive else set[Label]() for one in resources]
     found = inherited(records, own, lambda: earlier)
     return {one["id"]: labels for one, labels in zip(resources, found, strict=True)}

@@ -10,7 +10,7 @@ from p2pledger.fhir.clinical_dates import clinical_date, month_of
 from p2pledger.fhir.compartments import CLASSES, class_of
 from p2pledger.fhir.resources import local_id, organisation_references
 from p2pledger.fhir.spans import extract_bundle, extract_ndjson
-from p2pledger.fhir.subjects import People
+from p2pledger.fhir.subjects import PatientResolver
 from p2pledger.primitives.errors import Rejected
 from tests.unit.fhir.samples import BULK_KINDS, PATIENTS, bundle, labels_of, ndjson
 
@@ -22,7 +22,7 @@ def _resources(name: str) -> list[dict[str, Any]]:
 @pytest.mark.parametrize("name", PATIENTS)
 def test_every_dated_sample_resource_has_a_month_and_every_clinical_one_its_patient(name: str) -> None:
     items = extract_bundle(bundle(name))
-    people = People()
+    people = PatientResolver()
     (patient,) = people.who(people.add(items[0].resource, items[0].full_url))
     for item in items:
         is_directory = item.resource_type in ("Organization", "Practitioner")
@@ -35,7 +35,7 @@ def test_every_dated_sample_resource_has_a_month_and_every_clinical_one_its_pati
 
 
 def test_bulk_resources_name_their_patients() -> None:
-    people = People()
+    people = PatientResolver()
     patients = {item.resource["id"] for item in extract_ndjson(ndjson("Patient"))}
     for kind in BULK_KINDS:
         for item in extract_ndjson(ndjson(kind)):

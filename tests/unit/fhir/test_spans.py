@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from p2pledger.fhir.spans import REMARK, End, Extracted, LeftOut, extract_bundle, extract_ndjson, read
+from p2pledger.fhir.spans import REMARK, BundleEnd, ExtractedResource, LeftOut, extract_bundle, extract_ndjson, read
 from p2pledger.primitives import limits
 from p2pledger.primitives.errors import Code, Rejected
 from tests.unit.fhir.samples import BULK_KINDS, PATIENTS, bundle, ndjson
@@ -179,7 +179,7 @@ ANSWER = """{"entry": [
 def test_a_file_in_pieces_gives_all_that_stands_in_it(size: int) -> None:
     """Wherever the pieces are cut, and wherever a Bundle says that it is one."""
     seen = list(read(ANSWER[at : at + size] for at in range(0, len(ANSWER), size)))
-    found = [one for one in seen if isinstance(one, Extracted)]
+    found = [one for one in seen if isinstance(one, ExtractedResource)]
     assert [(one.place, one.resource_type) for one in found] == [
         ("line 2, entry 0", "Basic"),
         ("line 6, entry 4, entry 0", "Basic"),
@@ -192,7 +192,7 @@ def test_a_file_in_pieces_gives_all_that_stands_in_it(size: int) -> None:
         ("line 4, entry 2", "a request that failed with status 404"),
         ("line 5, entry 3", "request.method 'DELETE', which brings no record"),
     ]
-    inner, outer = (one for one in seen if isinstance(one, End))
+    inner, outer = (one for one in seen if isinstance(one, BundleEnd))
     assert (outer.place, outer.matches, outer.head["total"], outer.link("next")) == ("line 1", 5, 7, "page2")
     assert (inner.place, outer.head["meta"]) == ("line 6, entry 4, line 1", {"security": [{"code": "R"}]})
 
@@ -206,7 +206,7 @@ def test_a_bundle_larger_than_any_resource_is_read(monkeypatch: pytest.MonkeyPat
     """Even where its type comes last: only a Bundle can be so large."""
     monkeypatch.setattr(limits, "FHIR_RESOURCE_BYTES_MAX", 100)
     data = '{"entry":[' + ",".join([_GOOD] * 50) + '],"resourceType":"Bundle"}'
-    assert len([one for one in read(iter(data)) if isinstance(one, Extracted)]) == 50
+    assert len([one for one in read(iter(data)) if isinstance(one, ExtractedResource)]) == 50
     with pytest.raises(Rejected, match="resourceType is 'List', and only a Bundle may be this large"):
         list(read(iter(data.replace('"Bundle"', '"List"'))))
 
@@ -223,6 +223,6 @@ def test_a_file_is_read_no_further_than_its_next_resource() -> None:
             yield "," + _GOOD
         yield "]}"
 
-    ahead = [taken - number for number, one in enumerate(read(pieces())) if isinstance(one, Extracted)]
+    ahead = [taken - number for number, one in enumerate(read(pieces())) if isinstance(one, ExtractedResource)]
     assert len(ahead) == 1_000
     assert max(ahead) <= 20

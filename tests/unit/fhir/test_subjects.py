@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from p2pledger.fhir.subjects import SEVERAL, UNKNOWN, People, attached_to, subjects_inside
+from p2pledger.fhir.subjects import SEVERAL, UNKNOWN, PatientResolver, attached_to, subjects_inside
 from p2pledger.primitives.errors import Rejected
 
 HERE, ELSEWHERE = "https://clinic.example/fhir", "https://other.example/fhir"
@@ -13,8 +13,8 @@ PATIENT = {"resourceType": "Patient", "id": "a", "identifier": [{"system": "urn:
 OTHER = {"system": "urn:oid:1.2.3", "value": "2002"}
 
 
-def people() -> People:
-    found = People()
+def people() -> PatientResolver:
+    found = PatientResolver()
     found.add(PATIENT, f"{HERE}/Patient/a")
     return found
 
@@ -94,7 +94,7 @@ def test_the_same_id_on_another_server_is_another_person(
 
 
 def test_bulk_files_without_addresses_come_from_the_one_server_that_they_name() -> None:
-    found = People()
+    found = PatientResolver()
     found.add(PATIENT)
     record = {"resourceType": "Observation", "subject": {"reference": f"{HERE}/Patient/a"}}
     assert found.who(found.add(record)) == {"a"}

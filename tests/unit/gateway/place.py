@@ -17,12 +17,12 @@ from msgspec.structs import replace
 from p2pledger.client.ledger import open_ledger
 from p2pledger.client.links import Node
 from p2pledger.custodian.service.database import Tables
-from p2pledger.custodian.service.dispatch import Desk
+from p2pledger.custodian.service.dispatch import CustodianDispatcher
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.issuer import Issuer
 from p2pledger.demo.r4_server import BASE, R4Server
-from p2pledger.fhir.spans import Extracted
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.config import GatewayConfig, LimitsSection, checked
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.http.client import client
@@ -32,7 +32,7 @@ from p2pledger.health import queries
 from p2pledger.health.access import log
 from p2pledger.health.access.log import LogLine
 from p2pledger.health.key_release import policy
-from p2pledger.health.key_release.policy import Moment
+from p2pledger.health.key_release.policy import ReleaseClock
 from p2pledger.network.api import JudgeReply, Reply, Request, Submit, SubmitMany
 from p2pledger.network.clients import ClientServer, Decided, Session
 from p2pledger.network.dry_run_api import JudgeAccess
@@ -44,7 +44,7 @@ from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Bytes16
 from p2pledger.records.vault import Vault
 from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.custodian_wire import OfficeQuestion
+from p2pledger.vault.custodian_wire import CustodianRequest
 from p2pledger.vault.objects import MemoryStore
 from p2pledger.vault.replicas import Replicas
 from p2pledger.vault.service import Caller, vault_port
@@ -83,7 +83,7 @@ class StoppableNode(TownNode):
         if not isinstance(request, JudgeAccess):
             return await super()._answer(session, request)
         now_ms, parameters = self.chain.now_ms - 1_000, self.chain.founding.parameters
-        moment = Moment(now_ms, now_ms, parameters.drift_ms, parameters.heartbeat_ms)
+        moment = ReleaseClock(now_ms, now_ms, parameters.drift_ms, parameters.heartbeat_ms)
         return JudgeReply(request.id, int(policy.judge_access(self.chain.state, request.access_id, moment)))
 
 
@@ -92,7 +92,7 @@ class HospitalServer(R4Server):
 
     is_lying = False
 
-    def is_meant(self, one: Extracted, request: Any) -> bool:
+    def is_meant(self, one: ExtractedResource, request: Any) -> bool:
         """While it lies, everybody's records are the patient's."""
         return super().is_meant(one, request) or (self.is_lying and one.resource_type == request.path_params["type"])
 
@@ -279,7 +279,7 @@ async def office_of(
     vault = Vault(MemoryStore(), wallet.custodian.box)
     replicas = Replicas(vault.store, [], home.keys.node, chain.chain, 1, vault.can_open)
     ledger = await nursery.start(_held, open_ledger(home.founding, nodes, wallet.account, QUICK, now_s))
-    desk = Desk(
+    desk = CustodianDispatcher(
         lambda: ledger,
         lambda: wallet,
         vault,
@@ -292,7 +292,7 @@ async def office_of(
     )
 
     async def answer(caller: Caller, question: Question) -> Answer:
-        assert isinstance(question, OfficeQuestion)
+        assert isinstance(question, CustodianRequest)
         asked[f"office: {type(question).__name__}"] += 1
         return await desk.answer(caller, question)
 

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from p2pledger.primitives.errors import Code
-from p2pledger.records.emergency import EmergencyShelf, seal_summary
+from p2pledger.records.emergency import EmergencyStore, seal_summary
 from tests.unit.gateway.place import Place
 
 SUMMARY = b'{"resourceType":"Bundle","type":"document"}'
@@ -25,9 +25,9 @@ async def ward(place: Place) -> AsyncIterator[Place]:
     yield place
 
 
-def shelf(place: Place) -> EmergencyShelf:
+def shelf(place: Place) -> EmergencyStore:
     house = place.organisation
-    return EmergencyShelf(place.folder / "emergency", place.chain.chain, house.organisation, house.custodian.box)
+    return EmergencyStore(place.folder / "emergency", place.chain.chain, house.organisation, house.custodian.box)
 
 
 async def summary(place: Place, patient: str = "ann", who: str = "dr-weber") -> httpx2.Response:

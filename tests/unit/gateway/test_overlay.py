@@ -7,7 +7,7 @@ import httpx2
 import pytest
 
 from p2pledger.custodian.service import staff
-from p2pledger.fhir.spans import Extracted
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access.journal_sender import send_once
 from p2pledger.primitives.errors import Code
 from tests.unit.gateway.place import Place, ids, observation
@@ -158,7 +158,7 @@ async def test_numbers_leave_as_they_were_written(place: Place) -> None:
     place.patient("ann")
     data = json.dumps({**observation("pulse"), "subject": {"reference": "Patient/ann"}, "valueQuantity": {}})
     record = data.replace('"valueQuantity": {}', '"valueQuantity": {"value": 1.50}').encode()
-    place.behind.records["Observation", "pulse"] = Extracted(0, record, json.loads(record))
+    place.behind.records["Observation", "pulse"] = ExtractedResource(0, record, json.loads(record))
     place.consent("ann")
     assert (await place.get("Observation/pulse")).content == record
 

@@ -11,7 +11,7 @@ import trio
 
 from p2pledger.cli.services.gateway import own_token
 from p2pledger.client.epochs import Epochs
-from p2pledger.custodian.client import HouseOffice
+from p2pledger.custodian.client import CustodianClient
 from p2pledger.demo.gateway import free_port, served
 from p2pledger.gateway.http.client import client
 from p2pledger.gateway.patient_gateway import OwnCustodian, OwnGateway, opened_own
@@ -88,7 +88,7 @@ async def test_nobody_else_is_let_in_and_no_record_is_changed(own: OwnPlace) -> 
 async def test_patients_ask_an_office_about_themselves_alone(own: OwnPlace) -> None:
     """Neither who others are nor what they have."""
     async with own.house.open(PATIENT) as office:
-        assert isinstance(office, HouseOffice)
+        assert isinstance(office, CustodianClient)
         assert len(await office.allowed(ANN, PID, "PATRQT")) == 1
         for question in (
             office.allowed(ANN, id16("doctor"), "PATRQT"),

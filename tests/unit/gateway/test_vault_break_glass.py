@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.audit.disclosures import Slip
+from p2pledger.audit.disclosures import AccessStatement
 from tests.unit.gateway.test_overlay import HIV
 from tests.unit.gateway.vaults import finding, vault_place
 from tests.unit.health.world import PID
@@ -24,5 +24,5 @@ async def test_broken_glass_opens_the_vault(tmp_path: Path) -> None:
         assert {"x", "virus"} == {entry["resource"]["id"] for entry in answer.json()["entry"]}
         assert (refused.status_code, (await place.ask("GET", "Observation/virus", **BTG)).status_code) == (404, 200)
         assert (await place.ask("GET", "Observation?patient=ann", who="dr-klein", **BTG)).status_code == 400
-        (slip,) = [Slip.load(text) for text in await place.office.slips(PID)]
+        (slip,) = [AccessStatement.load(text) for text in await place.office.slips(PID)]
         assert slip.reason == "unconscious"

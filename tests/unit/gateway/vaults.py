@@ -11,7 +11,7 @@ import httpx2
 import trio
 from prometheus_client import CollectorRegistry
 
-from p2pledger.custodian.client import HouseOffice
+from p2pledger.custodian.client import CustodianClient
 from p2pledger.custodian.service.database import Tables
 from p2pledger.custodian.service.patient_index import PeopleTable, Person
 from p2pledger.demo.gateway import free_port, served
@@ -51,7 +51,7 @@ class VaultPlace:
     """What a test asks; `ann` is the patient."""
 
     house: House
-    office: HouseOffice
+    office: CustodianClient
     writing: VaultWriting
     issuer: Issuer
     http: httpx2.AsyncClient

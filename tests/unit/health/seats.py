@@ -8,16 +8,16 @@ from p2pledger.health.threshold_key import contracts as threshold_key_contracts
 from p2pledger.health.threshold_key.contracts import ActiveKey
 from p2pledger.health.threshold_key.key_keeper import (
     STEP_MS,
+    CeremonyRequest,
     DeleteSecret,
-    DropWish,
+    DropCeremonyRequest,
     KeeperEffect,
+    KeeperInput,
     KeyKeeper,
+    LogKeeperEvent,
     ReportsKnown,
     SecretName,
     Send,
-    Sight,
-    Tell,
-    Wish,
     WriteSecret,
 )
 from p2pledger.primitives.crypto import SigningKey, sha256
@@ -37,14 +37,14 @@ class Seat:
     validator: ValidatorId
     secrets: dict[SecretName, bytes] = field(default_factory=dict)
     unreported: dict[bytes, int] = field(default_factory=dict)
-    wishes: set[Wish] = field(default_factory=set)
+    wishes: set[CeremonyRequest] = field(default_factory=set)
     begins: bool = True
     lives: int = 0
     now_ms: int = 0
     loses: Callable[[tuple[Duty, ...]], bool] = lambda operations: False
     """Which of its transactions never arrive."""
     sent: list[tuple[Code, tuple[Duty, ...]]] = field(default_factory=list)
-    told: list[Tell] = field(default_factory=list)
+    told: list[LogKeeperEvent] = field(default_factory=list)
 
     def __post_init__(self) -> None:
         self.start()
@@ -63,13 +63,13 @@ class Seat:
             begins=self.begins,
         )
 
-    def wish(self, wish: Wish) -> None:
+    def wish(self, wish: CeremonyRequest) -> None:
         self.wishes.add(wish)
         self.keeper.wished(wish)
 
-    def sight(self, *, is_at_tip: bool = True, all_linked: bool = True) -> Sight:
+    def sight(self, *, is_at_tip: bool = True, all_linked: bool = True) -> KeeperInput:
         block_ms = self.ledger.now_ms - 1_000
-        return Sight(self.ledger.state, block_ms, self.ledger.now_ms, self.now_ms, is_at_tip, all_linked)
+        return KeeperInput(self.ledger.state, block_ms, self.ledger.now_ms, self.now_ms, is_at_tip, all_linked)
 
     def step(self) -> int:
         """Perform what is to be done; how many effects that was."""
@@ -95,9 +95,9 @@ class Seat:
                 for access_id, count in effect.counts.items():
                     if self.unreported.get(access_id) == count:
                         del self.unreported[access_id]
-            case DropWish():
+            case DropCeremonyRequest():
                 self.wishes.discard(effect.wish)
-            case Tell():
+            case LogKeeperEvent():
                 self.told.append(effect)
 
     @property

@@ -16,8 +16,8 @@ from p2pledger.health.medicines.contracts import PackReceive, PackShip, ProductR
 from p2pledger.health.medicines.stock import ShortHandle, pack_of
 from p2pledger.health.medicines.trade_keys import PERIOD_MS
 from p2pledger.medicines import client
-from p2pledger.medicines.client import PackageNames, Trader, check, commission, is_with_us, opening
-from p2pledger.medicines.epcis.gs1 import Printed, read_code
+from p2pledger.medicines.client import PackageNames, Trader, check, commission, is_with_us, new_trade_key
+from p2pledger.medicines.epcis.gs1 import Gs1Code, read_code
 from p2pledger.medicines.serial_lists import read_serials
 from p2pledger.primitives.codec import Record
 from p2pledger.primitives.crypto import SigningKey
@@ -28,7 +28,7 @@ from tests.unit.health.medicines import CORNER, MAKER, Trade, account, short, un
 
 NAMES = PackageNames(b"n" * 32)
 GTIN, SERIAL, SSCC = "09504000054007", "1234", "106141412345678908"
-PRINTED = Printed(GTIN, SERIAL)
+PRINTED = Gs1Code(GTIN, SERIAL)
 UNIT = NAMES.unit(GTIN, SERIAL)
 
 
@@ -66,7 +66,7 @@ class OneNode:
 def opened(trade: Trade, name: str, number: int = 0) -> SigningKey:
     """A new key of this member, which the chain knows."""
     members = directory.organisations(trade.state)
-    new, operation = opening(trader(name), members, trade.chain, trade.now_ms // PERIOD_MS, number)
+    new, operation = new_trade_key(trader(name), members, trade.chain, trade.now_ms // PERIOD_MS, number)
     trade.does(new, operation)
     return new
 
@@ -75,7 +75,8 @@ def test_a_ring_has_those_who_trade_alike(trade: Trade) -> None:
     """Pharmacies open other keys, so they hide no wholesaler; and a second try draws no second ring."""
     members, period = list(directory.organisations(trade.state)), trade.now_ms // PERIOD_MS
     rings = {
-        name: opening(trader(name), members, trade.chain, period, 0)[1].terms.members for name in ("Trader", "Corner")
+        name: new_trade_key(trader(name), members, trade.chain, period, 0)[1].terms.members
+        for name in ("Trader", "Corner")
     }
     assert rings["Trader"] == tuple(sorted(map(id16, ("Trader", "Maker", "Agency"))))
     assert rings["Corner"] == tuple(sorted(map(id16, ("Corner", "Market"))))
@@ -83,7 +84,7 @@ def test_a_ring_has_those_who_trade_alike(trade: Trade) -> None:
         replace(members[0], id=id16(name), kind="research", account=account(key(name))) for name in map(str, range(40))
     ]
     first, again, other = (
-        opening(trader("Trader"), [*members, *later], trade.chain, period, number)[1].terms.members
+        new_trade_key(trader("Trader"), [*members, *later], trade.chain, period, number)[1].terms.members
         for number in (0, 0, 1)
     )
     assert first == again != other

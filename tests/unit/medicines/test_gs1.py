@@ -4,11 +4,11 @@ from datetime import UTC, datetime
 
 import pytest
 
-from p2pledger.medicines.epcis.gs1 import TEXT_MAX, Printed, read_code
+from p2pledger.medicines.epcis.gs1 import TEXT_MAX, Gs1Code, read_code
 from p2pledger.primitives.errors import InvalidInput
 
 NEW_YEAR_MS = int(datetime(2027, 1, 1, tzinfo=UTC).timestamp() * 1000)
-PACKAGE = Printed("09504000054007", "1ABC(1", "LOT7", NEW_YEAR_MS)
+PACKAGE = Gs1Code("09504000054007", "1ABC(1", "LOT7", NEW_YEAR_MS)
 
 
 @pytest.mark.parametrize(
@@ -30,9 +30,9 @@ def test_a_package_by_any_way(text: str) -> None:
 def test_other_things_with_codes() -> None:
     """A link on a package, a product alone, a pallet."""
     link = "https://id.gs1.org/01/09504000054007/10/LOT7/21/ABC?17=261231"
-    assert read_code(link) == Printed("09504000054007", "ABC", "LOT7", NEW_YEAR_MS)
-    assert read_code("(01)09504000054007") == Printed("09504000054007")
-    assert read_code("00106141412345678908") == Printed(sscc="106141412345678908")
+    assert read_code(link) == Gs1Code("09504000054007", "ABC", "LOT7", NEW_YEAR_MS)
+    assert read_code("(01)09504000054007") == Gs1Code("09504000054007")
+    assert read_code("00106141412345678908") == Gs1Code(sscc="106141412345678908")
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 import pytest
 
-from p2pledger.medicines.epcis.gs1 import Printed
+from p2pledger.medicines.epcis.gs1 import Gs1Code
 from p2pledger.medicines.epcis.identifiers import canonical, place, thing
 from p2pledger.primitives.errors import InvalidInput
 
@@ -43,8 +43,8 @@ def test_other_names_stay(uri: str) -> None:
 @pytest.mark.slow
 def test_things_and_places_have_check_digits() -> None:
     """A URN has none; a link may have a wrong one."""
-    assert thing("urn:epc:id:sgtin:0614141.107346.2(17") == Printed("10614141073464", "2(17")
-    assert thing("urn:epc:id:sscc:0614141.1234567890") == Printed(sscc="106141412345678908")
+    assert thing("urn:epc:id:sgtin:0614141.107346.2(17") == Gs1Code("10614141073464", "2(17")
+    assert thing("urn:epc:id:sscc:0614141.1234567890") == Gs1Code(sscc="106141412345678908")
     assert place("urn:epc:id:sgln:0614141.00777.G7") == "0614141007776"
     assert place("https://acme.example/ward/7") == "https://acme.example/ward/7"
     with pytest.raises(InvalidInput, match="0614141007777 has a wrong check digit"):

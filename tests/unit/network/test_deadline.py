@@ -6,7 +6,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from p2pledger.network.deadline import Alarm
+from p2pledger.network.deadline import MovableDeadline
 
 
 @pytest.mark.parametrize(
@@ -17,7 +17,7 @@ async def test_it_rings_at_the_moment_that_was_set_last(
     autojump_clock: MockClock, nursery: trio.Nursery, first: float, moves: list[float], rings_at: float
 ) -> None:
     """Whether that is earlier or later than the one it waits for."""
-    alarm = Alarm(first)
+    alarm = MovableDeadline(first)
 
     async def move() -> None:
         for at in moves:

@@ -7,7 +7,7 @@ import trio
 from trio.testing import MockClock, memory_stream_pair, wait_all_tasks_blocked
 
 from p2pledger.network.frame import Tag, encode_frame
-from p2pledger.network.pending_connections import Lobby, MeteredStream, accept_forever, receive_first
+from p2pledger.network.pending_connections import MeteredStream, PendingConnections, accept_forever, receive_first
 from p2pledger.primitives.errors import InvalidInput, Unavailable
 
 
@@ -23,7 +23,7 @@ async def test_a_slow_handshake_ends_after_its_time(autojump_clock: MockClock) -
     async with trio.open_nursery() as nursery:
         nursery.start_soon(drip)
         with pytest.raises(Unavailable, match="no handshake within 5 s"):
-            async with Lobby(4).visit("10.0.0.1"):
+            async with PendingConnections(4).visit("10.0.0.1"):
                 await receive_first(near, Tag.HELLO)
         assert 5 <= trio.current_time() < 6
         nursery.cancel_scope.cancel()
@@ -31,7 +31,7 @@ async def test_a_slow_handshake_ends_after_its_time(autojump_clock: MockClock) -
 
 async def test_the_crowd_makes_room_for_others(nursery: trio.Nursery) -> None:
     """A flood from one address throws out its own oldest, never the lonely visitor from elsewhere."""
-    lobby = Lobby(3, seconds=1000)
+    lobby = PendingConnections(3, seconds=1000)
     gone: list[str] = []
 
     async def visit(address: str, name: str) -> None:

@@ -29,11 +29,11 @@ from p2pledger.network import api
 from p2pledger.network.clients import Session
 from p2pledger.node.client_port.receipts import Receipts
 from p2pledger.node.client_port.server import Server
-from p2pledger.node.client_port.submissions import Intake
+from p2pledger.node.client_port.submissions import SubmissionHandler
 from p2pledger.node.driver import Answered, ConsensusSigner
-from p2pledger.node.monitoring.health_check import Watch
+from p2pledger.node.monitoring.health_check import HealthMonitor
 from p2pledger.node.monitoring.metrics import make_metrics
-from p2pledger.node.monitoring.peer_reports import OwnReport, Reports
+from p2pledger.node.monitoring.peer_reports import OwnReport, PeerReports
 from p2pledger.node.verifier import Submission
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import Rejected
@@ -148,8 +148,8 @@ def server_of(
 ) -> Server:
     """What a node answers at its client port; nobody asks this one for shares."""
     receipts = Receipts(engine, ledger, now)
-    intake = Intake(engine, receipts, make_metrics(), driver)
-    reports = Reports(OwnReport(engine, ledger, Watch(engine, now)), None)  # type: ignore[arg-type]
+    intake = SubmissionHandler(engine, receipts, make_metrics(), driver)
+    reports = PeerReports(OwnReport(engine, ledger, HealthMonitor(engine, now)), None)  # type: ignore[arg-type]
     return Server(engine, ledger, receipts, intake, reports, None, None, None)  # type: ignore[arg-type]
 
 

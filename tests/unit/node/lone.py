@@ -30,7 +30,7 @@ from p2pledger.node.driver import ConsensusSigner
 from p2pledger.node.genesis.ceremony import create_consortium
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.ledger import open_ledger
-from p2pledger.node.maintenance.archiver import Step, archive_at_once
+from p2pledger.node.maintenance.archiver import ArchiveStep, archive_at_once
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, Height, Millis, Nonce
 from p2pledger.rules import KNOWN
@@ -104,7 +104,7 @@ class Lone:
 
     def _archive(self, asked: Archive) -> Height | None:
         if self.dies_after_archive:
-            step = Step(self.home.founding, self.ledger, self.state, asked)
+            step = ArchiveStep(self.home.founding, self.ledger, self.state, asked)
             step.begin(self.home.archives)
             step.more()
             step.keep()

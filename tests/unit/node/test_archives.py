@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from p2pledger.engine.archive import ArchivePart
 from p2pledger.engine.retention import Retention
 from p2pledger.messages import PastReply
-from p2pledger.node.client_port.archived_blocks import OldBlocks
+from p2pledger.node.client_port.archived_blocks import ArchivedBlocks
 from p2pledger.node.home.home import Home
 from p2pledger.node.maintenance.part_files import read_parts, write_part
 from p2pledger.node.maintenance.resync import stopped
@@ -113,7 +113,7 @@ def test_a_changed_archive_proves_nothing(home: Home, tmp_path: Path) -> None:
 
 def test_who_asks_for_what_is_gone_is_told_so(node: Lone) -> None:
     """For a block and for a receipt; what is here, or was never made, is no matter of that."""
-    gone, old = node.engine.executor.gone, OldBlocks(node.engine, node.ledger)
+    gone, old = node.engine.executor.gone, ArchivedBlocks(node.engine, node.ledger)
     assert gone > 0
     for ask in (lambda: old.demand(Height(1)), lambda: old.demand_receipt(3, Nonce(1))):
         with pytest.raises(Rejected, match="archive") as refused:

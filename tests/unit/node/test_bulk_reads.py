@@ -8,7 +8,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from p2pledger.chain.epoch_config import Charters
+from p2pledger.chain.epoch_config import EpochConfigs
 from p2pledger.client.drafts import Draft
 from p2pledger.consensus.anchor import check_anchor
 from p2pledger.health import state_keys, watched_keys
@@ -104,7 +104,7 @@ async def test_on_a_quiet_chain_the_proof_reaches_the_newest_block(ward: Ward) -
     for _ in range(5):
         ward.node.wait_ms(HEARTBEAT_MS)
     after = await ward.asks(PATIENT, GetAffairs(1, ward.pid))
-    assert check_anchor(after.anchor, Charters(ward.node.home.founding)).height == after.height == before.height
+    assert check_anchor(after.anchor, EpochConfigs(ward.node.home.founding)).height == after.height == before.height
     assert all(header.is_empty for header in after.anchor.headers)
     assert after.anchor.headers[-1].time_ms == ward.node.now.wall_ms
 

@@ -18,7 +18,7 @@ from p2pledger.engine.events import Answer, Submitted
 from p2pledger.execution import keys
 from p2pledger.health.identity import directory
 from p2pledger.node.chain_recovery import new_chain
-from p2pledger.node.chain_recovery.closing_statement import ClosingPaper, close
+from p2pledger.node.chain_recovery.closing_statement import ClosingStatementFile, close
 from p2pledger.node.genesis.ceremony import card_from_json
 from p2pledger.node.home.home import Home
 from p2pledger.node.maintenance import snapshot
@@ -39,8 +39,8 @@ class Lost:
     """A chain whose only member has closed, and the genesis that it makes of it."""
 
     home: Home
-    paper: ClosingPaper
-    prepared: new_chain.Assembled
+    paper: ClosingStatementFile
+    prepared: new_chain.RecoveryGenesis
     file: Path
 
     def signed(self) -> SignedNextGenesis:

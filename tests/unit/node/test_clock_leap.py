@@ -8,7 +8,7 @@ from p2pledger.client.ledger import Receipt, open_ledger
 from p2pledger.client.links import Node
 from p2pledger.engine.events import Now
 from p2pledger.health.identity.credentials import CredentialIssue
-from p2pledger.node.environment import Surroundings, machine_time
+from p2pledger.node.environment import NodeEnvironment, machine_time
 from p2pledger.node.genesis.ceremony import create_consortium
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.stores import opened_stores
@@ -38,7 +38,7 @@ async def test_clients_go_on_after_a_leap_of_a_day(tmp_path: Path) -> None:
         return Now(moment.monotonic_ms, moment.wall_ms + ahead_ms)
 
     with opened_stores(home) as stores:
-        member = MemberNode(home, stores, Surroundings(now))
+        member = MemberNode(home, stores, NodeEnvironment(now))
         async with trio.open_nursery() as nursery:
             await nursery.start(member.take_part)
             nodes = [Node("127.0.0.1", member.ports["client"], home.node)]

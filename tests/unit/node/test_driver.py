@@ -22,7 +22,7 @@ from p2pledger.execution.contract import Application, Call, Outcome
 from p2pledger.messages import Agreement, BatchPush, InquiryAnswer, Relay, parse_message
 from p2pledger.network.peers import PeerLinks
 from p2pledger.node.driver import FLOOR_EVERY_HEIGHTS, RIDE_ALONG_MS, ConsensusSigner, Driver
-from p2pledger.node.environment import Surroundings
+from p2pledger.node.environment import NodeEnvironment
 from p2pledger.node.monitoring.metrics import make_metrics
 from p2pledger.node.verifier import Submission
 from p2pledger.primitives.codec import Record, encode
@@ -54,7 +54,7 @@ def driver_of(folder: Path, application: Application, n: int = 1, me: int = 0) -
     founding = consortium.founding
     ledger, state = MemoryLedgerStore(founding.chain, founding.header.hash), MemoryStateStore()
     state.flush(genesis_flush({1: application}, founding))
-    now = Surroundings().now()
+    now = NodeEnvironment().now()
     validator = consortium.validator(me)
     engine = Engine(founding, {1: application}, consortium.nodes[me], validator, ledger, state, now, life=1)
     floor = SignFloor(folder / "floor")

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.node.home.backup import CopyPace, copy_home, prove_copy
+from p2pledger.node.home.backup import CopyRateLimiter, copy_home, prove_copy
 from p2pledger.node.home.home import Home
 from p2pledger.node.home.stores import check_stores
 from p2pledger.primitives.errors import ConfigError, InvalidInput, StoreError
@@ -69,7 +69,7 @@ def test_a_copy_takes_its_time() -> None:
         slept.append(seconds)
         now[0] += seconds
 
-    pace = CopyPace(100, lambda: now[0], sleep)
+    pace = CopyRateLimiter(100, lambda: now[0], sleep)
     pace(50)
     now[0] += 0.2
     pace(100)

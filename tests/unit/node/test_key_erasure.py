@@ -8,8 +8,8 @@ import pytest
 import trio
 
 from p2pledger.execution import keys
-from p2pledger.execution.epoch_configs import Sat
-from p2pledger.node.environment import Surroundings
+from p2pledger.execution.epoch_configs import ValidatorTenure
+from p2pledger.node.environment import NodeEnvironment
 from p2pledger.node.genesis.ceremony import create_consortium, default_members
 from p2pledger.node.genesis.files import card_from_json
 from p2pledger.node.home.home import Home
@@ -30,7 +30,7 @@ def home(tmp_path: Path) -> Home:
 async def look(home: Home, until: Epoch | None, committed: list[Epoch]) -> None:
     """Have it look once for each epoch in which a block is committed, after a seat that has ended with `until`."""
     state = Overlay(NOTHING)
-    state.apply({keys.sat(home.validator): encode(Sat(home.card.organisation, Epoch(0), until))})
+    state.apply({keys.sat(home.validator): encode(ValidatorTenure(home.card.organisation, Epoch(0), until))})
     replica = SimpleNamespace(committed_certificate=None)
     engine = SimpleNamespace(executor=SimpleNamespace(state=state), replica=replica)
     waiting = iter(committed)
@@ -43,7 +43,7 @@ async def look(home: Home, until: Epoch | None, committed: list[Epoch]) -> None:
         await trio.lowlevel.checkpoint()
 
     receipts = SimpleNamespace(news=next_block)
-    await erase_ended_key(home, cast(Any, engine), cast(Any, receipts), Surroundings())
+    await erase_ended_key(home, cast(Any, engine), cast(Any, receipts), NodeEnvironment())
 
 
 async def test_the_key_of_an_ended_seat_is_erased_once_others_have_committed_without_it(home: Home) -> None:

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.chain.block import Header
-from p2pledger.chain.epoch_config import Charter, NextCharter, first_charter
+from p2pledger.chain.epoch_config import EpochConfig, NextEpochConfig, first_epoch_config
 from p2pledger.chain.transaction import parse, sign
 from p2pledger.chain.validators import Validator, ValidatorSet
 from p2pledger.consensus.certificates import build_certificate
@@ -38,7 +38,7 @@ def certified(header: Header, voter: SigningKey, validators: ValidatorSet) -> Ce
     return build_certificate("commit", (header.epoch, View(0), header.height), header.hash, signed, validators)
 
 
-def block_on(parent: Header, charter: Charter, following: NextCharter | None) -> Header:
+def block_on(parent: Header, charter: EpochConfig, following: NextEpochConfig | None) -> Header:
     return replace(
         parent,
         epoch=charter.epoch,
@@ -54,8 +54,8 @@ def block_on(parent: Header, charter: Charter, following: NextCharter | None) ->
 
 
 def move(
-    ledger: LmdbLedgerStore, charter: Charter, voter: SigningKey, is_ending_certified: bool = True
-) -> tuple[Charter, SigningKey]:
+    ledger: LmdbLedgerStore, charter: EpochConfig, voter: SigningKey, is_ending_certified: bool = True
+) -> tuple[EpochConfig, SigningKey]:
     """The only member takes another key; a block of it in the new epoch."""
     tip = ledger.block(ledger.tip())
     assert tip is not None
@@ -63,7 +63,7 @@ def move(
     heir = key(f"voter {charter.epoch + 1}")
     members = (Validator(ValidatorId(heir.public), seat.node, seat.organisation),)
     first = Height(tip.header.height + 2)
-    following = NextCharter(charter.rules, Epoch(charter.epoch + 1), first, members, charter.parameters)
+    following = NextEpochConfig(charter.rules, Epoch(charter.epoch + 1), first, members, charter.parameters)
     last = block_on(tip.header, charter, following)
     later = following.after(last)
     next_block = block_on(last, later, None)
@@ -95,7 +95,7 @@ def moved(tmp_path_factory: pytest.TempPathFactory) -> Home:
     """Its member has changed its key three times."""
     home = young(tmp_path_factory.mktemp("later") / "consortium")
     ledger = opened(home)
-    charter, voter = first_charter(home.founding), home.keys.consensus
+    charter, voter = first_epoch_config(home.founding), home.keys.consensus
     for _ in range(EPOCHS):
         charter, voter = move(ledger, charter, voter)
     ledger.close()
@@ -236,7 +236,7 @@ def test_the_end_of_an_epoch_is_saved_with_its_certificate(tmp_path: Path) -> No
     """After a crash a ledger may lack it for a while."""
     home = young(tmp_path / "consortium")
     ledger = opened(home)
-    move(ledger, first_charter(home.founding), home.keys.consensus, is_ending_certified=False)
+    move(ledger, first_epoch_config(home.founding), home.keys.consensus, is_ending_certified=False)
     ledger.close()
     with pytest.raises(Unavailable, match="ends an epoch, and this node does not have its certificate yet"):
         file_of(home)

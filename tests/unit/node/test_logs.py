@@ -8,7 +8,7 @@ import pytest
 import structlog
 
 from p2pledger.node.monitoring import logs
-from p2pledger.node.monitoring.logs import REDACTED, Repeats, configure_logs, redact
+from p2pledger.node.monitoring.logs import REDACTED, RepeatLimiter, configure_logs, redact
 from p2pledger.primitives.errors import InvalidInput
 
 PERSONAL = ["Fidel Bins", "1971-03-02", "999-12-3456", "fidel@example.org", "peanut allergy"]
@@ -58,7 +58,7 @@ def test_the_level_changes_for_loggers_that_are_in_use(stream):
 def test_what_repeats_is_counted_instead():
     """A flood costs 60 lines a minute for each event and node; others are still heard."""
     now = [0.0]
-    repeats = Repeats(lambda: now[0])
+    repeats = RepeatLimiter(lambda: now[0])
 
     def written(count, **event):
         kept = []

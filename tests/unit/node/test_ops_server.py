@@ -9,7 +9,7 @@ import pytest
 
 from p2pledger.node.config import Address
 from p2pledger.node.monitoring.metrics import make_metrics
-from p2pledger.node.monitoring.ops_server import STALE_S, THREADS_MAX, Board, Facts, OpsServer, answer
+from p2pledger.node.monitoring.ops_server import STALE_S, THREADS_MAX, HealthBoard, HealthFacts, OpsServer, answer
 from p2pledger.primitives.errors import ConfigError
 
 LOOPBACK = Address("127.0.0.1", 0)
@@ -30,7 +30,7 @@ def clock():
 
 @pytest.fixture
 def board(clock):
-    return Board(clock)
+    return HealthBoard(clock)
 
 
 def ask(board, target):
@@ -52,9 +52,9 @@ def test_a_node_that_has_said_nothing_is_alive_but_not_ready(board):
 
 def test_ready_means_that_every_check_holds(board):
     """And verbose says which one does not."""
-    board.post(Facts({"replayed": True, "quorum": True}))
+    board.post(HealthFacts({"replayed": True, "quorum": True}))
     assert ask(board, "/readyz").status == 200
-    board.post(Facts({"replayed": True, "quorum": False}))
+    board.post(HealthFacts({"replayed": True, "quorum": False}))
     reply = ask(board, "/readyz?verbose")
     assert reply.status == 503
     assert reply.body.decode().splitlines() == ["[+] alive", "[+] replayed", "[-] quorum", "not ready"]
@@ -62,11 +62,11 @@ def test_ready_means_that_every_check_holds(board):
 
 def test_a_node_without_a_sign_of_life_is_not_alive(board, clock):
     """The loop that should post is stuck; the ops port is not."""
-    board.post(Facts({"replayed": True}))
+    board.post(HealthFacts({"replayed": True}))
     clock.now += STALE_S
     assert ask(board, "/livez").status == 503
     assert ask(board, "/readyz").status == 503
-    board.post(Facts({"replayed": True}))
+    board.post(HealthFacts({"replayed": True}))
     assert ask(board, "/livez").status == 200
 
 
@@ -86,7 +86,7 @@ def test_it_answers_over_http_on_the_port_it_says(board):
     """All four pages, on any free port."""
     metrics = make_metrics()
     metrics.consensus_height.set(42)
-    board.post(Facts({"replayed": True}, {"version": "0.1.0", "protocol": 1}))
+    board.post(HealthFacts({"replayed": True}, {"version": "0.1.0", "protocol": 1}))
     with OpsServer(LOOPBACK, board, metrics.registry) as ops:
         assert get(ops.port, "/livez")[:2] == (200, "ok\n")
         assert get(ops.port, "/readyz?verbose")[0] == 200

@@ -10,14 +10,14 @@ from typing import Any, cast
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.chain.epoch_config import first_charter
-from p2pledger.chain.new_member import Newcomer
+from p2pledger.chain.epoch_config import first_epoch_config
+from p2pledger.chain.new_member import CandidateValidator
 from p2pledger.chain.validators import ValidatorSet
 from p2pledger.execution import keys
 from p2pledger.network.peers import Peer
 from p2pledger.node.genesis.ceremony import create_consortium, default_members, init_machine, init_member
 from p2pledger.node.home.home import Home
-from p2pledger.node.peer_directory import Roster, seated_peers
+from p2pledger.node.peer_directory import PeerDirectory, validator_peers
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.ids import NodeId
 from p2pledger.state.overlay import Overlay
@@ -34,14 +34,14 @@ class Links:
         self.peers = peers
 
 
-def seen_by(home: Home, speaking: set[NodeId], later: list[Newcomer]) -> Mapping[NodeId, Peer]:
+def seen_by(home: Home, speaking: set[NodeId], later: list[CandidateValidator]) -> Mapping[NodeId, Peer]:
     """The peers that a node takes from a state in which these nodes speak for seats."""
     state, links = Overlay(NOTHING), Links()
     state.apply({keys.speaker(node): bytes(32) for node in speaking})
     state.apply({keys.PASS + one.node: encode(one.pass_) for one in later})
     executor = SimpleNamespace(state=state, last=SimpleNamespace(height=0, time_ms=0))
     engine = SimpleNamespace(executor=executor, charters=SimpleNamespace(names={}))
-    Roster(home, cast(Any, engine), cast(Any, links)).look()
+    PeerDirectory(home, cast(Any, engine), cast(Any, links)).look()
     return links.peers
 
 
@@ -54,7 +54,7 @@ def members(tmp_path: Path) -> list[Home]:
 def test_a_replaced_machine_is_dialed_where_its_member_was(members: list[Home], tmp_path: Path) -> None:
     """Settings name members, so after all machines were replaced one by one each still finds the others."""
     first, *others = members
-    new = [Newcomer.of(init_machine(tmp_path / one.card.name, one.card, one.layout.keys)) for one in others]
+    new = [CandidateValidator.of(init_machine(tmp_path / one.card.name, one.card, one.layout.keys)) for one in others]
     peers = seen_by(first, {first.node, *(one.node for one in new)}, new)
     assert [peers[one.node].address for one in new] == [("127.0.0.1", 20_010 + 10 * place) for place in range(3)]
     assert [peers[one.node].address for one in others] == [None] * 3
@@ -67,7 +67,7 @@ def test_a_later_member_is_dialed_where_the_settings_say(members: list[Home], tm
     at = f'[p2p.peers]\n"{card.card.node.hex()}" = "clinic.example:7420"'
     config.write_text(config.read_text().replace("[p2p.peers]", at))
     home = Home.load(members[0].layout.root, {})
-    peers = seen_by(home, {*(one.node for one in members), card.card.node}, [Newcomer.of(card)])
+    peers = seen_by(home, {*(one.node for one in members), card.card.node}, [CandidateValidator.of(card)])
     assert peers[card.card.node].address == ("clinic.example", 7420)
     assert all(peers[one.node].address for one in members[1:])
 
@@ -75,11 +75,11 @@ def test_a_later_member_is_dialed_where_the_settings_say(members: list[Home], tm
 def test_only_those_who_vote_are_waited_for(members: list[Home]) -> None:
     """For the first joint key: not for those who have left, nor for those whom the settings leave out."""
     first, second, third, fourth = members
-    founded = first_charter(first.founding)
-    assert seated_peers(first, founded) == {second.node, third.node, fourth.node}
+    founded = first_epoch_config(first.founding)
+    assert validator_peers(first, founded) == {second.node, third.node, fourth.node}
     newcomer = replace(founded.validators.members[0], node=NodeId(bytes(32)))
     seats = [one for one in founded.validators.members if one.node in (first.node, second.node, third.node)]
     later = dataclasses.replace(founded, validators=ValidatorSet((*seats, newcomer)))
     lines = first.layout.config.read_text().splitlines(keepends=True)
     first.layout.config.write_text("".join(line for line in lines if third.card.name not in line))
-    assert seated_peers(Home.load(first.layout.root, {}), later) == {second.node, newcomer.node}
+    assert validator_peers(Home.load(first.layout.root, {}), later) == {second.node, newcomer.node}

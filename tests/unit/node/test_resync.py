@@ -20,7 +20,7 @@ from p2pledger.engine.ports import LiftHalt, PutJournal
 from p2pledger.execution import keys
 from p2pledger.execution.contract import Call, Outcome, Rulebook
 from p2pledger.node.home.home import Home
-from p2pledger.node.maintenance.resync import Rebuilt, halt_mark, stopped
+from p2pledger.node.maintenance.resync import VerifiedState, halt_mark, stopped
 from p2pledger.node.node import opened
 from p2pledger.primitives.codec import Record, encode
 from p2pledger.primitives.errors import ConfigError, StoreError
@@ -73,7 +73,7 @@ def halted(home: Home) -> HaltRecord:
     return mark
 
 
-def resynchronised(home: Home, rules: Rulebook = KNOWN) -> Rebuilt:
+def resynchronised(home: Home, rules: Rulebook = KNOWN) -> VerifiedState:
     with stopped(home, rules) as node:
         return node.rebuild(lambda what, done, total: None)
 

@@ -9,10 +9,10 @@ import trio
 import trio.testing
 from msgspec.structs import replace
 
-from p2pledger.chain.epoch_config import first_charter
+from p2pledger.chain.epoch_config import first_epoch_config
 from p2pledger.consensus.replica import Replica
 from p2pledger.engine.events import Now
-from p2pledger.engine.peer_activity import Pulse
+from p2pledger.engine.peer_activity import PeerActivity
 from p2pledger.engine.timers import Timers
 from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.health.key_release.deposits import DepositTable
@@ -23,7 +23,7 @@ from p2pledger.network import api
 from p2pledger.network.clients import Session
 from p2pledger.network.dry_run_api import Foresee, JudgeAccess
 from p2pledger.node.keys import share_release
-from p2pledger.node.keys.share_release import Releasing, is_current
+from p2pledger.node.keys.share_release import ShareReleaseHandler, is_current
 from p2pledger.node.monitoring.metrics import make_metrics
 from p2pledger.primitives import limits
 from p2pledger.primitives.crypto import SigningKey
@@ -47,8 +47,8 @@ class Tip:
         self.founding, self.chain = world.founding, world.chain
         self.is_at_tip = True
         self.me = NodeId(bytes(32))
-        self.replica = Replica(first_charter(world.founding), None)
-        self.pulse = Pulse(self.replica, Timers(Now(0, 0)))
+        self.replica = Replica(first_epoch_config(world.founding), None)
+        self.pulse = PeerActivity(self.replica, Timers(Now(0, 0)))
 
     @property
     def validator(self) -> ValidatorId | None:
@@ -73,7 +73,7 @@ class Node:
         """Happens on the chain after the entries are durable."""
         self.new_block = trio.Event()
         self.metrics = make_metrics()
-        self.releasing = Releasing(
+        self.releasing = ShareReleaseHandler(
             self.tip,  # type: ignore[arg-type]
             self.holder_of,
             self.one_time_holder_of,

@@ -7,8 +7,8 @@ import pytest
 import trio
 from trio.testing import wait_all_tasks_blocked
 
-from p2pledger.chain.epoch_config import Charters
-from p2pledger.engine.signature_checks import Checker
+from p2pledger.chain.epoch_config import EpochConfigs
+from p2pledger.engine.signature_checks import SignatureChecker
 from p2pledger.node.verifier import CHUNK, Submission, Verifier
 from p2pledger.primitives.errors import Rejected
 from p2pledger.rules import KNOWN
@@ -27,7 +27,7 @@ async def test_each_signature_of_a_submission_is_counted_once(tmp_path: Path) ->
             done.set()
 
     with lone_node(home) as lone:
-        verifier = Verifier(Checker(Charters(home.founding), KNOWN), lambda _: None, threads=1)
+        verifier = Verifier(SignatureChecker(EpochConfigs(home.founding), KNOWN), lambda _: None, threads=1)
         verifier.ask_submission(Submission([lone.registration(1)], note))
         verifier.ask_submission(Submission([lone.registration(2), lone.registration(3)], note))
         assert verifier.submissions_waiting == 3
@@ -51,7 +51,7 @@ async def test_a_few_are_checked_on_the_spot_but_overtake_nothing(
     order: list[str] = []
     done = trio.Event()
     with lone_node(home) as lone:
-        verifier = Verifier(Checker(Charters(home.founding), KNOWN), lambda _: None, threads)
+        verifier = Verifier(SignatureChecker(EpochConfigs(home.founding), KNOWN), lambda _: None, threads)
         one = lone.registration(1)
         nursery.start_soon(verifier.run)
         await wait_all_tasks_blocked()

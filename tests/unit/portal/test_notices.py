@@ -17,10 +17,10 @@ from p2pledger.node.config import Address
 from p2pledger.portal.app import serve_pages
 from p2pledger.portal.notices.addresses import Addressee, open_addresses
 from p2pledger.portal.notices.messages import Letterhead
-from p2pledger.portal.notices.preferences import WISH_BYTES_MAX
-from p2pledger.portal.notices.rate_limit import Allowance
+from p2pledger.portal.notices.preferences import NOTICE_REQUEST_BYTES_MAX
+from p2pledger.portal.notices.rate_limit import WindowRateLimiter
 from p2pledger.portal.notices.relay import REQUESTS_PER_MINUTE, forwarding_route
-from p2pledger.portal.notices.smtp import MailServer, ReaderRefused, is_mail_address
+from p2pledger.portal.notices.smtp import MailServer, RecipientRefused, is_mail_address
 from p2pledger.primitives.errors import ConfigError, StoreError, Unavailable
 from p2pledger.wallet.keyring import Custodian
 from tests.unit.portal.mailbox import LOGIN, UNKNOWN, Mailbox, running_mailbox
@@ -63,7 +63,7 @@ async def test_nothing_goes_to_a_server_that_is_not_as_agreed(
 
 
 async def test_a_refusal_does_not_name_the_reader(tmp_path: Path) -> None:
-    with running_mailbox("none", tmp_path) as mailbox, pytest.raises(ReaderRefused, match="550") as error:
+    with running_mailbox("none", tmp_path) as mailbox, pytest.raises(RecipientRefused, match="550") as error:
         await server_of(mailbox, "none").send(HEAD.notice(UNKNOWN, "en"))
     assert UNKNOWN not in str(error.value) and error.value.__context__ is None
 
@@ -115,7 +115,7 @@ def test_an_address_is_kept_encrypted_and_leaves_nothing_behind(tmp_path: Path) 
 
 
 def test_an_allowance_is_of_one_and_comes_back() -> None:
-    allowance = Allowance(2, 60.0)
+    allowance = WindowRateLimiter(2, 60.0)
     assert [allowance.take("a", now) for now in (0, 1, 2)] == [True, True, False]
     assert allowance.take("b", 3)
     allowance.give_back("a")
@@ -134,7 +134,7 @@ async def test_the_pages_pass_on_short_requests_and_limit_each_visitor(nursery: 
         async def post(visitor: str, body: bytes) -> httpx2.Response:
             return await client.post("/notices", content=body, headers={"x-forwarded-for": visitor})
 
-        answers = [await post("one", bytes(WISH_BYTES_MAX + 1)) for _ in range(REQUESTS_PER_MINUTE + 1)]
+        answers = [await post("one", bytes(NOTICE_REQUEST_BYTES_MAX + 1)) for _ in range(REQUESTS_PER_MINUTE + 1)]
         other = await post("another", b"wish")
     assert [answer.status_code for answer in answers] == [413] * REQUESTS_PER_MINUTE + [429]
     assert (other.status_code, other.content, other.headers["cache-control"]) == (403, b"wish", "no-store")

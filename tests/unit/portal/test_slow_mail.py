@@ -13,10 +13,10 @@ from trio.testing import MockClock
 
 from p2pledger.portal.notices import preferences, sender, smtp
 from p2pledger.portal.notices.addresses import AddressBook, open_addresses
-from p2pledger.portal.notices.preferences import NoticeWish, WishDesk
+from p2pledger.portal.notices.preferences import NoticeWish, PreferenceHandler
 from p2pledger.portal.notices.relay import ANSWER_S
 from p2pledger.portal.notices.sender import NoticeSender
-from p2pledger.portal.notices.smtp import DeliveryUnconfirmed, MailLetter
+from p2pledger.portal.notices.smtp import DeliveryUnconfirmed, OutgoingMail
 from p2pledger.primitives.errors import Unavailable
 from tests.unit.portal.mailbox import Mailbox, running_mailbox
 from tests.unit.portal.test_notices import CUSTODIAN, HEAD, NOTICE, PID, READER, server_of
@@ -53,10 +53,10 @@ class SlowServer:
     """Takes each message at once, and replies after a delay on trio's clock."""
 
     def __init__(self, delay_s: float, error: Exception | None = None) -> None:
-        self.letters: list[MailLetter] = []
+        self.letters: list[OutgoingMail] = []
         self._delay_s, self._error = delay_s, error
 
-    async def send(self, letter: MailLetter) -> None:
+    async def send(self, letter: OutgoingMail) -> None:
         self.letters.append(letter)
         await trio.sleep(self._delay_s)
         if self._error is not None:
@@ -118,7 +118,7 @@ async def test_a_code_is_valid_unless_the_slow_server_fails_in_the_end(
 ) -> None:
     server, added = SlowServer(smtp.SILENCE_S, error), []
     async with trio.open_nursery() as nursery:
-        handler = WishDesk(bytes(16), ledger, book, server, HEAD, added.append, nursery)
+        handler = PreferenceHandler(bytes(16), ledger, book, server, HEAD, added.append, nursery)
         with trio.fail_after(ANSWER_S):
             assert await handler._begin(NoticeWish(bytes(16), bytes(16), PID, "begin", READER, "en")) is None
     code = "".join(filter(str.isdigit, server.letters[0].text))[: preferences.CODE_DIGITS]

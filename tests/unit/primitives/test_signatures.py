@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from p2pledger.primitives import signatures
-from p2pledger.primitives.signatures import Check, cofactored, exact, judge_of, verify
+from p2pledger.primitives.signatures import Check, cofactored, exact, signature_rule_of, verify
 from p2pledger.sim.checker.curve import holds_eightfold
 from p2pledger.sim.checker.encoding import holds
 from tests.vectors.edwards import add, encode
@@ -113,5 +113,5 @@ def test_native_code_that_judges_otherwise_is_not_used(monkeypatch: pytest.Monke
 
 
 def test_rules_1_keep_the_set_of_their_release() -> None:
-    assert judge_of(1) is exact
-    assert judge_of(2) is judge_of(3) is cofactored
+    assert signature_rule_of(1) is exact
+    assert signature_rule_of(2) is signature_rule_of(3) is cofactored

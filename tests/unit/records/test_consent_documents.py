@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from p2pledger.audit import words
 from p2pledger.chain.genesis import Parameters
-from p2pledger.custodian.ingest.seal import Origin, prepare_bundle
+from p2pledger.custodian.ingest.seal import IngestContext, prepare_bundle
 from p2pledger.fhir.sensitivity import FIRST, IMPLIED, SENSITIVE
 from p2pledger.health.consent.contracts import ActorOpening, Consent
 from p2pledger.health.consent.proxies import ProxyGrant
@@ -17,7 +17,7 @@ from p2pledger.health.records.commitments import record_handle
 from p2pledger.primitives.crypto import BoxKey, SigningKey, sha256
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import Height, Millis
-from p2pledger.records.consent_documents import ConsentingPatient, Granted, grant_of_document
+from p2pledger.records.consent_documents import ConsentingPatient, PreparedConsent, grant_of_document
 from p2pledger.records.consent_names import Names, names_of
 from p2pledger.wallet.consents import ConsentCard
 from p2pledger.wallet.keyring import Custodian
@@ -64,12 +64,12 @@ class Clinic(World):
             issue = CredentialIssue(id16(name), "physician", hash32("licence"), Millis(0), Millis(2**50))
             assert self.submit(TAL, replace(issue, role=role, groups=groups)) == Code.OK
 
-    def granted(self, name: str, policy: str = "deny", author: SigningKey = PATIENT) -> Granted:
+    def granted(self, name: str, policy: str = "deny", author: SigningKey = PATIENT) -> PreparedConsent:
         made = grant_of_document(document(name), SUBJECT, NAMES, policy)
         assert self.submit(author, made.operation) == Code.OK
         return made
 
-    def asks(self, made: Granted, reader: SigningKey, purpose: str, **asked: Any) -> Code:
+    def asks(self, made: PreparedConsent, reader: SigningKey, purpose: str, **asked: Any) -> Code:
         """The decision by this very consent, with the opening of whichever card means the reader."""
         openings = [card.actor for card in made.cards if card.actor is not None] or [None]
         given: dict[str, Any] = {"basis": made.operation.consent_id, "purpose": purpose, "cosigners": []}
@@ -152,9 +152,9 @@ TABLE: list[tuple[str, SigningKey, str, dict[str, Any], Code]] = [
 
 
 @pytest.fixture(scope="module")
-def chains() -> dict[str, tuple[Clinic, Granted]]:
+def chains() -> dict[str, tuple[Clinic, PreparedConsent]]:
     """A chain for each example, with the consent granted on it by whoever performed it."""
-    found: dict[str, tuple[Clinic, Granted]] = {}
+    found: dict[str, tuple[Clinic, PreparedConsent]] = {}
     for name in dict.fromkeys(row[0] for row in TABLE):
         policy = "break-glass-only" if name == "only-broken-glass" else "deny"
         clinic = Clinic(policy)
@@ -170,7 +170,7 @@ def chains() -> dict[str, tuple[Clinic, Granted]]:
 
 @pytest.mark.parametrize(("name", "reader", "purpose", "asked", "decision"), TABLE)
 def test_a_consent_is_decided_as_it_says(
-    chains: dict[str, tuple[Clinic, Granted]],
+    chains: dict[str, tuple[Clinic, PreparedConsent]],
     name: str,
     reader: SigningKey,
     purpose: str,
@@ -324,7 +324,7 @@ def test_a_custodian_names_labels_classes_records_and_encounters() -> None:
     """F-05: from its keys and its manifests, so that a consent can name what is in the chart."""
     custodian = Custodian.of_box_seed(id16("Berg"), hash32("box"))
     patient = RecordPatient(PID, BoxKey(hash32("patient's box")).public)
-    prepared = prepare_bundle(json.dumps(BUNDLE).encode(), Origin(custodian), patient)
+    prepared = prepare_bundle(json.dumps(BUNDLE).encode(), IngestContext(custodian), patient)
     names = names_of(custodian, PID, [prepared.manifest])
     assert names.handles["record/Observation/o"] == record_handle(prepared.manifest.batch_id, 2)
     assert names.handles["encounter/Encounter/e"] == custodian.handle(PID, "encounter", "Encounter/e")

@@ -14,8 +14,8 @@ import pytest
 from msgspec.structs import replace
 
 from p2pledger.audit.consent_exceptions import exceptions
-from p2pledger.custodian.ingest.exclusions import excluded, excluded_months, outgrown
-from p2pledger.custodian.ingest.seal import Origin, prepare_bundle
+from p2pledger.custodian.ingest.exclusions import consents_missing_copies, excluded, excluded_months
+from p2pledger.custodian.ingest.seal import IngestContext, prepare_bundle
 from p2pledger.fhir.compartments import only_class_of
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.health.consent.evaluator import judge
@@ -26,7 +26,7 @@ from p2pledger.primitives.crypto import BoxKey
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import ChainId, Height
 from p2pledger.records.chart_index import ChartIndex, IndexEntry
-from p2pledger.records.consent_documents import ConsentingPatient, Granted, grant_of_document
+from p2pledger.records.consent_documents import ConsentingPatient, PreparedConsent, grant_of_document
 from p2pledger.records.consent_names import Names, names_of
 from p2pledger.records.manifest import HandleName, Manifest
 from p2pledger.records.multi_month import lasting
@@ -61,7 +61,7 @@ class Chart:
     def _taken_in(self, resources: list[dict[str, Any]]) -> Manifest:
         people = [{"resourceType": "Patient", "id": "ann"}, *resources]
         bundle = {"resourceType": "Bundle", "type": "collection", "entry": [{"resource": one} for one in people]}
-        origin = Origin(
+        origin = IngestContext(
             CUSTODIAN,
             received=datetime(2026, 12, 1, tzinfo=UTC),
             excluded={PID: excluded(self._held)},
@@ -83,7 +83,7 @@ class Chart:
         """The consent, as these names have it."""
         return Consent(self.made(provision).operation, Height(1))
 
-    def made(self, provision: dict[str, Any]) -> Granted:
+    def made(self, provision: dict[str, Any]) -> PreparedConsent:
         """The same with its card."""
         subject = ConsentingPatient(ANN, PID, HOUSE)
         return grant_of_document(json.dumps(consent(provision)).encode(), subject, self.names, "deny")
@@ -502,9 +502,13 @@ def test_a_copy_that_comes_after_the_consent_is_excluded_as_well() -> None:
     assert {after.decided(but, entry) for entry in after.found("Observation/this")} == {False}
     assert {after.decided(but, entry) for entry in after.found("Observation/that")} == {True}
     assert {len(entry.compartments) for entry in after.found("Observation/that")} == {1}
-    assert outgrown([but, only, after.granted(permit(**THIS))], after.manifests, 0) == [only.terms.consent_id]
-    assert outgrown([but, only], before.manifests, 0) == []
-    assert outgrown([but], Chart(*files).manifests, 0) == [but.terms.consent_id], "it was not known at the time"
+    assert consents_missing_copies([but, only, after.granted(permit(**THIS))], after.manifests, 0) == [
+        only.terms.consent_id
+    ]
+    assert consents_missing_copies([but, only], before.manifests, 0) == []
+    assert consents_missing_copies([but], Chart(*files).manifests, 0) == [but.terms.consent_id], (
+        "it was not known at the time"
+    )
 
 
 def test_erasing_a_copy_leaves_the_others_marked() -> None:

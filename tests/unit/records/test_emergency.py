@@ -11,7 +11,7 @@ from p2pledger.client.ledger import LedgerClient
 from p2pledger.health.access.emergency import ANCHOR_WITHIN_MS
 from p2pledger.primitives.crypto import BoxKey, sha256
 from p2pledger.primitives.errors import InvalidInput, ProofError, Rejected
-from p2pledger.records.emergency import EmergencyShelf, read_capsule, seal_summary
+from p2pledger.records.emergency import EmergencyStore, read_capsule, seal_summary
 from p2pledger.wallet.keyring import Persona
 from tests.unit.client.chain import Chain
 from tests.unit.client.nodes import HonestNode, client_of
@@ -32,13 +32,13 @@ def chain() -> Chain:
 
 
 @pytest.fixture
-def shelf(chain: Chain, tmp_path: Path) -> EmergencyShelf:
+def shelf(chain: Chain, tmp_path: Path) -> EmergencyStore:
     tmp_path.chmod(0o700)
     return shelf_in(chain, tmp_path)
 
 
-def shelf_in(chain: Chain, folder: Path) -> EmergencyShelf:
-    return EmergencyShelf(folder / "emergency", chain.chain, id16("Tal"), HOUSE)
+def shelf_in(chain: Chain, folder: Path) -> EmergencyStore:
+    return EmergencyStore(folder / "emergency", chain.chain, id16("Tal"), HOUSE)
 
 
 def capsule(chain: Chain, made_ms: int = 1, content: bytes = SUMMARY, owner: Persona = OWNER) -> bytes:
@@ -51,12 +51,12 @@ async def house(chain: Chain) -> AsyncIterator[LedgerClient]:
         yield ledger
 
 
-async def kept(chain: Chain, shelf: EmergencyShelf) -> None:
+async def kept(chain: Chain, shelf: EmergencyStore) -> None:
     async with house(chain) as ledger:
         await shelf.keep(ledger, capsule(chain))
 
 
-async def test_a_summary_opens_without_any_node_and_is_anchored_later(chain: Chain, shelf: EmergencyShelf) -> None:
+async def test_a_summary_opens_without_any_node_and_is_anchored_later(chain: Chain, shelf: EmergencyStore) -> None:
     await kept(chain, shelf)
     shown = shelf.open(PID, READER, "unconscious, no quorum", chain.now_ms)
     assert shown.content == SUMMARY
@@ -71,7 +71,7 @@ async def test_a_summary_opens_without_any_node_and_is_anchored_later(chain: Cha
     assert {line.purpose for line in chain.log()} == {"BTG"}
 
 
-async def test_the_entry_is_there_before_anything_is_shown(chain: Chain, shelf: EmergencyShelf, tmp_path: Path) -> None:
+async def test_the_entry_is_there_before_anything_is_shown(chain: Chain, shelf: EmergencyStore, tmp_path: Path) -> None:
     """A capsule that does not open at the last step has been written down all the same; without the entry, nothing."""
     await kept(chain, shelf)
     path = tmp_path / "emergency" / "capsules" / PID.hex()
@@ -89,7 +89,7 @@ async def test_the_entry_is_there_before_anything_is_shown(chain: Chain, shelf: 
     assert SUMMARY not in str(refused.value).encode()
 
 
-async def test_nothing_further_opens_while_an_old_opening_is_not_anchored(chain: Chain, shelf: EmergencyShelf) -> None:
+async def test_nothing_further_opens_while_an_old_opening_is_not_anchored(chain: Chain, shelf: EmergencyStore) -> None:
     await kept(chain, shelf)
     shelf.open(PID, READER, "no quorum", chain.now_ms)
     shelf.open(PID, READER, "no quorum", chain.now_ms + ANCHOR_WITHIN_MS)
@@ -99,7 +99,7 @@ async def test_nothing_further_opens_while_an_old_opening_is_not_anchored(chain:
 
 
 async def test_a_crash_between_chain_and_note_anchors_nothing_twice(
-    chain: Chain, shelf: EmergencyShelf, tmp_path: Path
+    chain: Chain, shelf: EmergencyStore, tmp_path: Path
 ) -> None:
     await kept(chain, shelf)
     shelf.open(PID, READER, "no quorum", chain.now_ms)
@@ -111,7 +111,7 @@ async def test_a_crash_between_chain_and_note_anchors_nothing_twice(
     assert shelf.unanchored() == []
 
 
-async def test_a_removed_or_changed_entry_shows(chain: Chain, shelf: EmergencyShelf, tmp_path: Path) -> None:
+async def test_a_removed_or_changed_entry_shows(chain: Chain, shelf: EmergencyStore, tmp_path: Path) -> None:
     await kept(chain, shelf)
     for _ in range(3):
         shelf.open(PID, READER, "no quorum", chain.now_ms)
@@ -125,7 +125,7 @@ async def test_a_removed_or_changed_entry_shows(chain: Chain, shelf: EmergencySh
     assert len(shelf.openings()) == 3
 
 
-async def test_a_capsule_is_kept_only_if_the_chain_knows_its_patient(chain: Chain, shelf: EmergencyShelf) -> None:
+async def test_a_capsule_is_kept_only_if_the_chain_knows_its_patient(chain: Chain, shelf: EmergencyStore) -> None:
     """A false summary could hide an allergy: its signature is checked when it comes, when there is a chain to ask."""
     thief = Persona(id16("Berg"), PID, key("thief"), OWNER.box)
     async with house(chain) as ledger:
@@ -143,7 +143,7 @@ async def test_a_capsule_is_kept_only_if_the_chain_knows_its_patient(chain: Chai
     assert [one.made_ms for one in shelf.kept()] == [5]
 
 
-async def test_what_is_needed_for_an_opening(chain: Chain, shelf: EmergencyShelf) -> None:
+async def test_what_is_needed_for_an_opening(chain: Chain, shelf: EmergencyStore) -> None:
     with pytest.raises(Rejected, match="E_NOT_FOUND"):
         shelf.open(PID, READER, "reason", chain.now_ms)
     await kept(chain, shelf)

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.client.export import of_reply, verify_export, verify_line, write_export, write_line
-from p2pledger.consensus.epoch_change import Passage
+from p2pledger.client.export import export_from_reply, verify_export, verify_line, write_export, write_line
+from p2pledger.consensus.epoch_change import EpochChangeProof
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import ProofError
 from p2pledger.records import patient_export, standalone_verify
@@ -19,7 +19,7 @@ from tests.unit.client.moving import MovingChain, known, lived
 from tests.unit.client.nodes import HonestNode, client_of
 from tests.unit.health.world import PATIENT, PID
 
-Lie = Callable[[list[Passage]], Sequence[Passage]]
+Lie = Callable[[list[EpochChangeProof]], Sequence[EpochChangeProof]]
 
 
 @pytest.fixture(scope="module")
@@ -29,7 +29,7 @@ def chain() -> MovingChain:
 
 def log_of(chain: MovingChain) -> bytes:
     reply = chain.log_reply(PID)
-    return write_export(of_reply(reply, chain.founding, known(chain).passages_to(reply.anchor)), chain.chain)
+    return write_export(export_from_reply(reply, chain.founding, known(chain).passages_to(reply.anchor)), chain.chain)
 
 
 def line_of(chain: MovingChain) -> bytes:
@@ -56,23 +56,23 @@ def test_files_about_the_first_members_have_no_passages() -> None:
     chain.move(2)
     passages = [known(chain).passages_to(anchor) for anchor in (reply.anchor, found.evidence.anchor)]
     assert passages == [(), ()]
-    log = write_export(of_reply(reply, chain.founding, passages[0]), chain.chain)
+    log = write_export(export_from_reply(reply, chain.founding, passages[0]), chain.chain)
     line = write_line(chain.founding, PID, 1, found.line, found.evidence, passages[1])
     for data, form in ((log, "p2pledger/access-log/1"), (line, "p2pledger/access-log-line/1")):
         assert json.loads(data)["format"] == form and b"passages" not in data
 
 
-def rival(genuine: list[Passage]) -> list[Passage]:
+def rival(genuine: list[EpochChangeProof]) -> list[EpochChangeProof]:
     return [*genuine, *lived(1, "usurper").passages]
 
 
-def forged(genuine: list[Passage]) -> list[Passage]:
+def forged(genuine: list[EpochChangeProof]) -> list[EpochChangeProof]:
     """Newcomers who admit themselves."""
     charter = lived(1, "usurper").passages[0].charter
     return [replace(genuine[0], charter=charter), *genuine[1:]]
 
 
-def unsigned(genuine: list[Passage]) -> list[Passage]:
+def unsigned(genuine: list[EpochChangeProof]) -> list[EpochChangeProof]:
     votes = genuine[1].certificate.votes
     return [genuine[0], replace(genuine[1], certificate=replace(genuine[1].certificate, votes=votes[:-1])), genuine[2]]
 

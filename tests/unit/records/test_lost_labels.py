@@ -12,7 +12,7 @@ from p2pledger.health.records.commitments import RecordRef
 from p2pledger.primitives.crypto import SigningKey
 from p2pledger.primitives.errors import InvalidInput, ProofError, Rejected
 from p2pledger.records import lost_labels
-from p2pledger.records.lost_labels import Compared, Held
+from p2pledger.records.lost_labels import Held, VersionComparison
 from tests.unit.client.nodes import HonestNode, client_of
 from tests.unit.custodian.test_reingest import HIV, House, batches, weight
 from tests.unit.health.world import BERG, PATIENT
@@ -30,15 +30,17 @@ async def taken(house: House, value: str, *marks: dict[str, str]) -> Held:
     return RecordRef(batch_id, 0), house.vault.manifest(batch_id).prove(0)
 
 
-async def compared(house: House, held: Sequence[Held], asker: SigningKey = PATIENT) -> list[Compared]:
+async def compared(house: House, held: Sequence[Held], asker: SigningKey = PATIENT) -> list[VersionComparison]:
     async with client_of(house.chain, [HonestNode(house.chain)], asker) as ledger:
         return await lost_labels.compare(ledger, lost_labels.load(lost_labels.dump(held)))
 
 
 def keep_silent(monkeypatch: pytest.MonkeyPatch) -> None:
     """The custodian says that no label was lost."""
-    honest = reingest.succession_of
-    monkeypatch.setattr(commit, "succession_of", lambda *found: (replace(one, lost=()) for one in honest(*found)))
+    honest = reingest.supersede_operations
+    monkeypatch.setattr(
+        commit, "supersede_operations", lambda *found: (replace(one, lost=()) for one in honest(*found))
+    )
 
 
 @pytest.mark.parametrize("asker", [PATIENT, BERG])

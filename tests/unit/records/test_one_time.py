@@ -9,15 +9,15 @@ from msgspec.structs import replace
 
 from p2pledger.client.ledger import LedgerClient
 from p2pledger.client.threshold_keys import deposit_table, newest_table
-from p2pledger.client.timeouts import Patience
+from p2pledger.client.timeouts import ClientTimeouts
 from p2pledger.custodian.ingest import deposits as depositing
 from p2pledger.custodian.ingest.commit import one_time_of
 from p2pledger.custodian.ingest.deposits import demand_enough, deposit
-from p2pledger.custodian.ingest.seal import Capsules, Origin, Prepared, prepare_bundle
+from p2pledger.custodian.ingest.seal import Capsules, IngestContext, PreparedBatch, prepare_bundle
 from p2pledger.fhir.spans import extract_bundle
 from p2pledger.health.key_release import deposit_check, policy
 from p2pledger.health.key_release.deposits import DepositAck, bits_of
-from p2pledger.health.key_release.policy import Moment, RecordOpening
+from p2pledger.health.key_release.policy import RecordOpening, ReleaseClock
 from p2pledger.network.api import Deposit, DepositReply, GetShares, Reply, Request, SharesReply
 from p2pledger.network.clients import Session
 from p2pledger.primitives import limits
@@ -38,7 +38,7 @@ from tests.unit.health.one_time import secret_of as deposit_secret_of
 from tests.unit.health.world import BERG, DOCTOR, PID
 from tests.unit.records.test_vault_service import House
 
-PATIENT_CLIENT = Patience(silence_s=60.0, busy_first_s=0.01, busy_most_s=0.05)
+PATIENT_CLIENT = ClientTimeouts(silence_s=60.0, busy_first_s=0.01, busy_most_s=0.05)
 DepositTwist = Callable[["Depositary", DepositReply], Awaitable[DepositReply]]
 """What a validator makes of its honest answer to a deposit, before it acknowledges."""
 
@@ -67,7 +67,7 @@ class Depositary(Holder):
         work = deposit_check.to_check(self.chain.state, self.chain.chain, session.account, question.openings)
         if isinstance(work, Code):
             raise Rejected(work, "no deposit")
-        good = deposit_check.good_of(work, self.holder)
+        good = deposit_check.valid_share_indices(work, self.holder)
         bad = tuple(sorted({one.label.index for one in work.shown}.difference(good)))
         reply = DepositReply(question.id, self.keeper.validator, work.table.number, bad)
         if self.deposits is not None:
@@ -81,7 +81,7 @@ class Depositary(Holder):
     def _shares(self, session: Session, question: GetShares) -> SharesReply:
         chain, request = self.chain, question.request
         now = chain.now_ms - 1_000
-        entries = policy.may_release(chain.state, chain.chain, request, Moment(now, now, 0, 0))
+        entries = policy.may_release(chain.state, chain.chain, request, ReleaseClock(now, now, 0, 0))
         if isinstance(entries, Code):
             raise Rejected(entries, "no share")
         shares = policy.shares_of(entries, [opening.capsule for opening in request.openings], self.holder, self._random)
@@ -107,9 +107,9 @@ class OneTimeWard(Ward):
 
     def take_in(self, among: OneTime) -> None:
         """Seal, keep, commit."""
-        origin = Origin(CUSTODIAN, capsules=Capsules(among, 0, self.chain.chain))
+        origin = IngestContext(CUSTODIAN, capsules=Capsules(among, 0, self.chain.chain))
         self.source = small_chart()
-        self.prepared: Prepared = prepare_bundle(self.source, origin, Patient(PID, PATIENT_BOX.public))
+        self.prepared: PreparedBatch = prepare_bundle(self.source, origin, Patient(PID, PATIENT_BOX.public))
         self.vault = Vault(self.folder / "vault", CUSTODIAN.box)
         self.vault.put_batch(self.prepared.operation.batch_id, self.prepared.sealed_manifest, self.prepared.objects)
         assert self.chain.submit(BERG, self.prepared.operation) == Code.OK

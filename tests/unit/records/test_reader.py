@@ -9,7 +9,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from p2pledger.client.ledger import Patience
+from p2pledger.client.ledger import ClientTimeouts
 from p2pledger.fhir.spans import extract_bundle
 from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.health.records.commitments import RecordRef
@@ -19,7 +19,7 @@ from p2pledger.primitives.errors import Code, ConfigError, InvalidInput, Rejecte
 from p2pledger.records import reader as reading
 from p2pledger.records.chart_index import ChartIndex
 from p2pledger.records.manifest import SealedRecord
-from p2pledger.records.reader import Blame, Changed, OwnVault, ask_for, read_records, tell
+from p2pledger.records.reader import OwnVault, RecordMismatch, ValidatorFailure, ask_for, read_records, tell
 from p2pledger.records.tickets import Tickets
 from p2pledger.threshold.dkg import CeremonyId
 from p2pledger.wallet.consents import decision_of
@@ -30,7 +30,7 @@ from tests.unit.execution.ledger import id16
 from tests.unit.health.ceremonies import hold
 from tests.unit.health.world import DAY_MS, EMERGENCY, PATIENT, PID, TAL
 
-ENDLESS = Patience(silence_s=1e6, busy_first_s=0.01, busy_most_s=0.05, total_s=1e6)
+ENDLESS = ClientTimeouts(silence_s=1e6, busy_first_s=0.01, busy_most_s=0.05, total_s=1e6)
 """Who waits for a straggler with this never gets anything."""
 
 
@@ -204,7 +204,7 @@ async def test_a_changed_byte_is_found(ward: Ward, allergies: ChartIndex, part: 
     holders = ward.holders()
     async with ward.reader(holders) as ledger:
         ticket = await ward.allowed(ledger, allergies)
-        with pytest.raises(Changed, match="E_COMMIT_MISMATCH") as failed:
+        with pytest.raises(RecordMismatch, match="E_COMMIT_MISMATCH") as failed:
             await read_records(ledger, Spoiled(ward.vault), ticket)
         await tell(ledger, ticket, failed.value)
         await tell(ledger, ticket, failed.value)
@@ -398,4 +398,4 @@ def test_a_request_declares_what_it_is_told_to(ward: Ward, allergies: ChartIndex
 
 
 def test_a_blame_reads_as_a_sentence() -> None:
-    assert str(Blame("Tal", "sent a wrong share")) == "Tal: sent a wrong share"
+    assert str(ValidatorFailure("Tal", "sent a wrong share")) == "Tal: sent a wrong share"

@@ -12,7 +12,7 @@ from p2pledger.fhir.spans import extract_bundle
 from p2pledger.health.access import contracts as access_contracts
 from p2pledger.health.consent.contracts import ConsentRevoke
 from p2pledger.health.key_release import policy
-from p2pledger.health.key_release.policy import Moment, ReleaseRequest
+from p2pledger.health.key_release.policy import ReleaseClock, ReleaseRequest
 from p2pledger.health.records.commitments import RecordRef, scope_commit
 from p2pledger.health.records.erasure import EraseDecision, ErasedPart, EraseRequest
 from p2pledger.network.certificates import make_certificate
@@ -26,7 +26,7 @@ from p2pledger.records.vault import Vault, names_of
 from p2pledger.records.vault_service import RecordService, VaultSource, hand_out
 from p2pledger.vault.connection import VaultAddress
 from p2pledger.vault.copies import Copies
-from p2pledger.vault.objects import DirectoryStore, Spoiled
+from p2pledger.vault.objects import CorruptObject, DirectoryStore
 from p2pledger.vault.replicas import Replicas
 from p2pledger.vault.service import Caller, Handler, vault_port
 from p2pledger.vault.wire import Answer, FetchRecords, Question
@@ -49,7 +49,7 @@ class House:
 
     ward: Ward
     folder: Path
-    alarms: list[tuple[RecordRef, Spoiled]] = field(default_factory=list)
+    alarms: list[tuple[RecordRef, CorruptObject]] = field(default_factory=list)
     port: int = 0
     copies: DirectoryStore = field(init=False)
 
@@ -67,7 +67,7 @@ class House:
         if decided is not None and decided.author != reader:
             return Code.E_ROLE
         parameters = chain.founding.parameters
-        moment = Moment(chain.now_ms - 1_000, chain.now_ms - 1_000, parameters.drift_ms, parameters.heartbeat_ms)
+        moment = ReleaseClock(chain.now_ms - 1_000, chain.now_ms - 1_000, parameters.drift_ms, parameters.heartbeat_ms)
         judged = policy.may_release(chain.state, chain.chain, request, moment)
         return judged if isinstance(judged, Code) else Code.OK
 

@@ -7,7 +7,7 @@ from p2pledger.consensus.journal import HaltRecord, KeyJournal, VoteRecord
 from p2pledger.consensus.messages import Message
 from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import Height, ValidatorId
-from p2pledger.signer.double_sign_guard import Notary
+from p2pledger.signer.double_sign_guard import DoubleSignGuard
 from tests.attack import Without
 from tests.interfaces.chains import CHAIN, ME, certificate, chain_of, commit, prepare, proposed, standing, view_change
 
@@ -16,18 +16,18 @@ ONE, OTHER = b"x" * 32, b"y" * 32
 GENESIS_ON = Height(0)
 
 
-def hears(notary: Notary, life: bytes, *messages: Message, settled: int = 0) -> None:
+def hears(notary: DoubleSignGuard, life: bytes, *messages: Message, settled: int = 0) -> None:
     notary.take(life, Height(settled), None, [VoteRecord(message) for message in messages])
 
 
 @pytest.fixture
-def notary() -> Notary:
-    found = Notary(CHAIN, ME)
+def notary() -> DoubleSignGuard:
+    found = DoubleSignGuard(CHAIN, ME)
     assert found.entrust(FIRST) is None, "whoever is first knows best what it has said"
     return found
 
 
-def test_a_second_vote_for_the_same_view_and_height_is_refused(notary: Notary) -> None:
+def test_a_second_vote_for_the_same_view_and_height_is_refused(notary: DoubleSignGuard) -> None:
     """P19, P25: whoever asks, whatever became of the first one. The same vote may be signed again."""
     hears(notary, FIRST, prepare(1, ONE))
     hears(notary, FIRST, prepare(1, ONE))
@@ -38,7 +38,7 @@ def test_a_second_vote_for_the_same_view_and_height_is_refused(notary: Notary) -
     assert not notary.holds(commit(1, ONE))
 
 
-def test_nothing_is_said_at_a_settled_height(notary: Notary) -> None:
+def test_nothing_is_said_at_a_settled_height(notary: DoubleSignGuard) -> None:
     """There the votes are forgotten, so any other one could be the second."""
     hears(notary, FIRST, prepare(1, ONE), prepare(2, ONE))
     hears(notary, FIRST, settled=1)
@@ -48,7 +48,7 @@ def test_nothing_is_said_at_a_settled_height(notary: Notary) -> None:
         hears(notary, FIRST, prepare(1, OTHER))
 
 
-def test_nothing_new_is_said_in_a_view_that_was_left(notary: Notary) -> None:
+def test_nothing_new_is_said_in_a_view_that_was_left(notary: DoubleSignGuard) -> None:
     """P9: what the key claimed when it left would not cover it."""
     hears(notary, FIRST, prepare(1, ONE))
     notary.take(FIRST, GENESIS_ON, None, [VoteRecord(view_change(1)), standing(1, is_active=False).record])
@@ -57,7 +57,7 @@ def test_nothing_new_is_said_in_a_view_that_was_left(notary: Notary) -> None:
         hears(notary, FIRST, commit(1, ONE))
 
 
-def test_who_follows_gets_all_that_was_said_and_its_predecessor_is_silent(notary: Notary) -> None:
+def test_who_follows_gets_all_that_was_said_and_its_predecessor_is_silent(notary: DoubleSignGuard) -> None:
     """P25: both copies run; the one that was let speak last speaks, and knows every vote of the other."""
     block = chain_of(1)[0][0]
     hears(notary, FIRST, prepare(1, ONE))
@@ -69,7 +69,7 @@ def test_who_follows_gets_all_that_was_said_and_its_predecessor_is_silent(notary
     assert notary.entrust(SECOND) is None, "it has said the rest itself"
 
 
-def test_a_notary_hears_of_its_own_key_alone(notary: Notary) -> None:
+def test_a_notary_hears_of_its_own_key_alone(notary: DoubleSignGuard) -> None:
     """Neither votes of others nor what a node keeps for itself."""
     stranger = replace(prepare(1, ONE), author=ValidatorId(b"w" * 32))
     with pytest.raises(Rejected, match="does not hold the key"):
@@ -79,10 +79,10 @@ def test_a_notary_hears_of_its_own_key_alone(notary: Notary) -> None:
 
 
 @pytest.mark.attack("T46")
-def test_a_copy_that_was_replaced_speaks_no_more(notary: Notary, without: Without) -> None:
+def test_a_copy_that_was_replaced_speaks_no_more(notary: DoubleSignGuard, without: Without) -> None:
     """P25: it was cut off, stood still or comes out of a backup, and knows nothing of the other's votes."""
     notary.entrust(SECOND)
-    with without(Notary.take, "if life != self.speaker"):
+    with without(DoubleSignGuard.take, "if life != self.speaker"):
         hears(notary, FIRST, prepare(1, ONE))
     with pytest.raises(Rejected, match="another copy"):
         hears(notary, FIRST, prepare(2, ONE))

@@ -2,7 +2,7 @@
 
 from p2pledger.consensus.journal import VoteRecord
 from p2pledger.primitives.ids import Bytes16
-from p2pledger.signer.journal_updates import JournalNews
+from p2pledger.signer.journal_updates import JournalUpdates
 from p2pledger.storage.memory import MemoryLedgerStore
 from tests.interfaces.chains import CHAIN, GENESIS, certificate, commit, fill, prepare, standing, view_change, vote
 
@@ -14,7 +14,7 @@ def test_only_what_is_new_is_told_again() -> None:
     store = MemoryLedgerStore(CHAIN, GENESIS)
     (one,) = fill(store, 1)
     store.apply([vote(prepare(2, b"x" * 32)), standing(1, is_active=False), vote(view_change(1))])
-    news = JournalNews(LIFE, store)
+    news = JournalUpdates(LIFE, store)
     first = news.about(1, [prepare(2, b"x" * 32), view_change(1)])
     assert {*first.records} == {*store.journal()}
     assert (first.settled, first.certificate) == (1, certificate(one))

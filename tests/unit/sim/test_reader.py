@@ -13,7 +13,7 @@ from p2pledger.primitives import merkle
 from p2pledger.sim.checker import encoding
 from p2pledger.sim.checker.blocks import read_batch, read_founding, read_header, read_receipt, read_transaction
 from p2pledger.sim.checker.encoding import Unreadable, pack, unframed, unpack
-from p2pledger.sim.checker.epochs import Terms
+from p2pledger.sim.checker.epochs import KnownEpochs
 from p2pledger.sim.checker.reader import COMMIT, PREPARE, Reader, Statement
 from p2pledger.state import tree
 
@@ -26,7 +26,7 @@ FOUNDING = read_founding(bytes.fromhex(AGREEMENT["genesis"]["bytes"]))
 def _said(name: str, signature: str | None = None) -> Statement:
     vector = AGREEMENT["statements"][name]
     signed = (unpack(bytes.fromhex(vector["message"])), bytes.fromhex(signature or vector["signature"]))
-    own = Reader(Terms(FOUNDING)).read_message(pack((1, signed))).own
+    own = Reader(KnownEpochs(FOUNDING)).read_message(pack((1, signed))).own
     assert own is not None
     return own
 
@@ -53,7 +53,7 @@ def test_what_a_validator_signs(name: str) -> None:
 def test_certificates() -> None:
     """Every vote is a statement of its seat."""
     for name, kind in (("prepare", PREPARE), ("commit", COMMIT)):
-        certificate = Reader(Terms(FOUNDING)).read_certificate(bytes.fromhex(AGREEMENT["certificates"][name]))
+        certificate = Reader(KnownEpochs(FOUNDING)).read_certificate(bytes.fromhex(AGREEMENT["certificates"][name]))
         assert certificate.kind == kind and certificate.block.hex() == AGREEMENT["block"]["hash"]
         assert len(certificate.votes) == FOUNDING.q
         assert all(encoding.holds(vote.author, vote.signed, vote.signature) for vote in certificate.votes)
@@ -63,7 +63,7 @@ def test_what_travels_beside_a_statement_is_heard_too() -> None:
     """The votes of a VIEW-CHANGE's lock, the quoted claims of a NEW-VIEW."""
     vector = AGREEMENT["statements"]["new_view"]
     body = pack((1, (unpack(bytes.fromhex(vector["message"])), bytes.fromhex(vector["signature"]))))
-    heard = Reader(Terms(FOUNDING)).read_message(body)
+    heard = Reader(KnownEpochs(FOUNDING)).read_message(body)
     kinds = [said.kind for said in heard.statements]
     assert kinds.count(4) == kinds.count(2) == FOUNDING.q and kinds.count(5) == 1
     assert all(encoding.holds(said.author, said.signed, said.signature) for said in heard.statements)
@@ -88,7 +88,7 @@ def test_frames() -> None:
     with pytest.raises(Unreadable, match="frame of length 5"):
         unframed(bytes.fromhex(NETWORK["frame"])[:-1])
     [(tag, body)] = unframed(bytes.fromhex(NETWORK["peer_messages"]["status"]))
-    heard = Reader(Terms(FOUNDING)).read_message(body)
+    heard = Reader(KnownEpochs(FOUNDING)).read_message(body)
     assert (tag, heard.kind, heard.standing) == (1, 3, (0, 3, 1000))
 
 
@@ -110,7 +110,7 @@ def test_frames() -> None:
 )
 def test_what_is_not_canonical_is_not_read(body: bytes) -> None:
     """One spelling for each value."""
-    assert not Reader(Terms(FOUNDING)).read_message(body).is_readable
+    assert not Reader(KnownEpochs(FOUNDING)).read_message(body).is_readable
 
 
 @pytest.mark.parametrize("n", range(1, 51))

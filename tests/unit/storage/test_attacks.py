@@ -176,11 +176,11 @@ def a_view_change_of_a_view_that_was_left() -> list[LedgerWrite]:
 @pytest.mark.parametrize(
     ("check", "writes"),
     [
-        (Check(rules.Turn._append, "if missing"), without_its_bodies),
-        (Check(rules.Turn._append, "if certificate is not None and"), with_the_certificate_of_another),
-        (Check(rules.Turn._keep, "if batch_id(body.data) != body.id"), a_body_under_anothers_id),
+        (Check(rules.LedgerChanges._append, "if missing"), without_its_bodies),
+        (Check(rules.LedgerChanges._append, "if certificate is not None and"), with_the_certificate_of_another),
+        (Check(rules.LedgerChanges._keep, "if batch_id(body.data) != body.id"), a_body_under_anothers_id),
         (
-            Check(rules.Turn._vote, "if (message.epoch, message.view) < standing"),
+            Check(rules.LedgerChanges._vote, "if (message.epoch, message.view) < standing"),
             a_view_change_of_a_view_that_was_left,
         ),
     ],

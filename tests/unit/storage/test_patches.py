@@ -70,14 +70,14 @@ def test_every_snapshot_has_the_records_of_its_height(tmp_path: Path, monkeypatc
     monkeypatch.setattr(write_buffer, "TURN", 4)
     chance, records, looks = random.Random(seed), dict.fromkeys(KEYS), []
     store = LmdbStateStore(tmp_path, CHAIN)
-    is_due = write_buffer.WaitingRows.is_due
+    is_due = write_buffer.WriteBuffer.is_due
 
     def look_and_ask(rows, room):
         if not rows.lock.locked():
             looks.append((store.snapshot(), dict(records)))
         return is_due(rows, room)
 
-    monkeypatch.setattr(write_buffer.WaitingRows, "is_due", look_and_ask)
+    monkeypatch.setattr(write_buffer.WriteBuffer, "is_due", look_and_ask)
     for height in range(60):
         changes = {key: changed(chance, records[key]) for key in chance.sample(KEYS, 10)}
         records |= changes

@@ -7,7 +7,7 @@ import pytest
 from p2pledger.health.key_release.policy import ReleaseEntry
 from p2pledger.primitives.errors import ConfigError
 from p2pledger.primitives.ids import Bytes16, Bytes32, ChainId, NodeId
-from p2pledger.storage.release_entries import ReleaseEntries
+from p2pledger.storage.release_entries import ReleaseLog
 from p2pledger.threshold.capsule import Label
 from p2pledger.threshold.key_release import AccessContext
 
@@ -21,8 +21,8 @@ def entry(access: Bytes16, index: int, key_epoch: int = 1) -> ReleaseEntry:
     return ReleaseEntry(AccessContext(access, Bytes32(b"r" * 32)), label, Bytes32(b"h" * 32))
 
 
-def opened(path: Path, chain: ChainId = CHAIN) -> ReleaseEntries:
-    return ReleaseEntries(path, chain, NODE, 2**24)
+def opened(path: Path, chain: ChainId = CHAIN) -> ReleaseLog:
+    return ReleaseLog(path, chain, NODE, 2**24)
 
 
 def test_entries_and_what_is_unreported_are_there_after_a_start(tmp_path: Path) -> None:

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.health.threshold_key.key_keeper import SecretName, Wish
+from p2pledger.health.threshold_key.key_keeper import CeremonyRequest, SecretName
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.primitives.ids import ChainId, NodeId
 from p2pledger.storage import files
@@ -116,10 +116,10 @@ def test_a_folder_that_others_can_look_into_is_refused(tmp_path: Path) -> None:
 
 
 def test_a_wish_stands_until_it_is_dropped(shares: ShareFiles) -> None:
-    shares.wish(Wish(1, 1))
-    shares.wish(Wish(1, 1))
-    assert ShareFiles(shares.folder, CHAIN, NODE).wishes() == {Wish(1, 1)}
+    shares.wish(CeremonyRequest(1, 1))
+    shares.wish(CeremonyRequest(1, 1))
+    assert ShareFiles(shares.folder, CHAIN, NODE).wishes() == {CeremonyRequest(1, 1)}
     assert shares.load() == {}
-    shares.drop(Wish(1, 1))
-    shares.drop(Wish(1, 1))
+    shares.drop(CeremonyRequest(1, 1))
+    shares.drop(CeremonyRequest(1, 1))
     assert shares.wishes() == set()

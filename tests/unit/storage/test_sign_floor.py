@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from p2pledger.consensus.journal import ViewRecord
-from p2pledger.consensus.recovery import FirstStart, Mark
+from p2pledger.consensus.recovery import FirstStart, HighWaterMark
 from p2pledger.primitives.errors import ConfigError, StoreError
 from p2pledger.primitives.ids import Epoch, Height, View
 from p2pledger.storage.ledger import LmdbLedgerStore
@@ -99,9 +99,9 @@ def test_accepting_the_risk_adopts_the_journal_and_forgets_nothing(tmp_path: Pat
     floor.adopt(OTHER, Height(0))
     again = SignFloor(tmp_path / "floor")
     again.check(OTHER, Height(0), standing(0))
-    assert again.ever == Mark(Height(10), Epoch(0), View(3))
+    assert again.ever == HighWaterMark(Height(10), Epoch(0), View(3))
     again.raise_to(Height(4), View(1))
-    assert again.ever == Mark(Height(10), Epoch(0), View(3))
+    assert again.ever == HighWaterMark(Height(10), Epoch(0), View(3))
     with pytest.raises(ConfigError, match="had reached 4"):
         again.check(OTHER, Height(3))
     with pytest.raises(ConfigError, match="is not the one"):
@@ -126,7 +126,7 @@ def test_what_was_forgotten_is_covered_once_it_is_noted(tmp_path: Path) -> None:
         assert not floor.covers(Height(height), View(view), Epoch(0))
         floor.note_forgotten(Height(height), View(view))
         assert floor.covers(Height(height), View(view), Epoch(0))
-    assert SignFloor(tmp_path / "floor").lost == Mark(Height(12), Epoch(0), View(5))
+    assert SignFloor(tmp_path / "floor").lost == HighWaterMark(Height(12), Epoch(0), View(5))
     floor.raise_to(Height(13), View(6))
     assert floor.lost is None
 
@@ -148,7 +148,7 @@ def test_it_only_grows(tmp_path: Path) -> None:
     floor = floor_at(path, 10, 3)
     for height, epoch, view in ((5, 0, 1), (20, 0, 0), (4, 1, 0), (4, 0, 9)):
         floor.raise_to(Height(height), View(view), Epoch(epoch))
-    assert floor.ever == SignFloor(path).ever == Mark(Height(20), Epoch(1), View(0))
+    assert floor.ever == SignFloor(path).ever == HighWaterMark(Height(20), Epoch(1), View(0))
 
 
 def test_the_file_is_private_whole_and_alone(tmp_path: Path) -> None:
@@ -179,4 +179,4 @@ def test_a_floor_that_cannot_be_written_stops_the_node(tmp_path: Path) -> None:
     folder.rmdir()
     with pytest.raises(StoreError, match="cannot be written"):
         floor.raise_to(Height(11), View(0))
-    assert floor.ever == Mark(Height(10), Epoch(0), View(0))
+    assert floor.ever == HighWaterMark(Height(10), Epoch(0), View(0))

@@ -14,7 +14,7 @@ from p2pledger.state.view import Writes
 from p2pledger.storage.audit import audit_state
 from p2pledger.storage.environment import Environment
 from p2pledger.storage.state_store import LOG, STATE, LmdbStateStore
-from p2pledger.storage.write_buffer import ABSENT, LEAVING_MAX, ROW_BYTES, TURN, WaitingRows
+from p2pledger.storage.write_buffer import ABSENT, LEAVING_MAX, ROW_BYTES, TURN, WriteBuffer
 from tests.interfaces.chains import CHAIN
 
 RECORDED_ROOT = bytes.fromhex("f5f16e6e98059ef4d2fb313e787e102c0ff443737ac71efd2281798e610d2d4f")
@@ -47,7 +47,7 @@ def table(path: Path, name: str) -> dict[bytes, bytes]:
 def test_neighbours_leave_together_when_there_is_no_room() -> None:
     """The next ones go on where the last ones ended."""
     names = [b"%04d" % number for number in range(6)]
-    waiting = WaitingRows({name + end: b"" for name in names for end in (b"a", b"b")})
+    waiting = WriteBuffer({name + end: b"" for name in names for end in (b"a", b"b")})
     assert waiting.follow({}, waiting.size) == ({b"0000a": b"", b"0000b": b""}, [b"0000"], False)  # the least
     leaving, _, is_over = waiting.follow({b"0000c": b"", b"0003a": b"new"}, waiting.size - 4 * (ROW_BYTES + 5))
     assert ({*leaving}, is_over) == ({b"0001a", b"0001b", b"0002a", b"0002b", b"0003a", b"0003b"}, False)
@@ -58,14 +58,14 @@ def test_neighbours_leave_together_when_there_is_no_room() -> None:
 
 def test_kinds_of_rows_take_turns() -> None:
     """One kind after the other would make some flushes three times as dear as others."""
-    waiting = WaitingRows({kind + place: b"" for kind in (b"s:a", b"s:b", b"tb0") for place in (b"1", b"2")})
+    waiting = WriteBuffer({kind + place: b"" for kind in (b"s:a", b"s:b", b"tb0") for place in (b"1", b"2")})
     assert waiting.follow({}, 0).shards == [b"s:a1", b"s:b1", b"tb01", b"s:a2", b"s:b2", b"tb02"]
 
 
 def test_many_leave_a_part_at_a_time() -> None:
     """What one transaction of LMDB has changed stays a node's memory for good."""
     rows = {number.to_bytes(4, "big"): b"" for number in range(2 * LEAVING_MAX + 5)}
-    waiting = WaitingRows({})
+    waiting = WriteBuffer({})
     parts = [waiting.follow(rows, 0)[0]]
     flushed = waiting.newest
     while waiting.is_due(0):
@@ -99,7 +99,7 @@ def test_a_crash_between_the_parts_of_a_flush_loses_nothing(tmp_path: Path, monk
 
 def test_a_version_keeps_what_later_ones_change() -> None:
     """Values, rows that were not there, and rows that leave; alone and by prefix."""
-    waiting = WaitingRows({b"keep1": b"1", b"keep2": None, b"gone1": b"1"})
+    waiting = WriteBuffer({b"keep1": b"1", b"keep2": None, b"gone1": b"1"})
     before = waiting.newest
     waiting.follow({b"keep1": b"2", b"keep3": b"3"}, waiting.size)
     between = waiting.newest

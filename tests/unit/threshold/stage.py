@@ -15,7 +15,7 @@ from p2pledger.threshold.dkg import Ceremony, CeremonyId, Deal, Phase
 from p2pledger.threshold.encryption import BoxSecret
 from p2pledger.threshold.group import Random
 from p2pledger.threshold.key_release import AccessContext, KeyRelease, ShareHolder
-from p2pledger.threshold.long_term import JointKey, LongTerm, LongTermHolder
+from p2pledger.threshold.long_term import LongTerm, LongTermHolder, ThresholdKey
 from p2pledger.threshold.one_time import OneTime, OneTimeHolder
 from p2pledger.threshold.participant import Participant, seeded
 
@@ -119,7 +119,7 @@ class Table:
             self.wait()
 
     @property
-    def key(self) -> JointKey:
+    def key(self) -> ThresholdKey:
         return dkg.outcome(self.ceremony, self.deals)
 
     def share(self, seat: bytes) -> bytes:

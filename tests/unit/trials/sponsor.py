@@ -9,10 +9,10 @@ from p2pledger.health import state_keys
 from p2pledger.health.trials import AnalysisRun, DataCut, StudyAdvance, StudyAmend, StudyRegister, study_of
 from p2pledger.primitives.codec import encode
 from p2pledger.primitives.errors import Code
-from p2pledger.trials.design import DesignPaper, read_design
+from p2pledger.trials.design import DesignVersion, read_design
 from p2pledger.trials.history import StudyEvidence, _keys, write_history
 from p2pledger.trials.rows import Row
-from p2pledger.trials.study_folder import RunPaper, StudyFolder
+from p2pledger.trials.study_folder import AnalysisSummary, StudyFolder
 from tests.unit.client.chain import Chain
 from tests.unit.execution.ledger import hash32, id16
 from tests.unit.health.world import BERG
@@ -44,7 +44,7 @@ class Sponsor:
     def _submit(self, operation: Any) -> None:
         assert self.chain.submit(BERG, operation) == Code.OK
 
-    def design(self, number: int, *outcomes: dict[str, str]) -> DesignPaper:
+    def design(self, number: int, *outcomes: dict[str, str]) -> DesignVersion:
         text = json.dumps(
             {"title": "Walking", "protocol": "protocol.pdf", "plan": "plan.pdf", "outcomes": list(outcomes)}
         )
@@ -68,7 +68,7 @@ class Sponsor:
         self._submit(DataCut(STUDY, paper.root, paper.rows, paper.participants, 0))
 
     def analyse(self, cut: int = 1, code: str = "c0" * 32, environment: str = "e0" * 32) -> None:
-        paper = RunPaper(cut, code, environment, OUTPUT, b"t" * 32)
+        paper = AnalysisSummary(cut, code, environment, OUTPUT, b"t" * 32)
         self.files.keep_run(1, paper)
         self._submit(AnalysisRun(STUDY, cut, bytes.fromhex(code), bytes.fromhex(environment), paper.committed))
 

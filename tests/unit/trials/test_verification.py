@@ -9,9 +9,9 @@ import pytest
 
 from p2pledger.health.trials import DataCut
 from p2pledger.primitives.errors import InvalidInput, ProofError
-from p2pledger.trials.design import DesignPaper, document_hash, read_design
+from p2pledger.trials.design import DesignVersion, document_hash, read_design
 from p2pledger.trials.report_check import read_report, switches
-from p2pledger.trials.row_proofs import show_rows
+from p2pledger.trials.row_proofs import write_row_proofs
 from p2pledger.trials.rows import Row, read_rows_of
 from p2pledger.trials.study_folder import StudyFolder, code_hash
 from p2pledger.trials.verification import StudyOriginals, StudyVerdict, verify_study
@@ -135,7 +135,7 @@ def test_every_member_of_a_design_is_committed(sponsor: Sponsor) -> None:
     ]
     papers = [read_design(sponsor.files.root, json.dumps(one), b"s" * 32) for one in designs]
     assert len({paper.committed(STUDY) for paper in papers}) == len(designs)
-    assert [DesignPaper.load(paper.dump()) for paper in papers] == papers
+    assert [DesignVersion.load(paper.dump()) for paper in papers] == papers
     found = switches([("registered", papers[0]), ("unblinded", papers[4])], read_report(report(outcome)))
     assert [(one.kind, one.detail) for one in found] == [("too late", "'size' was changed after unblinding")]
 
@@ -193,7 +193,7 @@ def test_a_source_record_is_followed_to_the_report_without_the_others(sponsor: S
     with pytest.raises(ProofError, match=r"1 of 2 rows .* starting with row 2"):
         verdict("P1,40\nP1,40")
     assert kinds(verdict("P1,40")) == [("after lock", "pain"), ("after lock", "sleep")]
-    assert show_rows(files, 2, ["P1", "P9"]) == {"P1"}
+    assert write_row_proofs(files, 2, ["P1", "P9"]) == {"P1"}
     for path in list(files.papers.glob("cut-*")):
         path.unlink()
     assert verdict("P1,40").is_as_said

@@ -13,7 +13,7 @@ from p2pledger.primitives.errors import Code, Rejected, Unavailable
 from p2pledger.primitives.ids import AccountKey, NodeId
 from p2pledger.vault import service
 from p2pledger.vault.connection import VaultAddress
-from p2pledger.vault.links import CONNECTIONS_MAX, VaultLinks
+from p2pledger.vault.links import CONNECTIONS_MAX, VaultConnectionPool
 from p2pledger.vault.service import VAULT, Caller, vault_port
 from p2pledger.vault.wire import QUESTION, Answer, GetObject, ObjectReply, Question
 from tests.network.stage import CHAIN, HOST, PATIENCE_S, member
@@ -50,13 +50,13 @@ class Vault:
 
 
 @asynccontextmanager
-async def links() -> AsyncIterator[VaultLinks]:
+async def links() -> AsyncIterator[VaultConnectionPool]:
     async with trio.open_nursery() as nursery:
-        yield VaultLinks(nursery, CHAIN, GATEWAY)
+        yield VaultConnectionPool(nursery, CHAIN, GATEWAY)
         nursery.cancel_scope.cancel()
 
 
-async def ask(links: VaultLinks, address: VaultAddress, reader: SigningKey) -> None:
+async def ask(links: VaultConnectionPool, address: VaultAddress, reader: SigningKey) -> None:
     assert (await links.ask(address, ANY, ObjectReply, reader)).data == reader.public
 
 
@@ -110,6 +110,6 @@ async def test_somebody_elses_program_is_no_gateway() -> None:
     """Whoever is not on the list may ask for many readers, too, and gets what readers get."""
     vault = Vault()
     async with vault.up() as (_, address), trio.open_nursery() as nursery:
-        await ask(VaultLinks(nursery, CHAIN, READERS[0]), address, READERS[1])
+        await ask(VaultConnectionPool(nursery, CHAIN, READERS[0]), address, READERS[1])
         nursery.cancel_scope.cancel()
     assert [(caller.key, caller.gateway) for caller in vault.callers] == [(READERS[1].public, None)]

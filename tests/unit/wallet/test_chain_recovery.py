@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from p2pledger.chain.epoch_config import Charters
-from p2pledger.chain.genesis import Founding
+from p2pledger.chain.epoch_config import EpochConfigs
+from p2pledger.chain.genesis import VerifiedGenesis
 from p2pledger.primitives.errors import ConfigError, InvalidInput, ProofError
 from p2pledger.primitives.ids import AccountKey, ChainId
 from p2pledger.wallet.chain_recovery import check_known, check_offer, remember, require_consent
@@ -20,8 +20,8 @@ LOST = LostChain()
 GENESIS = LOST.genesis(LOST.continuation([LOST.closing("North"), LOST.closing("East")]))
 
 
-def old() -> Charters:
-    return Charters(LOST.founding)
+def old() -> EpochConfigs:
+    return EpochConfigs(LOST.founding)
 
 
 def test_an_owner_is_shown_the_card_of_the_own_organisation() -> None:
@@ -36,7 +36,7 @@ def test_without_the_own_organisation_a_wallet_stays() -> None:
 
 def test_a_chain_that_goes_on_from_another_one_is_no_offer() -> None:
     with pytest.raises(ProofError, match="does not continue chain"):
-        check_offer(GENESIS, Charters(founding_of(("North", "East"), rules=2)), id16("North"))
+        check_offer(GENESIS, EpochConfigs(founding_of(("North", "East"), rules=2)), id16("North"))
 
 
 def test_a_key_that_is_new_to_the_owner_needs_the_organisation_s_word() -> None:
@@ -64,7 +64,7 @@ async def test_only_who_knows_the_owner_speaks_for_the_new_chain() -> None:
 
 def test_a_wallet_remembers_each_chain_by_itself(tmp_path: Path) -> None:
     """Chains that go on from no other need no consent; one that looks alike by its first letters needs its own."""
-    wallet, new = tmp_path / "wallet", Founding(signed(GENESIS))
+    wallet, new = tmp_path / "wallet", VerifiedGenesis(signed(GENESIS))
     tmp_path.chmod(0o700)
     require_consent(wallet, LOST.founding)
     with pytest.raises(ConfigError, match="does not follow it automatically"):

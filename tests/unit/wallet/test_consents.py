@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from p2pledger.audit import words
 from p2pledger.chain.receipt import executed
-from p2pledger.custodian.ingest.seal import Origin, prepare_bundle
+from p2pledger.custodian.ingest.seal import IngestContext, prepare_bundle
 from p2pledger.health.consent.contracts import ActorOpening, ConsentRevoked, role_handle
 from p2pledger.health.identity.credentials import Group
 from p2pledger.health.identity.directory import IdentityRegistered
@@ -284,7 +284,7 @@ def test_only_an_access_has_a_decision(ward):
 def test_compartments_are_found_by_class():
     """Sensitive ones too; a class that is not there is named."""
     custodian = Custodian.of_box_seed(id16("Berg"), hash32("box"))
-    manifest = prepare_bundle(bundle("Fidel_Bins"), Origin(custodian), PATIENT.patient).manifest
+    manifest = prepare_bundle(bundle("Fidel_Bins"), IngestContext(custodian), PATIENT.patient).manifest
     (allergy,) = compartments_of(manifest, "allergy")
     assert (allergy.name, (allergy.handle,)) == ("allergy", manifest.compartments("allergy"))
     assert allergy in compartments_of(manifest)

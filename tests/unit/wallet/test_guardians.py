@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from p2pledger.health.identity.guardian_state import RecoveryFinalize
 from p2pledger.health.key_release import policy, recovery_release
-from p2pledger.health.key_release.policy import Moment
+from p2pledger.health.key_release.policy import ReleaseClock
 from p2pledger.primitives.crypto import SigningKey, sha256
 from p2pledger.primitives.errors import Code, InvalidInput, Rejected
 from p2pledger.primitives.ids import ChainId
@@ -54,7 +54,7 @@ class Town:
         accepted, made = self.acceptances(), []
         for persona in self.personas:
             boxes = self.patient.box_secrets(persona.organisation)
-            escrow = guardians.keep_boxes(persona, boxes, self.chain, self.active)
+            escrow = guardians.escrow_box_keys(persona, boxes, self.chain, self.active)
             one = guardians.name_guardians(persona, accepted, 2, DELAY_MS, escrow)
             assert self.world.submit(persona.signing, one.operation) == Code.OK
             made.append(one)
@@ -78,7 +78,7 @@ class Town:
     def shares(self, card: GuardianCard, number: int, wallet: Wallet) -> dict[int, bytes]:
         """What the validators answer to the new wallet."""
         request = guardians.open_request(card.places[number], wallet)
-        now = Moment(self.world.now_ms - 1_000, self.world.now_ms, 10_000, 0)
+        now = ReleaseClock(self.world.now_ms - 1_000, self.world.now_ms, 10_000, 0)
         judged = recovery_release.may_share(self.world.state, self.chain, request, now)
         assert isinstance(judged, tuple), judged
         holders = [keeper.holder() for keeper in self.keepers if keeper.shares]

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from p2pledger.client.ledger import LedgerClient, Standing
+from p2pledger.client.ledger import AccountRole, LedgerClient
 from p2pledger.health.identity.membership import OrganisationSuspend
 from p2pledger.network.api import AccountReply, GetAccount, Reply, Request
 from p2pledger.primitives.crypto import SigningKey
@@ -60,9 +60,9 @@ async def test_one_liar_does_not_decide_who_somebody_is(chain: Chain) -> None:
     """f + 1 alike are believed, wherever the liar stands in the order."""
     nodes = [MisbehavingNode(chain, liar), HonestNode(chain), HonestNode(chain)]
     async with client_of(chain, nodes, PATIENT) as client:
-        assert await client.standing() == Standing("patient", PID)
+        assert await client.standing() == AccountRole("patient", PID)
     async with client_of(chain, list(reversed(nodes)), BERG) as client:
-        assert await client.standing() == Standing("organisation", id16("Berg"))
+        assert await client.standing() == AccountRole("organisation", id16("Berg"))
 
 
 async def test_nodes_that_contradict_each_other_decide_nothing(chain: Chain) -> None:
