@@ -1,11 +1,24 @@
 """One hospital for each test."""
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
 import pytest
+import structlog
 
 from tests.unit.gateway.place import Place, place_in
+
+
+@pytest.fixture(autouse=True)
+def plain_tracebacks() -> Iterator[None]:
+    """Log errors without their local variables. structlog's default prints them, which outlasts a request's timeout."""
+    before = structlog.get_config()["processors"]
+    processors = before[:]
+    if isinstance(before[-1], structlog.dev.ConsoleRenderer):
+        # Change the list in place, because loggers that are already cached hold this very list.
+        before[-1] = structlog.dev.ConsoleRenderer(colors=False, exception_formatter=structlog.dev.plain_traceback)
+    yield
+    before[:] = processors
 
 
 @pytest.fixture
