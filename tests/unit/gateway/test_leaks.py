@@ -49,6 +49,8 @@ async def test_hidden_records_leave_no_trace_in_any_interaction(place: Place, mo
         place.node.asked["waited as long as a decision"] += 1
 
     monkeypatch.setattr(DecisionPace, "wait", wait)  # the class of an answer's time is counted, not timed
+    # The staff list is checked again by the clock, whatever is asked. That must not fall into one of the two worlds.
+    monkeypatch.setattr("p2pledger.gateway.access.member_directory._KEPT_MS", 3_600_000)
     place.patient("ann", observation("pulse"))
     place.consent("ann")
     stated = (await place.get("metadata")).json()["rest"][0]["resource"]
