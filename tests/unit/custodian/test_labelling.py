@@ -116,7 +116,7 @@ def test_relabelling_finds_the_records_of_a_visit_whose_diagnosis_came_later(tmp
         entries = [{"resource": {**one, **patient}} for one in records]
         made = prepare_bundle(json.dumps({"resourceType": "Bundle", "entry": entries}).encode(), ORIGIN, PATIENT)
         vault.put_batch(made.operation.batch_id, made.sealed_manifest, made.objects)
-    found = {one.entry.resource_type: one.labels for one in relabelled(vault, PATIENT.pid, Judges())}
+    found = {one.entry.resource_type: one.labels for one in relabelled(vault, PATIENT.pid, LabellingPolicy())}
     assert found == dict.fromkeys(("Encounter", "MedicationRequest", "CarePlan"), ("PSY", "R"))
 
 

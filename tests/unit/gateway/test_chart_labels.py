@@ -14,11 +14,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from trio.testing import MockClock
 
-from p2pledger.custodian.ingest.labelling import Judges
+from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.demo.r4_server import R4Server
-from p2pledger.fhir.inheritance import Related, identifiers_of, sources
+from p2pledger.fhir.inheritance import RecordLinks, identifiers_of, sources
 from p2pledger.fhir.sensitivity import restricted
-from p2pledger.fhir.spans import Extracted
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.gateway.access import chart_labels
 from p2pledger.gateway.access.chart_labels import EMERGENCY_S, UNRESOLVED, Labeller
 from p2pledger.gateway.upstream import Upstream
@@ -86,7 +86,7 @@ class ChartServer:
         return httpx2.Response(200, json={**self.bundle, "link": link, "entry": entries})
 
     async def labels(
-        self, *names: str, purpose: str = "TREAT", judges: Judges | None = None
+        self, *names: str, purpose: str = "TREAT", judges: LabellingPolicy | None = None
     ) -> dict[str, tuple[str, ...]]:
         """Return the labels of the records `Type/id`, as if one search had found them."""
         keys = [name.split("/") for name in names]
@@ -94,10 +94,10 @@ class ChartServer:
         return dict(zip((name for _, name in keys), await self.labels_of(items, purpose, judges), strict=True))
 
     async def labels_of(
-        self, items: Sequence[Extracted], purpose: str = "TREAT", judges: Judges | None = None
+        self, items: Sequence[ExtractedResource], purpose: str = "TREAT", judges: LabellingPolicy | None = None
     ) -> list[tuple[str, ...]]:
         async with httpx2.AsyncClient(transport=httpx2.MockTransport(self.answer)) as http:
-            labeller = Labeller(Upstream(http, BASE, 5_000), judges or Judges(), time_limit_s=100)
+            labeller = Labeller(Upstream(http, BASE, 5_000), judges or LabellingPolicy(), time_limit_s=100)
             lookup = await labeller.begin("ann", items, purpose)
             return await lookup.complete(range(len(items)))
 
@@ -111,8 +111,8 @@ def _matches(record: Mapping[str, Any], parameter: str, values: Sequence[str]) -
     return element is not None and any(f'"{value}"' in json.dumps(element) for value in values)
 
 
-def extracted(resource: Mapping[str, Any], around: Mapping[str, Any] | None = None) -> Extracted:
-    return Extracted(0, json.dumps(resource).encode(), resource, around=around or {})
+def extracted(resource: Mapping[str, Any], around: Mapping[str, Any] | None = None) -> ExtractedResource:
+    return ExtractedResource(0, json.dumps(resource).encode(), resource, around=around or {})
 
 
 def pulses(count: int) -> Iterable[dict[str, Any]]:
@@ -239,7 +239,7 @@ async def test_the_labelling_program_is_asked_about_referenced_records_and_may_f
     for script, labels in (("sed -e 's/.*rash.*/HIV/;t' -e 's/.*//'", HIV), ("exit 1", DOUBTFUL)):
         program.write_text(f"#!/bin/sh\n{script}\n")
         program.chmod(0o700)
-        assert await server.labels("ServiceRequest/test", judges=Judges(program=program)) == {"test": labels}
+        assert await server.labels("ServiceRequest/test", judges=LabellingPolicy(program=program)) == {"test": labels}
 
 
 @pytest.mark.slow
@@ -264,8 +264,8 @@ async def check_chart(resources: Sequence[Mapping[str, Any]], answers: Iterable[
     """Check the labels in each answer against ingest and against release 0.2.0. Return how many were sensitive."""
     server, items = ChartServer(*resources), [extracted(one) for one in resources]
     keys = [(one["resourceType"], one["id"]) for one in resources]
-    ingested, before = dict(zip(keys, Judges().label(items).labels, strict=True)), whole_chart_labels(items)
-    names = {name for item in items for name in Related.of(item).names}
+    ingested, before = dict(zip(keys, LabellingPolicy().label(items).labels, strict=True)), whole_chart_labels(items)
+    names = {name for item in items for name in RecordLinks.of(item).names}
     sensitive, has_gaps = 0, any(name not in names for item in items for _, name in sources(item))
     for answer in answers:
         found = await server.labels_of([extracted(one, server.bundle) for one in answer])

@@ -7,7 +7,7 @@ import pytest
 from starlette.requests import Request
 from starlette.responses import Response
 
-from p2pledger.fhir.spans import Extracted
+from p2pledger.fhir.spans import ExtractedResource
 from p2pledger.wallet.consents import Scope
 from tests.unit.gateway.place import HospitalServer, Place, ids, observation
 from tests.unit.gateway.test_export import finished, lines
@@ -107,7 +107,7 @@ async def test_allergies_cost_the_same_requests_with_ten_observations_and_with_a
     costs, pulse = [], observation("pulse", subject={"reference": "Patient/ann"})
     for count in (10, 100_000):
         for name in map(str, range(count)):
-            place.behind.records["Observation", name] = Extracted(0, b"ann", pulse | {"id": name})
+            place.behind.records["Observation", name] = ExtractedResource(0, b"ann", pulse | {"id": name})
         place.behind.asked.clear()
         assert ids(await place.get("AllergyIntolerance?patient=ann")) == ["nuts"]
         costs.append(len(place.behind.asked))

@@ -7,11 +7,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, TypeAlias
 from urllib.parse import parse_qs
 
-from p2pledger.custodian.ingest.labelling import Judges
+from p2pledger.custodian.ingest.labelling import LabellingPolicy
 from p2pledger.fhir.inheritance import identifiers_of
 from p2pledger.fhir.resources import local_id
 from p2pledger.fhir.sensitivity import Label
-from p2pledger.fhir.spans import Extracted
+from p2pledger.fhir.spans import ExtractedResource
 
 LabelsByKey: TypeAlias = Mapping[tuple[str, str], set[Label]]
 _CHART = (
@@ -27,7 +27,7 @@ _PEOPLE_AND_PLACES = (
 )
 
 
-def whole_chart_labels(records: Sequence[Extracted]) -> LabelsByKey:
+def whole_chart_labels(records: Sequence[ExtractedResource]) -> LabelsByKey:
     """Return the labels that each record had when it was read by its id, or found with all others of its type."""
     chart = [item for item in records if item.resource_type in _CHART.split()]
     known = _labelled(chart, {})
@@ -39,8 +39,8 @@ def whole_chart_labels(records: Sequence[Extracted]) -> LabelsByKey:
     return found
 
 
-def _labelled(items: Sequence[Extracted], earlier: LabelsByKey) -> LabelsByKey:
-    labels = {_key(item): Judges().own_labels(item, None)[0] for item in items}
+def _labelled(items: Sequence[ExtractedResource], earlier: LabelsByKey) -> LabelsByKey:
+    labels = {_key(item): LabellingPolicy().own_labels(item, None)[0] for item in items}
     places: dict[str, list[tuple[str, str]]] = {}
     for item in items:
         for name in (_key(item)[1], *identifiers_of(item.resource)):
@@ -88,5 +88,5 @@ def _references(value: Any, element: str = "") -> Iterator[tuple[str | None, str
         yield from _references(inner, member)
 
 
-def _key(item: Extracted) -> tuple[str, str]:
+def _key(item: ExtractedResource) -> tuple[str, str]:
     return item.resource_type, item.resource["id"]
