@@ -90,7 +90,7 @@ def test_records_that_are_more_sensitive_today_are_listed_and_withheld(town, bat
     labels.mkdir()
     (labels / "own.csv").write_text("http://snomed.info/sct,300916003,HIV\n")  # for the test, latex allergy
     batches = ("record", "list", *town.as_organisation())
-    assert "were labelled with other sensitivity tables than the current ones" in run(*batches).stderr
+    assert "1 batch was labelled with other sensitivity tables than the current ones" in run(*batches).stderr
     command = ("record", "relabel", batch["pid"], *town.as_organisation(), "--output", "json")
     listing = run(*command)
     rows = json.loads(listing.stdout)
