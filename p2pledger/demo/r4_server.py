@@ -1,7 +1,7 @@
 """A small FHIR R4 server that stands in for a hospital's own, in the gateway's demo and tests.
 
-It supports reads, search by patient, paging and writes, and has no authentication. Like many real servers, it ignores
-unknown search parameters. `python -m p2pledger.demo.r4_server FOLDER PORT SECONDS` serves the Bundles in a folder, and
+It supports reads, search, paging and writes, and has no authentication. It refuses search parameters that it cannot
+evaluate. `python -m p2pledger.demo.r4_server FOLDER PORT SECONDS` serves the Bundles in a folder, and
 delays each response by SECONDS.
 """
 
@@ -20,11 +20,12 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from p2pledger.fhir.code_tables import codings
 from p2pledger.fhir.resources import local_id
 from p2pledger.fhir.spans import ExtractedResource, extract_bundle
 from p2pledger.fhir.subjects import subjects_of
+from p2pledger.gateway.http.errors import Ended
 from p2pledger.gateway.http.server import serve_at
+from p2pledger.gateway.search.matching import LocalSearch
 
 BASE = "/fhir"
 _JSON = "application/fhir+json"
@@ -155,24 +156,21 @@ class R4Server:
         self._note(request)
         query, wanted = request.query_params, request.path_params["type"]
         found = [one for (kind, _), one in self.records.items() if kind == wanted and self.is_meant(one, request)]
+        filters = [pair for pair in query.multi_items() if pair[0] not in ("patient", "_count", "_start")]
+        try:
+            found = LocalSearch.of(wanted, filters).results(found, lambda one: one.resource)
+        except Ended as ended:
+            return _response(ended.fault.body, ended.fault.status)
         count, start = int(query.get("_count", _PAGE)), int(query.get("_start", 0))
         return _response(_bundle("searchset", found, request, start, count))
 
     def is_meant(self, one: ExtractedResource, request: Request) -> bool:
-        """Return whether a resource matches a search."""
+        """Return whether a resource has the type and the patient that a search asks for."""
         query = request.query_params
         if one.resource_type != request.path_params["type"]:
             return False
         patient = query.get("patient")  # searching the raw bytes first quickly rules out most records
-        if patient is not None and (patient.encode() not in one.data or patient not in subjects_of(one.resource).names):
-            return False
-        if "_id" in query and query["_id"] != one.resource["id"]:
-            return False
-        return all(
-            query[name].rpartition("|")[2] in {code for _, code in codings(one.resource.get(name))}
-            for name in ("category", "code")
-            if name in query
-        )
+        return patient is None or (patient.encode() in one.data and patient in subjects_of(one.resource).names)
 
     def _note(self, request: Request) -> None:
         self.asked.append(request.url.path.removeprefix(BASE) + (f"?{request.url.query}" if request.url.query else ""))

@@ -1,8 +1,8 @@
-"""Answers with many resources: exact bytes in a Bundle, pages, and links that lead back here."""
+"""Write Bundles around the exact bytes of resources, and seal the links to their further pages."""
 
 import json
 from base64 import urlsafe_b64decode, urlsafe_b64encode
-from collections.abc import Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from urllib.parse import quote, urlencode
 
@@ -20,42 +20,69 @@ _BY_CONSENT = {
     "code": "by-consent",
     "display": "The patient's consent decides what is shown",
 }
-"""On every Bundle alike: it says nothing about whether something was left out."""
-_WRONG_PAGE = Fault(400, "invalid", "This page has ended, or belongs to somebody else: search again.")
+"""Every Bundle has this tag, so it does not reveal whether anything was left out."""
+_WRONG_PAGE = Fault(400, "invalid", "This page link has expired or belongs to another user. Search again.")
 
 
 class PageCursor(msgspec.Struct, frozen=True, array_like=True):
-    """A search, and where in it somebody is."""
+    """A search, and a reader's position in its results."""
 
     path: tuple[str, ...]
-    """By which it was asked for: `Observation`, or `Patient/7/$everything`."""
+    """The path that was requested, such as `Observation` or `Patient/7/$everything`."""
     types: tuple[str, ...]
     patient: str | None
-    """None for what is about no patient."""
+    """None if the search names no patient."""
     parameters: tuple[tuple[str, str], ...]
-    """For the server behind."""
+    """The filters and `_sort`."""
     count: int
-    """Records on a page; 0: only how many there are."""
+    """The page size; 0 asks only for the total."""
     subject: str
-    """Whose search it is."""
+    """The reader who started the search."""
     ends_s: int
     start: int = 0
+    order: bytes = b""
+    """The fingerprint of the results when the first page was served."""
+    includes: tuple[tuple[str, str], ...] = ()
+    subset: tuple[tuple[str, str], ...] = ()
+    directory: tuple[str, ...] = ()
+    """The directory types that `$everything` includes."""
+    included: tuple[bytes, ...] = ()
+    """Short hashes of the directory records on earlier pages."""
 
     @property
     def own(self) -> tuple[tuple[str, str], ...]:
-        """What was understood of the search, for its link `self`."""
-        if self.patient is None or len(self.path) > 1:
-            return self.parameters
-        return (("_id" if self.path == ("Patient",) else "patient", self.patient), *self.parameters)
+        """The parameters that were used, for the `self` link."""
+        used = (*self.parameters, *self.includes, *self.subset)
+        if self.path[-1] == "$everything":
+            return (*(("_since", value.removeprefix("ge")) for _, value in self.parameters), *self.subset)
+        if self.patient is None:
+            return used
+        return (("_id" if self.path == ("Patient",) else "patient", self.patient), *used)
 
     def after(self) -> "PageCursor":
-        """The next page."""
+        """Return the cursor of the next page."""
         return msgspec.structs.replace(self, start=self.start + self.count)
+
+
+def incomplete(texts: Iterable[str], code: str = "incomplete") -> ExtractedResource:
+    """Return an OperationOutcome that warns the reader about what a result lacks."""
+    return outcome([{"severity": "warning", "code": code, "details": {"text": text}} for text in texts])
+
+
+def remarks_of(warnings: Sequence[str]) -> tuple[ExtractedResource, ...]:
+    """Return one OperationOutcome with these warnings, or none if there are none."""
+    return (incomplete(warnings),) if warnings else ()
+
+
+def outcome(issues: Sequence[Mapping[str, object]]) -> ExtractedResource:
+    """Return an OperationOutcome that can be an entry of a search result."""
+    resource = {"resourceType": "OperationOutcome", "id": "incomplete", "issue": issues}
+    return ExtractedResource(0, json.dumps(resource, ensure_ascii=False).encode(), resource)
 
 
 @dataclass(frozen=True, slots=True)
 class Cursors:
-    """Sealed, so that a link tells nothing and nobody changes it; every gateway of the house opens it."""
+    """Encrypts cursors, so that links cannot be read or altered. All of an organisation's gateways share the key."""
 
     key: bytes
 
@@ -63,7 +90,7 @@ class Cursors:
         return urlsafe_b64encode(SecretBox(self.key).encrypt(msgspec.json.encode(cursor))).decode()
 
     def open(self, text: str, subject: str, now_s: float) -> PageCursor:
-        """Raises Ended for one that is over, or somebody else's."""
+        """Decrypt a cursor. Raises Ended if it has expired or belongs to another reader."""
         try:
             cursor = msgspec.json.decode(SecretBox(self.key).decrypt(urlsafe_b64decode(text)), type=PageCursor)
         except (CryptoError, ValueError, msgspec.DecodeError) as error:
@@ -75,15 +102,15 @@ class Cursors:
 
 @dataclass(frozen=True, slots=True)
 class Writer:
-    """Writes answers of one gateway."""
+    """Writes the responses of one gateway."""
 
     base: str
-    """By which clients know it."""
+    """The gateway's public base URL."""
     upstream: str | None
-    """What stands in the resources instead."""
+    """The base URL that the resources contain, which is replaced with `base`."""
 
     def resource(self, item: ExtractedResource) -> bytes:
-        """The bytes as they came, but with addresses of the server behind leading here."""
+        """Return the resource's original bytes, with upstream URLs pointing to the gateway."""
         data = item.data
         if self.upstream is None:
             return data
@@ -103,22 +130,21 @@ class Writer:
         following: str | None,
         beside: Sequence[ExtractedResource] = (),
     ) -> bytes:
-        """What a search has found, of which `total` may be seen; `beside` was not searched for."""
-        links = [{"relation": "self", "url": own}] + ([{"relation": "next", "url": following}] if following else [])
-        head = {"type": "searchset", "total": total, "link": links}
+        """Return a page of search results. `beside` holds included records and OperationOutcomes."""
+        head = {"type": "searchset", "total": total, "link": _links(own, following)}
         entries = [self._entry(item, {"search": {"mode": "match"}}) for item in items]
         for item in beside:
             mode = "outcome" if item.resource_type == "OperationOutcome" else "include"
             entries.append(self._entry(item, {"search": {"mode": mode}}))
         return self._bundle(head, entries)
 
-    def history(self, items: Sequence[ExtractedResource], own: str) -> bytes:
-        """The versions of one resource, the newest first as they came."""
+    def history(self, items: Sequence[ExtractedResource], total: int, own: str, following: str | None) -> bytes:
+        """Return a page of one resource's versions, in the order given."""
         entries = []
         for item in items:
             request = {"method": "PUT", "url": f"{item.resource_type}/{item.resource.get('id')}"}
             entries.append(self._entry(item, {"request": request, "response": {"status": "200"}}))
-        head = {"type": "history", "total": len(items), "link": [{"relation": "self", "url": own}]}
+        head = {"type": "history", "total": total, "link": _links(own, following)}
         return self._bundle(head, entries)
 
     def _entry(self, item: ExtractedResource, beside: dict[str, object]) -> bytes:
@@ -132,6 +158,10 @@ class Writer:
         return found[:-1] + b',"entry":[' + b",".join(entries) + b"]}" if entries else found
 
 
+def _links(own: str, following: str | None) -> list[dict[str, str]]:
+    return [{"relation": "self", "url": own}] + ([{"relation": "next", "url": following}] if following else [])
+
+
 def _escaped(address: str) -> str:
-    """As some servers write it in JSON."""
+    """Return a URL with its slashes escaped, as some servers write it in JSON."""
     return address.replace("/", "\\/")

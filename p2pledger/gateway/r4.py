@@ -1,4 +1,4 @@
-"""What the gateway answers: one table, from which the routes, the checks and the CapabilityStatement are made."""
+"""The gateway's FHIR interface in each mode: one table that drives routing, validation and the CapabilityStatement."""
 
 import json
 from collections.abc import Iterable, Mapping
@@ -6,11 +6,12 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Literal, TypeAlias
 
 from p2pledger import __version__
+from p2pledger.gateway.search.definitions import PARAMETERS
+from p2pledger.gateway.search.matching import can_evaluate
 
 Interaction: TypeAlias = Literal["read", "vread", "history-instance", "search-type", "create", "update", "delete"]
-Kind: TypeAlias = Literal["string", "date", "token", "reference", "uri"]
-Source: TypeAlias = Literal["chart", "directory", "ledger"]
-"""A patient's chart at the server behind; what is there about no patient; what the ledger itself knows of a patient."""
+Source: TypeAlias = Literal["chart", "directory", "ledger", "attachment"]
+"""Where a type belongs: in a patient's chart, to no patient, in the ledger, or to the document that refers to it."""
 TOGETHER = ("batch", "transaction")
 ALL: tuple[Interaction, ...] = ("read", "vread", "history-instance", "search-type")
 READING: tuple[Interaction, ...] = ("read", "vread", "search-type")
@@ -18,31 +19,27 @@ READING: tuple[Interaction, ...] = ("read", "vread", "search-type")
 
 @dataclass(frozen=True, slots=True)
 class Type:
-    """A type of resources and what can be asked of it."""
+    """What can be done with one resource type."""
 
     interactions: tuple[Interaction, ...]
-    parameters: Mapping[str, Kind]
-    """Of a search; they filter before consents do, and never tell of a record that is left out."""
+    parameters: Mapping[str, str]
+    """The search parameters, each with its FHIR type. They filter before consents do, and reveal no hidden record."""
     source: Source = "chart"
 
 
-_COMMON: Mapping[str, Kind] = {"_id": "token", "_lastUpdated": "date"}
-_NAMED: Mapping[str, Kind] = {"_id": "token", "identifier": "token"}
-_ABOUT: Mapping[str, Kind] = {**_COMMON, "patient": "reference"}
-
-
-def _chart(**parameters: Kind) -> Type:
-    return Type((*ALL, "create", "update"), {**_ABOUT, **parameters})
-
-
-def _shared(**parameters: Kind) -> Type:
-    return Type(READING, {**_COMMON, **parameters}, source="directory")
-
-
-_LEDGERS = {
-    "AuditEvent": Type(("search-type",), {"patient": "reference"}, source="ledger"),
-    "Consent": Type(("read", "search-type", "create", "update", "delete"), {"patient": "reference"}, source="ledger"),
-}
+_DIRECTORY = ("Location", "Medication", "Organization", "Practitioner", "PractitionerRole")
+_READ_ONLY = ("Patient", "Group", "Person", "Provenance", "Schedule")
+"""Chart types that cannot be written, because they link people or vouch for other records."""
+_FEDERATED = (
+    "Patient", "AllergyIntolerance", "CarePlan", "CareTeam", "Claim", "Condition", "Coverage", "Device",
+    "DiagnosticReport", "DocumentReference", "Encounter", "ExplanationOfBenefit", "Goal", "ImagingStudy",
+    "Immunization", "MedicationAdministration", "MedicationRequest", "MedicationStatement", "Observation", "Procedure",
+    "ServiceRequest",
+)  # fmt: skip
+"""The types that gateways of every release serve to each other. Release 0.2.0 denies a request that names any other."""
+_US_CORE = frozenset({"asserted-date", "description", "discharge-disposition", "role", "death-date"})
+_US_CORE |= {"race", "ethnicity", "gender-identity"}
+"""Parameters that US Core adds to R4. They concern the record itself, so they are passed to a server that has them."""
 _OPERATIONS: Mapping[str, Mapping[str, str]] = {
     "Patient": {
         "everything": "http://hl7.org/fhir/OperationDefinition/Patient-everything",
@@ -51,79 +48,37 @@ _OPERATIONS: Mapping[str, Mapping[str, str]] = {
         "summary": "http://hl7.org/fhir/uv/ips/OperationDefinition/summary",
         "ihe-pix": "https://profiles.ihe.net/ITI/PIXm/OperationDefinition/IHE.PIXm.pix",
     },
+    "DocumentReference": {"docref": "http://hl7.org/fhir/us/core/OperationDefinition/docref"},
     "Consent": {"draft": "urn:p2pledger:operation:consent-draft"},
 }
-_OVERLAY: Mapping[str, Type] = {
-    "Patient": Type(ALL, _NAMED),
-    "AllergyIntolerance": _chart(code="token", date="date"),
-    "CarePlan": _chart(category="token", date="date", status="token"),
-    "CareTeam": _chart(status="token"),
-    "Claim": _chart(created="date"),
-    "Condition": _chart(category="token", code="token", encounter="reference"),
-    "Coverage": _chart(status="token"),
-    "Device": _chart(type="token"),
-    "DiagnosticReport": _chart(category="token", code="token", date="date", encounter="reference"),
-    "DocumentReference": _chart(category="token", date="date", type="token"),
-    "Encounter": _chart(date="date", status="token"),
-    "ExplanationOfBenefit": _chart(created="date"),
-    "Goal": _chart(),
-    "ImagingStudy": _chart(started="date"),
-    "Immunization": _chart(date="date", status="token"),
-    "MedicationAdministration": _chart(status="token"),
-    "MedicationRequest": _chart(authoredon="date", intent="token", status="token"),
-    "MedicationStatement": _chart(status="token"),
-    "Observation": _chart(category="token", code="token", date="date", encounter="reference"),
-    "Procedure": _chart(code="token", date="date", encounter="reference"),
-    "ServiceRequest": _chart(authored="date", code="token", status="token"),
-    "Location": _shared(name="string"),
-    "Medication": _shared(code="token"),
-    "Organization": _shared(name="string", identifier="token"),
-    "Practitioner": _shared(name="string", identifier="token"),
-    "PractitionerRole": _shared(practitioner="reference"),
-}
-
-
-def _in_vaults(one: Type) -> Mapping[str, Kind]:
-    """Parameters that need no more than codes."""
-    return {name: kind for name, kind in one.parameters.items() if name in ("category", "code")}
-
-
-def _by_id(one: Type) -> Mapping[str, Kind]:
-    """Parameters where nobody knows patients by other identifiers."""
-    return {name: kind for name, kind in one.parameters.items() if name != "identifier"}
-
-
-def _changes(one: Type) -> tuple[Interaction, ...]:
-    return tuple(deed for deed in one.interactions if deed not in ALL)
-
-
-CONTROLS = ("_count", "_format", "_pretty", "_total", "_summary", "_sort")
-"""Parameters that the gateway itself obeys or may pass over; the server behind gets `_sort` only."""
-SORTED_BY = frozenset({"_lastUpdated", "date", "code", "status"})
 
 
 @dataclass(frozen=True, slots=True)
 class Interface:
-    """All types of one mode."""
+    """Everything that the gateway serves in one mode."""
 
-    types: Mapping[str, Type]
+    types: Mapping[str, Type] = field(repr=False)
     bundles: tuple[str, ...] = ("batch",)
-    """The types of Bundles that can be sent."""
+    """The types of Bundle that clients can send."""
     operations: Mapping[str, Mapping[str, str]] = field(default_factory=lambda: _OPERATIONS)
-    """By type and name, each with its definition."""
+    """The URL of each operation's definition, by type and name."""
+    searches_across_charts: bool = False
+    """Whether a search can find its patients by its filters, such as a name."""
+    sort_keys: frozenset[str] | None = None
+    """If given, `_sort` can only be one of these keys."""
 
     def with_subscriptions(self) -> "Interface":
-        """Where the settings let somebody be told."""
-        told = Type(("read", "search-type", "create", "delete"), {}, source="ledger")
-        return replace(self, types={**self.types, "Subscription": told})
+        """Return the interface with the Subscription type added."""
+        subscription = Type(("read", "search-type", "create", "delete"), {}, source="ledger")
+        return replace(self, types={**self.types, "Subscription": subscription})
 
     @property
     def chart_types(self) -> tuple[str, ...]:
-        """The types of which a chart consists."""
+        """The types that make up a chart."""
         return tuple(name for name, one in self.types.items() if one.source == "chart")
 
     def without_updates(self) -> "Interface":
-        """On a chain whose rules know no versions of records; consents change all the same."""
+        """Return the interface for a chain whose protocol has no record versions. Consents can still be changed."""
         types = {
             name: replace(one, interactions=tuple(deed for deed in one.interactions if deed != "update"))
             if one.source == "chart"
@@ -133,23 +88,16 @@ class Interface:
         return replace(self, types=types)
 
     def for_patients(self) -> "Interface":
-        """Who reads with a wallet changes no records, and knows by which id."""
+        """Return the interface of a patient's own gateway, which changes no records and has no patient index."""
         types = {
-            name: replace(
-                one,
-                interactions=ALL,
-                parameters=_by_id(one),
-            )
-            if one.source == "chart"
-            else one
-            for name, one in self.types.items()
+            name: replace(one, interactions=ALL) if one.source == "chart" else one for name, one in self.types.items()
         }
         known = ("everything", "export", "accounting")
         of_patients = {name: where for name, where in self.operations["Patient"].items() if name in known}
-        return Interface(types, operations={**self.operations, "Patient": of_patients})
+        return Interface(_without_patient_index(types), operations={**self.operations, "Patient": of_patients})
 
     def in_front_of(self, statement: Mapping[str, Any]) -> "Interface":
-        """What is left of it with a server behind that says this of itself; all, where it does not say what it has."""
+        """Return what an upstream server with this CapabilityStatement supports; everything if it lists no types."""
         rest: Iterable[Mapping[str, Any]] = statement.get("rest", ())
         server = next((one for one in rest if one.get("mode") == "server"), {})
         codes = [one.get("code") for one in server.get("interaction", ())]
@@ -158,11 +106,11 @@ class Interface:
             if one.source == "ledger" or not stated:
                 types[name] = one
             elif name in stated:
-                types[name] = _common(one, stated[name])
+                types[name] = _common(one, stated[name], server.get("searchParam", ()))
         return replace(self, types=types, bundles=TOGETHER if "transaction" in codes else ("batch",))
 
     def capability_statement(self, base: str, started: str, security: Mapping[str, Any]) -> bytes:
-        """What works, and nothing else; `security`: who gets in."""
+        """Return a CapabilityStatement that lists exactly what works. `security` describes how to get a token."""
         resources = [self._described(name, one) for name, one in self.types.items()]
         return json.dumps(
             {
@@ -188,6 +136,7 @@ class Interface:
     def _described(self, name: str, one: Type) -> dict[str, Any]:
         found: dict[str, Any] = {
             "type": name,
+            "profile": f"http://hl7.org/fhir/StructureDefinition/{name}",
             "interaction": [{"code": code} for code in one.interactions],
             "versioning": _versioning(one),
         }
@@ -198,50 +147,86 @@ class Interface:
         return found
 
 
-OVERLAY = Interface({**_OVERLAY, **_LEDGERS})
+def _upstream_type(name: str) -> Type:
+    parameters = {key: one.kind for key, one in PARAMETERS[name].items()}
+    if name in _DIRECTORY:
+        return Type(READING, parameters, source="directory")
+    return Type(ALL if name in _READ_ONLY else (*ALL, "create", "update"), _with_patient(name, parameters))
+
+
+def _evaluated(name: str) -> Mapping[str, str]:
+    """Return the parameters that the gateway can evaluate itself. It does not know when a record was last updated."""
+    usable = {key: one.kind for key, one in PARAMETERS[name].items() if can_evaluate(one) and key != "_lastUpdated"}
+    return _with_patient(name, usable)
+
+
+def _with_patient(name: str, parameters: Mapping[str, str]) -> Mapping[str, str]:
+    return parameters if name == "Patient" else {**parameters, "patient": "reference"}
+
+
+def _without_patient_index(types: Mapping[str, Type]) -> Mapping[str, Type]:
+    parameters = {name: kind for name, kind in types["Patient"].parameters.items() if name != "identifier"}
+    return {**types, "Patient": replace(types["Patient"], parameters=parameters)}
+
+
+_LEDGERS = {
+    "AuditEvent": Type(("search-type",), _evaluated("AuditEvent"), source="ledger"),
+    "Consent": Type(("read", "search-type", "create", "update", "delete"), _evaluated("Consent"), source="ledger"),
+}
+_OVERLAY = {name: _upstream_type(name) for name in ("Patient", *PARAMETERS) if name not in _LEDGERS}
+
+OVERLAY = Interface(
+    {**_OVERLAY, "Binary": Type(("read",), {}, source="attachment"), **_LEDGERS}, searches_across_charts=True
+)
+"""In front of an upstream server: R4's Patient compartment, Device, Task, Binary and the directory."""
 VAULT = Interface(
     {
-        name: Type(
-            (*ALL, *_changes(one)),
-            _NAMED if name == "Patient" else {"_id": "token", "patient": "reference", **_in_vaults(one)},
-        )
-        for name, one in _OVERLAY.items()
+        name: Type((*ALL, *(one for one in served.interactions if one not in ALL)), _evaluated(name))
+        for name, served in _OVERLAY.items()
+        if name != "Provenance"
     }
     | _LEDGERS,
     bundles=TOGETHER,
 )
-"""Records in a vault are all part of a chart, organisations and practitioners, too."""
+"""Reading from vaults, where every record is part of a chart, organisations and practitioners included.
 
-
+Stored Provenance and Binary records are not served, because nothing here checks the records that they belong to.
+"""
 ELSEWHERE = Interface(
-    {
-        name: replace(one, interactions=("read", "search-type"), parameters=_by_id(one))
-        for name, one in _OVERLAY.items()
-        if one.source == "chart"
-    },
+    _without_patient_index(
+        {name: replace(_OVERLAY[name], interactions=("read", "search-type")) for name in _FEDERATED}
+    ),
     bundles=(),
-    operations={"Patient": {"everything": _OPERATIONS["Patient"]["everything"]}},
+    operations={
+        "Patient": {"everything": _OPERATIONS["Patient"]["everything"]},
+        "DocumentReference": _OPERATIONS["DocumentReference"],
+    },
+    sort_keys=frozenset({"_lastUpdated", "date", "code", "status"}),
 )
-"""What another house is asked for."""
+"""What another organisation's gateway can be asked for. Release 0.2.0 silently ignores any other sort order."""
 
 
 def _versioning(one: Type) -> str:
-    if one.source == "ledger":
+    if one.source in ("ledger", "attachment"):
         return "no-version"
     return "versioned-update" if "update" in one.interactions else "versioned"
 
 
 def finds(statement: Mapping[str, Any], resource_type: str, parameter: str) -> bool:
-    """Whether a server that says this of itself searches by this parameter, or does not say by which it does."""
+    """Return whether a server's CapabilityStatement lists this search parameter, or does not list any."""
     types = [one for rest in statement.get("rest", ()) for one in rest.get("resource", ())]
     names = [one.get("searchParam") for one in types if one.get("type") == resource_type]
     return not types or any(one is None or parameter in [each.get("name") for each in one] for one in names)
 
 
-def _common(one: Type, stated: Mapping[str, Any]) -> Type:
-    """What both know; lists that the server behind does not have say nothing. Patients' identifiers the house knows."""
+def _common(one: Type, stated: Mapping[str, Any], for_all_types: Iterable[Mapping[str, Any]]) -> Type:
+    """Return what both the gateway and the upstream server support. A list that the server omits restricts nothing."""
     deeds = {str(deed.get("code")) for deed in stated.get("interaction", ())} or {*one.interactions}
-    names = {str(parameter.get("name")) for parameter in stated.get("searchParam", ())} | {"_id", "patient"}
-    names |= {*one.parameters} if one.parameters == _NAMED else set()
-    parameters = {name: kind for name, kind in one.parameters.items() if name in names or "searchParam" not in stated}
-    return replace(one, interactions=tuple(deed for deed in one.interactions if deed in deeds), parameters=parameters)
+    interactions = tuple(deed for deed in one.interactions if deed in deeds)
+    if "searchParam" not in stated:
+        return replace(one, interactions=interactions)
+    listed = {str(each.get("name")): str(each.get("type")) for each in (*for_all_types, *stated["searchParam"])}
+    own = ("_id", "identifier") if stated["type"] == "Patient" else ("_id", "patient")  # The gateway resolves these.
+    parameters = {name: kind for name, kind in one.parameters.items() if name in listed or name in own}
+    added = {name: kind for name, kind in listed.items() if name in _US_CORE and kind in ("token", "date")}
+    return replace(one, interactions=interactions, parameters=parameters | added)

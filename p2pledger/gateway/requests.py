@@ -1,4 +1,8 @@
-"""What a request asks for, as `r4` knows it: types, parameters, pages. Anything else is refused or passed over."""
+"""Parse a request against the interface in `r4`. Whatever the gateway cannot honour is refused, never dropped.
+
+A filter is accepted only if it concerns the record itself. Chains, `_has` and the like look at other records, which
+the reader may not be allowed to see.
+"""
 
 import re
 from collections.abc import Iterable, Sequence
@@ -6,33 +10,68 @@ from dataclasses import dataclass
 
 from p2pledger.gateway.bundles import PAGE, PAGE_MAX
 from p2pledger.gateway.http.errors import NEEDS_PATIENT, NO_METHOD, NOT_FOUND, Ended, Fault
-from p2pledger.gateway.r4 import CONTROLS, SORTED_BY, Interaction, Interface
+from p2pledger.gateway.r4 import Interaction, Interface
+from p2pledger.gateway.search.definitions import PARAMETERS
+from p2pledger.gateway.search.subsets import subset_in
 
 _NAME = re.compile(r"[A-Za-z0-9.-]{1,64}")
-_REFUSED = frozenset({"_has", "_filter", "_text", "_content", "_query", "_list"})
-"""Of parameters these could tell of records that are not shown."""
+_THROUGH_OTHERS = frozenset({"_has", "_filter", "_text", "_content", "_query", "_list"})
+_HARMLESS = frozenset({"_format", "_pretty", "_total"})
+"""Parameters that do not affect the results. The total is always accurate."""
+_MODIFIERS = {
+    "token": ("not", "text", "in", "not-in", "above", "below", "of-type"),
+    "string": ("exact", "contains"),
+    "reference": ("identifier", *PARAMETERS),
+    "uri": ("above", "below"),
+}
+_PATIENT = ("patient", "patient:Patient", "subject", "subject:Patient")
+_ALSO_PATIENT = ("actor", "beneficiary", "individual", "member", "target")
+"""Filters that also name the patient if their value is `Patient/ID`."""
+_SELECTIVE = frozenset({"_id", "identifier", "encounter", "target"})
+_SELECTIVE_FOR_PATIENTS = _SELECTIVE | {"name", "family", "given", "birthdate", "telecom", "phone", "email"}
+"""A search that does not name its patient needs one of these, so that it does not go through everybody's charts."""
+_CHAINED = Fault(
+    400,
+    "not-supported",
+    "Searches through other records (chains, _has, _filter, _list, _query, _text, _content) are not supported, because "
+    "they could reveal hidden records. Search for those records first, and then by their ids.",
+)
+_ONE_PATIENT = Fault(400, "not-supported", "A search can name only one patient, as ID or Patient/ID.")
+_BAD_SORT = Fault(400, "not-supported", "These results cannot be sorted in this way. Use other keys in _sort.")
+_BAD_INCLUDE = Fault(
+    400,
+    "not-supported",
+    "This _include or _revinclude is not supported. Write it as Type:parameter, without :iterate. A search for records "
+    "that belong to no patient cannot include a patient's records.",
+)
 
 NOBODY = "."
-"""An id that no patient has: whoever asks for it waits, and is answered, like everybody who may see nothing."""
+"""An id that no patient has. A search for it gets the same answer, as slowly, as one that no consent allows."""
 
 
 @dataclass(frozen=True, slots=True)
 class Search:
-    """A search that can be carried out."""
+    """A search that the gateway can carry out."""
 
     resource_type: str
     patient: str | None
-    """None for types that are about no patient, and where an identifier names the patient."""
+    """None if the type belongs to no patient, if `identifier` names the patient, or if the filters have to."""
     parameters: tuple[tuple[str, str], ...]
-    """For the server behind."""
+    """The filters and `_sort`."""
     count: int
-    """Records on a page; 0: only how many there are."""
+    """The page size; 0 asks only for the total."""
     identifier: str | None = None
-    """Of the patient: `VALUE` or `SYSTEM|VALUE`."""
+    """The patient's identifier: `VALUE` or `SYSTEM|VALUE`."""
+    includes: tuple[tuple[str, str], ...] = ()
+    """The `_include` and `_revinclude` parameters."""
+    subset: tuple[tuple[str, str], ...] = ()
+    """The `_elements` or `_summary` parameter."""
+    ignored: tuple[str, ...] = ()
+    """Unknown parameters of a client that asked for lenient handling."""
 
 
 def require(interface: Interface, resource_type: str, interaction: Interaction) -> None:
-    """Raises NOT_FOUND for a type that is not served, NO_METHOD for what cannot be asked of it."""
+    """Raise NOT_FOUND if the type is not served, and NO_METHOD if it does not support the interaction."""
     if resource_type not in interface.types:
         raise Ended(NOT_FOUND)
     if interaction not in interface.types[resource_type].interactions:
@@ -40,10 +79,16 @@ def require(interface: Interface, resource_type: str, interaction: Interaction) 
 
 
 def name_in(given: str) -> str:
-    """An id or a version in an address. Raises NOT_FOUND for what can be none, and would lead elsewhere behind."""
+    """Return an id or version from a URL. Raises NOT_FOUND for an invalid one, which could alter the upstream path."""
     if not _NAME.fullmatch(given) or not given.strip("."):
         raise Ended(NOT_FOUND)
     return given
+
+
+def unsupported(name: str) -> Ended:
+    """Return the refusal of a parameter. Its name is quoted only if it looks like one."""
+    quoted = f"The parameter '{name}'" if re.fullmatch(r"[\w:-]{1,64}", name, re.ASCII) else "A parameter"
+    return Ended(Fault(400, "not-supported", f"{quoted} is not supported here. GET metadata lists those that are."))
 
 
 def parse(
@@ -54,46 +99,118 @@ def parse(
     is_strict: bool,
     patient: str | None = None,
 ) -> Search:
-    """A search as it was asked for; `patient`: whom the token names, who is meant where nobody is. Raises Ended."""
+    """Parse a search. `patient` is the one in the token, who is meant if the search names nobody. Raises Ended."""
     require(interface, resource_type, "search-type")
-    known, patients, identifier, count = list[tuple[str, str]](), set[str](), None, PAGE
-    is_of_patient = interface.types[resource_type].source != "directory"
-    about = "_id" if resource_type == "Patient" else "patient"
-    for name, value in given:
-        if name.partition(":")[0] in _REFUSED or "." in name:
-            raise Ended(Fault(400, "not-supported", "Searches through other records are not supported."))
-        if name in (about, "subject", "subject:Patient") and is_of_patient:
-            patients.add(_id_of(value))
-        elif name == "identifier" and resource_type == "Patient" and name in interface.types["Patient"].parameters:
+    pairs = [(name, value) for name, value in given if value and name not in _HARMLESS]  # R4: ignore empty parameters.
+    filters, includes, ignored = list[tuple[str, str]](), list[tuple[str, str]](), list[str]()
+    patients, identifier, known = set[str](), None, interface.types[resource_type].parameters
+    has_patient = interface.types[resource_type].source != "directory"
+    for name, value in pairs:
+        plain = name.partition(":")[0]
+        if has_patient and _names_patient(resource_type, name, value):
+            patients.add(_patient_id(value))
+        elif has_patient and identifier is None and _is_patients_identifier(interface, resource_type, name, value):
             identifier = value
-        elif name == "_count":
-            count = _count(value)
-        elif name == "_summary" and value == "count":
-            count = 0
+        elif plain in _THROUGH_OTHERS or "." in name:
+            raise Ended(_CHAINED)
+        elif plain in ("_include", "_revinclude"):
+            includes.append(_include(interface, resource_type, name, value))
         elif name == "_sort":
-            known += [(name, value)] if value.removeprefix("-") in SORTED_BY else []
-        elif name in interface.types[resource_type].parameters:
-            known.append((name, value))
-        elif name not in CONTROLS and is_strict:
-            raise Ended(Fault(400, "not-supported", "A parameter of this search is not supported."))
-    if is_of_patient and not patients and identifier is None and patient is not None:
-        patients.add(patient)
-    if is_of_patient and len(patients) != 1 and (patients or identifier is None):
-        raise Ended(NEEDS_PATIENT)
-    return Search(resource_type, next(iter(patients), None), tuple(known), count, identifier)
+            filters.append(_sort(interface, resource_type, value))
+        elif plain in known:
+            if ":" in name and name.partition(":")[2] not in ("missing", *_MODIFIERS.get(known[plain], ())):
+                raise unsupported(name)
+            filters.append((name, value))
+        elif name not in ("_count", "_summary", "_elements"):
+            if is_strict or ":" in name:
+                raise unsupported(name)
+            ignored.append(name)
+    if len(patients) > 1:
+        raise Ended(_ONE_PATIENT)
+    if resource_type == "Provenance" and any(name == "target" for name, _ in filters):
+        filters += [("patient", one) for one in patients]  # See `overlay_records.patient_records`.
+    named = next(iter(patients), None)
+    if has_patient and named is None and identifier is None:
+        named = _patient_in(filters) or patient
+        if named is None and not _is_selective(interface, resource_type, filters):
+            raise Ended(NEEDS_PATIENT)
+    count = 0 if ("_summary", "count") in pairs else count_in(pairs)
+    subset = subset_in(pair for pair in pairs if pair != ("_summary", "count"))
+    return Search(resource_type, named, tuple(filters), count, identifier, tuple(includes), subset, tuple(ignored))
 
 
 def types_of(given: Iterable[tuple[str, str]], every: Sequence[str]) -> tuple[str, ...]:
-    """The types that `_type` of an $everything names; all where it is not there."""
+    """Return those of `every` that `_type` names, or all of them if there is no `_type`."""
     named = [one for name, value in given if name == "_type" for one in value.split(",")]
     return tuple(one for one in every if one in named) if named else tuple(every)
 
 
-def _id_of(reference: str) -> str:
-    return reference.removeprefix("Patient/")
-
-
-def _count(text: str) -> int:
+def count_in(given: Iterable[tuple[str, str]]) -> int:
+    """Return the page size that `_count` asks for, up to the largest that is served. Raises Ended."""
+    text = dict(given).get("_count") or str(PAGE)
     if not text.isascii() or not text.isdigit():
-        raise Ended(Fault(400, "invalid", "_count is no number."))
-    return min(int(text[:6]), PAGE_MAX)
+        raise Ended(Fault(400, "invalid", "_count is not a number."))
+    return min(int(text.lstrip("0")[:6] or 0), PAGE_MAX)
+
+
+def _names_patient(resource_type: str, name: str, value: str) -> bool:
+    return name in _PATIENT or (resource_type == "Patient" and name == "_id" and "," not in value)
+
+
+def _patient_id(value: str) -> str:
+    found = value.removeprefix("Patient/")
+    if "," in found or "/" in found:
+        raise Ended(_ONE_PATIENT)
+    return found
+
+
+def _patient_in(filters: Sequence[tuple[str, str]]) -> str | None:
+    named = (re.fullmatch(r"Patient/([^,/]+)", value) for name, value in filters if name in _ALSO_PATIENT)
+    return next((found[1] for found in named if found), None)
+
+
+def _is_patients_identifier(interface: Interface, resource_type: str, name: str, value: str) -> bool:
+    """Return whether this is one exact identifier, which the organisation's patient index can resolve."""
+    if "identifier" not in interface.types.get("Patient", interface.types[resource_type]).parameters:
+        return False
+    names = ("identifier",) if resource_type == "Patient" else tuple(f"{one}.identifier" for one in _PATIENT)
+    return name in names and "," not in value and not value.endswith("|")
+
+
+def _is_selective(interface: Interface, resource_type: str, filters: Sequence[tuple[str, str]]) -> bool:
+    names = _SELECTIVE_FOR_PATIENTS if resource_type == "Patient" else _SELECTIVE
+    return interface.searches_across_charts and any(
+        name.removesuffix(":exact").removesuffix(":contains") in names and not value.endswith("|")
+        for name, value in filters
+    )
+
+
+def _sort(interface: Interface, resource_type: str, value: str) -> tuple[str, str]:
+    known = interface.types[resource_type].parameters
+    if any(key.removeprefix("-") not in known for key in value.split(",")):
+        raise Ended(_BAD_SORT)
+    if interface.sort_keys is not None and value.removeprefix("-") not in interface.sort_keys:
+        raise Ended(_BAD_SORT)
+    return "_sort", value
+
+
+def _include(interface: Interface, resource_type: str, name: str, value: str) -> tuple[str, str]:
+    own = interface.types[resource_type].source
+    if name not in ("_include", "_revinclude") or own == "ledger":
+        raise Ended(_BAD_INCLUDE)
+    if name == "_include" and value in ("*", f"{resource_type}:*"):
+        return name, f"{resource_type}:*"
+    source, _, rest = value.partition(":")
+    parameter, _, target = rest.partition(":")
+    defined = PARAMETERS.get(source, {}).get(parameter)
+    if defined is None or defined.kind != "reference" or not defined.paths:
+        raise Ended(_BAD_INCLUDE)
+    if name == "_include":
+        is_supported = source == resource_type and (not target or target in PARAMETERS)
+    else:
+        there = interface.types.get(source)
+        is_supported = there is not None and there.source == own and parameter in there.parameters
+        is_supported &= target in ("", resource_type)
+    if not is_supported:
+        raise Ended(_BAD_INCLUDE)
+    return name, value

@@ -11,15 +11,20 @@ from p2pledger.primitives.codec import prepared
 
 ENTRIES_MAX = 1_000
 MALFORMED_BUNDLE = Fault(400, "invalid", f"This is no Bundle of 1 to {ENTRIES_MAX} requests that can be carried out.")
+NO_CONDITIONS = Fault(
+    400, "not-supported", "A conditional create is not supported in a transaction, or for records in vaults."
+)
 
 
-class EntryRequest(msgspec.Struct):
+class EntryRequest(msgspec.Struct, omit_defaults=True):
     """What one entry wants."""
 
     method: Literal["GET", "POST", "PUT", "DELETE"]
     url: str
     if_match: str | None = msgspec.field(default=None, name="ifMatch")
     if_none_exist: str | None = msgspec.field(default=None, name="ifNoneExist")
+    if_none_match: str | None = msgspec.field(default=None, name="ifNoneMatch")
+    if_modified_since: str | None = msgspec.field(default=None, name="ifModifiedSince")
 
 
 class SentEntry(msgspec.Struct):
@@ -39,13 +44,15 @@ class SentBundle(msgspec.Struct, tag_field="resourceType", tag="Bundle"):
 
     @staticmethod
     def parse(data: bytes) -> "SentBundle":
-        """Raises Ended. Conditions on what is there are refused: their answers would tell of hidden records."""
+        """Parse a Bundle. Raises Ended, also for a conditional create in a transaction."""
         try:
             found = msgspec.json.decode(data, type=prepared(SentBundle))
         except (msgspec.DecodeError, RecursionError) as error:
             raise Ended(MALFORMED_BUNDLE) from error
-        if not 0 < len(found.entry) <= ENTRIES_MAX or any(one.request.if_none_exist for one in found.entry):
+        if not 0 < len(found.entry) <= ENTRIES_MAX:
             raise Ended(MALFORMED_BUNDLE)
+        if found.type == "transaction" and any(one.request.if_none_exist for one in found.entry):
+            raise Ended(NO_CONDITIONS)
         return found
 
 

@@ -161,21 +161,6 @@ class Upstream:
         """
         if len(resource_types) == 1:
             return await self.find(resource_types, [patient_filter(resource_types[0], patient), *parameters])
-        return await self._each_type(resource_types, patient, parameters, (SEARCH_REFUSED, FORBIDDEN_UPSTREAM))
-
-    async def chart(
-        self, resource_types: Sequence[str], patient: str, parameters: Sequence[tuple[str, str]] = ()
-    ) -> list[ExtractedResource]:
-        """Return a patient's records in the order of their types. Raises Ended if the server refuses any type."""
-        return (await self._each_type(resource_types, patient, parameters, ())).items
-
-    async def _each_type(
-        self,
-        resource_types: Sequence[str],
-        patient: str,
-        parameters: Sequence[tuple[str, str]],
-        tolerated: Sequence[Fault],
-    ) -> UpstreamResult:
         found, failures = dict[str, UpstreamResult](), list[Ended]()
         limit = trio.Semaphore(_SEARCHES_AT_ONCE)
 
@@ -184,7 +169,7 @@ class Upstream:
                 try:
                     found[name] = await self.find((name,), [patient_filter(name, patient), *parameters])
                 except Ended as ended:
-                    if ended.fault in tolerated:
+                    if ended.fault in (SEARCH_REFUSED, FORBIDDEN_UPSTREAM):
                         found[name] = UpstreamResult([], (f"The upstream server refuses to list {name} records.",))
                     elif ended.fault is not NOT_FOUND:  # The server does not have this type.
                         failures.append(ended)

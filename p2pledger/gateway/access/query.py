@@ -1,6 +1,6 @@
-"""What somebody asks of the records, and what may leave: the same wherever the records lie."""
+"""A reader's request and its result, in a form that does not depend on where the records are stored."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Protocol, TypeVar, get_args
 
@@ -54,15 +54,39 @@ class Enquiry:
         return Requester(member.persona, member.reader, purpose, ends_ms, remit=remit, is_waiting=waits)
 
 
+def name_of(item: ExtractedResource) -> str:
+    """Return a record's `Type/id`."""
+    return f"{item.resource_type}/{item.resource.get('id')}"
+
+
 @dataclass(frozen=True, slots=True)
 class Slice:
-    """A page of what may be seen."""
+    """One page of the results that a reader may see."""
 
     start: int = 0
     count: int | None = None
+    order: Sequence[str] | None = None
+    """The names of all results when the first page was served, if this is a later page and they are still known."""
 
-    def of(self, found: Sequence[T]) -> Sequence[T]:
-        return found[self.start : None if self.count is None else self.start + self.count]
+    @property
+    def names(self) -> Sequence[str]:
+        """The records that belong on this page according to `order`."""
+        return (self.order or ())[self._range]
+
+    @property
+    def _range(self) -> slice:
+        return slice(self.start, None if self.count is None else self.start + self.count)
+
+    def of(self, found: Sequence[T], name: Callable[[T], str]) -> Sequence[T]:
+        """Return the results on this page. Those that have gone since the first page are skipped."""
+        if self.order is None:
+            return found[self._range]
+        by_name = {name(one): one for one in found}
+        return [by_name[one] for one in self.names if one in by_name]
+
+    def page(self, items: Sequence[ExtractedResource], name: Callable[[ExtractedResource], str] = name_of) -> "Visible":
+        """Return this page of records that need no further decision."""
+        return Visible(tuple(self.of(items, name)), len(items), order=tuple(map(name, items)))
 
 
 WHOLE = Slice()
@@ -70,29 +94,33 @@ WHOLE = Slice()
 
 @dataclass(frozen=True, slots=True)
 class Visible:
-    """What may leave."""
+    """The records that may be sent to the reader."""
 
     items: tuple[ExtractedResource, ...]
     total: int
-    """How many of all that was found may be seen."""
+    """The number of results on all pages that the reader may see."""
     is_journalled: bool = False
     provenance: tuple[ExtractedResource, ...] = ()
-    """Of each item, where several custodians may have made them."""
+    """A Provenance for each item, where records can come from several custodians."""
     remarks: tuple[ExtractedResource, ...] = ()
-    """What is missing: an answer is never partial in silence."""
+    """OperationOutcomes that say what is missing, so that a result is never silently partial."""
+    order: tuple[str, ...] = ()
+    """The names of the results on all pages, each beginning with `Type/`. Empty if the source does not tell."""
+    patients: tuple[str, ...] = ()
+    """The patient of each item, in a search across charts."""
 
 
 class RecordReading(Protocol):
-    """Where records are: at the server behind, or in vaults. All raise Ended."""
+    """A source of records: the upstream server, vaults, or another organisation. All methods raise Ended."""
 
     async def read(self, enquiry: Enquiry, *path: str) -> Visible:
-        """A resource or a version of it."""
+        """Return a resource, or one version of it."""
 
     async def history(self, enquiry: Enquiry, *path: str) -> Visible:
-        """All versions of a resource."""
+        """Return all versions of a resource."""
 
     async def named(self, enquiry: Enquiry, identifier: str) -> str | None:
-        """The id of the patient with this identifier; None for nobody, and nothing is said of the two by it."""
+        """Return the id of the patient with this identifier, or None. The reader must not be told which it was."""
 
     async def search(
         self,
@@ -102,9 +130,14 @@ class RecordReading(Protocol):
         parameters: Sequence[tuple[str, str]],
         part: Slice,
     ) -> Visible:
-        """A patient's records."""
+        """Search one patient's records."""
+
+    async def across_charts(
+        self, enquiry: Enquiry, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
+    ) -> Visible:
+        """Search the records of whichever patients match."""
 
     async def shared(
         self, enquiry: Enquiry, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
     ) -> Visible:
-        """What is about no patient."""
+        """Search the directory, whose records belong to no patient."""

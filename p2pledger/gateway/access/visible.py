@@ -14,7 +14,7 @@ from p2pledger.gateway.access.coalescing import Asked
 from p2pledger.gateway.access.handles import has_readable_date
 from p2pledger.gateway.access.member_directory import FrontDesk
 from p2pledger.gateway.access.precheck import Chart, Request, Requester
-from p2pledger.gateway.access.query import Slice
+from p2pledger.gateway.access.query import Slice, name_of
 from p2pledger.health.consent.contracts import Consent
 from p2pledger.records.chart_index import ChartIndex
 
@@ -40,6 +40,8 @@ class ChartSelection:
     """How many should be allowed on all pages."""
     remarks: tuple[ExtractedResource, ...] = ()
     """A warning, if a record is withheld that might have been shown had a lookup of labels not failed."""
+    order: tuple[str, ...] = ()
+    """The names of those records."""
 
     def shown(self, decided: Collection[int]) -> list[ExtractedResource]:
         """What may leave, by the numbers that the chain has allowed."""
@@ -101,13 +103,14 @@ class PatientChart:
         index, foreseen = whole.index, sorted(_foreseen(whole.requests))
         if not foreseen:
             return self.nothing(asker)
-        page = part.of(foreseen)
+        order = tuple(name_of(items[place]) for place in foreseen)
+        page = part.of(foreseen, lambda place: name_of(items[place]))
         if not 0 < len(page) < len(foreseen):
-            return ChartSelection(whole, items, frozenset(page), len(foreseen))
+            return ChartSelection(whole, items, frozenset(page), len(foreseen), order=order)
         some = ChartIndex(index.pid, index.custodian, tuple(index.entries[place] for place in page))
         shown = [items[place] for place in page]
         asked = Asked(some, self.rules.plan(asker, some))
-        return ChartSelection(asked, shown, frozenset(range(len(shown))), len(foreseen))
+        return ChartSelection(asked, shown, frozenset(range(len(shown))), len(foreseen), order=order)
 
 
 def deciding_consents(chart: Chart, asker: Requester) -> Sequence[Consent]:

@@ -5,7 +5,7 @@ server behind, to the office and to the chain before the answer.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import trio
 
@@ -17,14 +17,17 @@ from p2pledger.gateway.access.coalescing import Asked, SharedAccesses
 from p2pledger.gateway.access.decisions import AccessOutcome, Decisions
 from p2pledger.gateway.access.member_directory import FrontDesk, Practitioner
 from p2pledger.gateway.access.precheck import Chart, Requester
-from p2pledger.gateway.access.query import Enquiry, Slice, Visible
+from p2pledger.gateway.access.query import WHOLE, Enquiry, Slice, Visible, name_of
 from p2pledger.gateway.access.timing import DecisionPace
-from p2pledger.gateway.access.visible import PatientChart, decidable, deciding_consents
-from p2pledger.gateway.http.errors import NOT_FOUND, STRANGERS, Ended
+from p2pledger.gateway.access.visible import ChartSelection, PatientChart, decidable, deciding_consents
+from p2pledger.gateway.backends.overlay_records import BinaryDocuments, ChartRecord, in_charts, patient_records
+from p2pledger.gateway.bundles import remarks_of
+from p2pledger.gateway.http.errors import NEEDS_PATIENT, NOT_FOUND, STRANGERS, Ended
 from p2pledger.gateway.r4 import OVERLAY, finds
 from p2pledger.gateway.requests import NOBODY
 from p2pledger.gateway.upstream import FORBIDDEN_UPSTREAM, Upstream
 
+_PATIENTS_AT_ONCE = 16
 _ACCESS_MS = 60_000
 """An access lasts no longer than its answer needs."""
 
@@ -39,6 +42,7 @@ class OverlayReading:
     labeller: Labeller
     accesses: SharedAccesses
     pace: DecisionPace = field(default_factory=DecisionPace)
+    documents: BinaryDocuments = field(default_factory=BinaryDocuments)
 
     async def read(self, enquiry: Enquiry, *path: str) -> Visible:
         """A resource or a version of it. Raises NOT_FOUND alike for what is hidden and for what is not there."""
@@ -57,7 +61,19 @@ class OverlayReading:
             if not enquiry.caller.scopes.show(item.resource):
                 raise Ended(NOT_FOUND)
             return Visible((item,), 1)
+        if resource_type == "Binary":
+            return await self._binary(enquiry, member, item)
         return await self._of_owner(enquiry, member, [item])
+
+    async def _binary(self, enquiry: Enquiry, member: Practitioner | None, binary: ExtractedResource) -> Visible:
+        """Return a Binary if the reader may see every document that points to it, and log an access to those."""
+        documents = await self.documents.of(self.upstream, binary)
+        if not documents or not enquiry.caller.scopes.show(binary.resource):
+            await self._chart_of(member, None, "DocumentReference")
+        shown = await self._of_owner(enquiry, member, documents)
+        if len(shown.items) < len(documents):
+            raise Ended(NOT_FOUND)
+        return Visible((binary,), 1, shown.is_journalled)
 
     async def history(self, enquiry: Enquiry, *path: str) -> Visible:
         """All versions that may be seen; raises as `read` does."""
@@ -65,7 +81,7 @@ class OverlayReading:
         try:
             items = await self.upstream.search((*path, "_history"))
         except Ended as ended:
-            if ended.fault is not NOT_FOUND:
+            if ended.fault not in (NOT_FOUND, FORBIDDEN_UPSTREAM):
                 raise
             items = []
         if not items:
@@ -76,9 +92,11 @@ class OverlayReading:
         self, enquiry: Enquiry, member: Practitioner | None, items: Sequence[ExtractedResource]
     ) -> Visible:
         """Of one patient, whom the records name."""
-        owners, kind = frozenset[str]().union(*map(self.upstream.owners, items)), items[0].resource_type
+        self.documents.note(self.upstream, items)
+        records, kind = await in_charts(self.upstream, items), items[0].resource_type
+        owners = {one.patient for one in records}.union(*map(self.upstream.owners, items))
         patient = next(iter(owners), "")
-        items = [item for item in items if enquiry.caller.scopes.show(item.resource)]
+        items = (await self._eligible(enquiry, member, records)).items if len(owners) == 1 else ()
         is_theirs = bool(items) and len(owners) == 1 and enquiry.is_about(patient)
         if member is None and is_theirs:
             return Visible(tuple(items), len(items))
@@ -133,15 +151,41 @@ class OverlayReading:
 
     def _shown(self, enquiry: Enquiry, items: Sequence[ExtractedResource], part: Slice) -> Visible:
         """What needs no leave of the chain: a patient's own chart, which is no disclosure, and the directory."""
-        items = [item for item in items if enquiry.caller.scopes.show(item.resource)]
-        return Visible(tuple(part.of(items)), len(items))
+        return part.page([item for item in items if enquiry.caller.scopes.show(item.resource)])
+
+    async def _eligible(self, enquiry: Enquiry, member: Practitioner | None, records: Sequence[ChartRecord]) -> Visible:
+        """Return those of one patient's records that the scopes cover, and that depend on nothing hidden."""
+        needed = self._shown(enquiry, [*{name_of(x): x for one in records for x in one.depends_on}.values()], WHOLE)
+        if needed.items and member is not None:
+            needed = await self.preview(enquiry, member, records[0].patient, needed.items)
+        visible = set(map(name_of, needed.items))
+        eligible = [one.item for one in records if visible.issuperset(map(name_of, one.depends_on))]
+        return replace(self._shown(enquiry, eligible, WHOLE), remarks=needed.remarks)
+
+    async def preview(
+        self, enquiry: Enquiry, member: Practitioner, patient: str, items: Sequence[ExtractedResource]
+    ) -> Visible:
+        """Return the records that the chain would allow, without asking it. They must not be shown on this basis."""
+        pid, asker = await self.desk.pid(patient), requester(enquiry, member, self.desk, _ACCESS_MS)
+        if pid is None or not items or not enquiry.is_about(patient):
+            return Visible((), 0)
+        chart = await PatientChart.of(self.desk, pid, items[0].resource_type)
+        if not chart.is_open_to(asker):
+            return Visible((), 0)
+        selection = await self._select(chart, asker, patient, items, WHOLE)
+        return Visible(tuple(selection.shown(selection.page)), selection.total, remarks=selection.remarks)
+
+    async def _select(
+        self, chart: PatientChart, asker: Requester, patient: str, items: Sequence[ExtractedResource], part: Slice
+    ) -> ChartSelection:
+        return await chart.select(asker, await self.labeller.begin(patient, items, asker.purpose), part)
 
     async def named(self, enquiry: Enquiry, identifier: str) -> str | None:
         """By the house's table and by the server behind, if that finds patients by identifiers; always by both."""
         known = await self.desk.identifiers(identifier)
         ids = {value for system, value in known if system == self.desk.people}
         if finds(await self.upstream.stated(), "Patient", "identifier"):
-            found = await self.upstream.search(("Patient",), [("identifier", identifier)])
+            found = (await self.upstream.find(("Patient",), [("identifier", identifier)])).items
             ids |= {str(one.resource.get("id")) for one in found if _is_called(one, identifier)}
         return ids.pop() if len(ids) == 1 else None
 
@@ -160,40 +204,103 @@ class OverlayReading:
             await self.pace.wait()
             raise refusal(enquiry, member)
         if member is None or pid is None:
-            return self._shown(enquiry, await self._found(resource_types, patient, parameters), part)
+            items, remarks = await self._found(enquiry, member, resource_types, patient, parameters)
+            return replace(part.page(items), remarks=remarks)
         asker = requester(enquiry, member, self.desk, _ACCESS_MS)
         with self.accesses.coming(asker, pid):
             chart = await PatientChart.of(self.desk, pid, resource_types[0])
             is_open = chart.is_open_to(asker)
             if is_open:
-                items = await self._found(resource_types, patient, parameters)
-                items = [item for item in items if enquiry.caller.scopes.show(item.resource)]
-                selection = await chart.select(asker, await self.labeller.begin(patient, items, asker.purpose), part)
+                items, remarks = await self._found(enquiry, member, resource_types, patient, parameters)
+                selection = await self._select(chart, asker, patient, items, part)
             else:
                 selection = chart.nothing(asker)
         decided = await self._decided(enquiry, asker, chart.rules, selection.asked)
         if not is_open:
             raise refusal(enquiry, member)
         shown = selection.shown(decided.places)
-        return Visible(tuple(shown), selection.left(len(shown)), decided.is_journalled, remarks=selection.remarks)
+        total, remarks = selection.left(len(shown)), (*remarks, *selection.remarks)
+        return Visible(tuple(shown), total, decided.is_journalled, remarks=remarks, order=selection.order)
 
     async def _found(
-        self, resource_types: Sequence[str], patient: str, parameters: Sequence[tuple[str, str]]
-    ) -> list[ExtractedResource]:
-        items = await self.upstream.chart(resource_types, patient, parameters)
-        if any(self.upstream.owners(item) != {patient} or item.resource_type not in resource_types for item in items):
+        self,
+        enquiry: Enquiry,
+        member: Practitioner | None,
+        resource_types: Sequence[str],
+        patient: str,
+        parameters: Sequence[tuple[str, str]],
+    ) -> tuple[tuple[ExtractedResource, ...], tuple[ExtractedResource, ...]]:
+        """Return a patient's eligible matches, before consents are applied to them, and the server's warnings."""
+        records, warnings = await patient_records(self.upstream, resource_types, patient, parameters)
+        self.documents.note(self.upstream, [one.item for one in records])
+        eligible = await self._eligible(enquiry, member, records)
+        return eligible.items, (*remarks_of(warnings), *eligible.remarks)
+
+    async def across_charts(
+        self, enquiry: Enquiry, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
+    ) -> Visible:
+        """Search without a patient, for example by name. Only the patients on the page get an entry in their log.
+
+        Hidden matches are left out and are not logged as denials, or one search for a common name would fill the logs
+        of strangers and use up the reader's allowance of denials.
+        """
+        member = await self._member(enquiry, resource_type)
+        if member is None or enquiry.named_purpose == "BTG":
+            raise Ended(NEEDS_PATIENT)  # Breaking the glass is for one patient, not for everybody who matches.
+        found = await self.upstream.find((resource_type,), parameters)
+        if any(item.resource_type != resource_type for item in found.items):
             raise Ended(STRANGERS)
-        return items
+        self.documents.note(self.upstream, found.items)
+        records, allowed, remarks = await in_charts(self.upstream, found.items), set[str](), remarks_of(found.warnings)
+        for patient, own in _by_patient(records).items():
+            eligible = await self._eligible(enquiry, member, own)
+            foreseen = await self.preview(enquiry, member, patient, eligible.items)
+            allowed.update(map(name_of, foreseen.items))
+            remarks += (*eligible.remarks, *foreseen.remarks)
+        visible = [one for one in records if name_of(one.item) in allowed]
+        page = part.of(visible, lambda one: name_of(one.item))
+        decisions = await self._decide_each(enquiry, member, page)
+        decided = {name_of(item) for one in decisions for item in one.items}
+        shown = [one for one in page if name_of(one.item) in decided]
+        return Visible(
+            tuple(one.item for one in shown),
+            len(visible) - len(page) + len(shown),
+            any(one.is_journalled for one in decisions),
+            remarks=remarks,
+            order=tuple(name_of(one.item) for one in visible),
+            patients=tuple(one.patient for one in shown),
+        )
+
+    async def _decide_each(
+        self, enquiry: Enquiry, member: Practitioner, records: Sequence[ChartRecord]
+    ) -> list[Visible]:
+        """Have the chain decide on each patient's records, several patients at a time."""
+        decisions, limit = list[Visible](), trio.Semaphore(_PATIENTS_AT_ONCE)
+
+        async def decide(own: Sequence[ChartRecord]) -> None:
+            async with limit:
+                try:
+                    decisions.append(await self._of_owner(enquiry, member, [one.item for one in own]))
+                except Ended as ended:
+                    if ended.fault is not NOT_FOUND:  # The consent has just been withdrawn.
+                        raise
+
+        if not records:
+            await self.pace.wait()
+        async with trio.open_nursery() as nursery:
+            for own in _by_patient(records).values():
+                nursery.start_soon(decide, own)
+        return decisions
 
     async def shared(
         self, enquiry: Enquiry, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
     ) -> Visible:
         """What is about no patient."""
         await self._member(enquiry, resource_type)
-        items = await self.upstream.search((resource_type,), parameters)
-        if any(item.resource_type != resource_type for item in items):
+        found = await self.upstream.find((resource_type,), parameters)
+        if any(item.resource_type != resource_type for item in found.items):
             raise Ended(STRANGERS)
-        return self._shown(enquiry, items, part)
+        return replace(self._shown(enquiry, found.items, part), remarks=remarks_of(found.warnings))
 
     async def _member(self, enquiry: Enquiry, resource_type: str) -> Practitioner | None:
         """Who of the staff it is; None: the patient. Raises Ended for a purpose with which no chart can be read.
@@ -212,6 +319,13 @@ class OverlayReading:
         decided = await self.accesses.on(asker, chart, asked, may_wait=enquiry.may_wait)
         self.pace.took(trio.current_time() - began)
         return decided
+
+
+def _by_patient(records: Sequence[ChartRecord]) -> dict[str, list[ChartRecord]]:
+    found: dict[str, list[ChartRecord]] = {}
+    for one in records:
+        found.setdefault(one.patient, []).append(one)
+    return found
 
 
 def _is_called(item: ExtractedResource, token: str) -> bool:

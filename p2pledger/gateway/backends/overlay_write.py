@@ -8,8 +8,10 @@ import json
 import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
+from urllib.parse import parse_qsl
+from weakref import WeakValueDictionary
 
 import httpx2
 import msgspec
@@ -18,14 +20,17 @@ import trio
 from p2pledger.fhir.inheritance import identifiers_of, sources
 from p2pledger.fhir.spans import ExtractedResource, read
 from p2pledger.gateway.access.member_directory import FrontDesk
-from p2pledger.gateway.access.query import WHOLE, Enquiry, RecordReading
+from p2pledger.gateway.access.query import WHOLE, Enquiry
 from p2pledger.gateway.auth.scopes import Deed
+from p2pledger.gateway.backends.overlay import OverlayReading
 from p2pledger.gateway.http.client import post
 from p2pledger.gateway.http.errors import DENIED, FHIR_JSON, NO_METHOD, NO_SCOPE, NO_UPSTREAM, NOT_FOUND, Ended, Fault
 from p2pledger.gateway.r4 import OVERLAY, Interface
-from p2pledger.gateway.requests import name_in, require
+from p2pledger.gateway.requests import name_in, parse, require, unsupported
+from p2pledger.gateway.search.definitions import PARAMETERS
+from p2pledger.gateway.search.references import binaries_in
 from p2pledger.gateway.sent_bundles import MALFORMED_BUNDLE, EntryRequest, SentBundle, SentEntry, answered
-from p2pledger.gateway.upstream import Upstream
+from p2pledger.gateway.upstream import Upstream, upstream_fault
 from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.text import text_of
 
@@ -42,6 +47,12 @@ _ONE_PATIENT = Fault(422, "invalid", "A record is about one patient, who stays t
 REFERS = Fault(422, "not-found", "It refers to something that is not there, or that you may not see.")
 _REFUSED = Fault(422, "invalid", "The server behind does not take this resource.")
 CHANGED = Fault(412, "conflict", "Name the version that you have read, with If-Match: it may have changed since.")
+_AMBIGUOUS = Fault(412, "conflict", "Several records match If-None-Exist. Use a more specific query.")
+_UNREADABLE = Fault(
+    403,
+    "forbidden",
+    "If-None-Exist needs a search scope and a consent that let you read this record. Nothing was stored.",
+)
 _TOLD = {400: _REFUSED, 422: _REFUSED, 409: CHANGED, 412: CHANGED, 405: NO_METHOD, 501: NO_METHOD}
 """What the caller is told of the answers of the server behind, whose words may be about other records."""
 
@@ -53,6 +64,8 @@ class Stored:
     identifier: str | None
     tag: str | None
     """Its ETag."""
+    is_new: bool = True
+    """False if a conditional create found that the record exists."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,9 +74,11 @@ class OverlayWriting:
 
     upstream: Upstream
     desk: FrontDesk
-    records: RecordReading
+    records: OverlayReading
     base: str
     """By which clients know the gateway."""
+    _creating: WeakValueDictionary[str, trio.Lock] = field(default_factory=WeakValueDictionary)
+    """By patient, so that a retry that overlaps the first attempt does not create a second record."""
 
     async def offered(self, interface: Interface) -> Interface:
         """What of it the server behind has, too; all, while it does not answer."""
@@ -79,6 +94,41 @@ class OverlayWriting:
         item = self._parsed(data, resource_type)
         await self._require_visible(enquiry, await self._referred(enquiry, "c", item), _REFERENCES_MAX)
         return await self._send("POST", (resource_type,), item.data, {})
+
+    async def create_unless_exists(self, enquiry: Enquiry, resource_type: str, data: bytes, query: str) -> Stored:
+        """Create a record unless the writer can see one that matches an `If-None-Exist` query.
+
+        The upstream server would also match hidden records and so reveal them, which is why the gateway searches.
+        """
+        item = self._parsed(data, resource_type)
+        referred = await self._referred(enquiry, "c", item)
+        (patient,) = self.upstream.owners(item)
+        given = parse_qsl(query.removeprefix(self.base).lstrip("/").removeprefix(f"{resource_type}?").lstrip("?"))
+        search = parse(await self.offered(OVERLAY), resource_type, given, is_strict=True, patient=patient)
+        if not search.parameters or search.identifier is not None or search.patient != patient:
+            raise unsupported("If-None-Exist")
+        await self._require_readable(enquiry, patient, item)
+        await self._require_visible(enquiry, referred, _REFERENCES_MAX)
+        async with self._creating.setdefault(patient, trio.Lock()):
+            found = await self.records.search(enquiry, (resource_type,), patient, search.parameters, WHOLE)
+            if len(found.items) > 1:
+                raise Ended(_AMBIGUOUS)
+            if found.items:
+                version = _meta_version(found.items[0])
+                return Stored(str(found.items[0].resource.get("id")), version and f'W/"{version}"', is_new=False)
+            if found.remarks:
+                raise Ended(NO_UPSTREAM)
+            return await self._send("POST", (resource_type,), item.data, {})
+
+    async def _require_readable(self, enquiry: Enquiry, patient: str, item: ExtractedResource) -> None:
+        """Refuse a record that its writer could not read back, since every retry would then create another one."""
+        caller = enquiry.caller
+        if not caller.scopes.cover(item.resource_type, "s") or not caller.scopes.show(item.resource):
+            raise Ended(_UNREADABLE)
+        if not caller.is_patient:
+            foreseen = await self.records.preview(enquiry, await self.desk.member(caller), patient, [item])
+            if not foreseen.items:
+                raise Ended(_UNREADABLE)
 
     async def update(
         self, enquiry: Enquiry, resource_type: str, identifier: str, data: bytes, match: str | None
@@ -115,6 +165,8 @@ class OverlayWriting:
         kind, _, identifier = asked.url.removeprefix(f"{self.upstream.base}/").strip("/").partition("/")
         if asked.method not in ("POST", "PUT") or kind not in OVERLAY.chart_types:
             raise Ended(MALFORMED_BUNDLE)
+        if asked.if_none_match or asked.if_modified_since:
+            raise unsupported("ifNoneMatch" if asked.if_none_match else "ifModifiedSince")
         require(OVERLAY, kind, "create" if asked.method == "POST" else "update")
         item = parsed(bytes(entry.resource), kind)
         if asked.method == "POST":
@@ -160,7 +212,10 @@ class OverlayWriting:
             raise Ended(DENIED)
         new = sources(item) - (frozenset() if earlier is None else sources(earlier))
         await self._require_identified(enquiry, patient, [one for one in new if "|" in one[1]])
-        return {one for one in _references(item.resource) if one != ("Patient", patient)}
+        # An attachment opens its Binary to the document's readers, so the writer must be able to read that already.
+        binaries = binaries_in(item.resource, self.upstream.base)
+        binaries -= set() if earlier is None else binaries_in(earlier.resource, self.upstream.base)
+        return {*_references(item.resource), *(("Binary", one) for one in binaries)} - {("Patient", patient)}
 
     async def _require_identified(
         self, enquiry: Enquiry, patient: str, named: Sequence[tuple[str | None, str]]
@@ -172,7 +227,7 @@ class OverlayWriting:
         if len(named) > _IDENTIFIERS_MAX:
             raise Ended(REFERS)
         for kind, name in named:
-            types = OVERLAY.chart_types if kind is None else tuple({kind} & {*OVERLAY.chart_types})
+            types = [one for one in OVERLAY.chart_types if kind in (None, one) and "identifier" in PARAMETERS[one]]
             parameters, found = (("identifier", name),), list[ExtractedResource]()
             with suppress(Ended):
                 found += (await self.records.search(enquiry, types, patient, parameters, WHOLE)).items if types else ()
@@ -207,7 +262,7 @@ class OverlayWriting:
         except (httpx2.HTTPError, OSError) as error:
             raise Ended(NO_UPSTREAM) from error
         if status not in (200, 201):
-            raise Ended(_TOLD.get(status, NO_UPSTREAM))
+            raise Ended(upstream_fault(status, told) if status in (429, 503) else _TOLD.get(status, NO_UPSTREAM))
         made, tag = _MADE.search(told.get("location", "")), told.get("etag", "")
         return Stored(None if made is None else made[1], tag if _VERSION.fullmatch(tag) else None)
 
@@ -258,7 +313,7 @@ def _references(value: Any) -> Iterator[tuple[str, str]]:
             found = _REFERENCE.search(name)
             if found is None or found[1] not in OVERLAY.types:
                 raise Ended(REFERS)
-            if found[1] in OVERLAY.chart_types:
+            if OVERLAY.types[found[1]].source in ("chart", "attachment"):
                 yield found[1], found[2]
         for one in value.values():
             yield from _references(one)

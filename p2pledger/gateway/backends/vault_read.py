@@ -10,7 +10,6 @@ import trio
 
 from p2pledger.client.times import instant
 from p2pledger.custodian.client import CustodianClient
-from p2pledger.fhir.code_tables import codings
 from p2pledger.fhir.meta import with_meta
 from p2pledger.fhir.spans import ExtractedResource, read
 from p2pledger.gateway.access.break_glass import refusal, requester
@@ -20,7 +19,9 @@ from p2pledger.gateway.access.query import Enquiry, Slice, Visible
 from p2pledger.gateway.access.timing import DecisionPace
 from p2pledger.gateway.backends.failover import Failover
 from p2pledger.gateway.backends.vault_sessions import SESSION_MS, Readable, VaultSessions, VaultSilent
-from p2pledger.gateway.http.errors import NO_LEDGER, NO_METHOD, NOT_FOUND, TOO_MANY, Ended
+from p2pledger.gateway.bundles import remarks_of
+from p2pledger.gateway.http.errors import NEEDS_PATIENT, NO_LEDGER, NO_METHOD, NOT_FOUND, Ended, Fault
+from p2pledger.gateway.search.matching import LocalSearch
 from p2pledger.health.records.commitments import FHIR_JSON, RecordRef, record_handle
 from p2pledger.primitives.errors import Code, PeerFault, Rejected, Unavailable
 from p2pledger.records.reader import OpenedRecord
@@ -28,6 +29,12 @@ from p2pledger.records.reader import OpenedRecord
 T = TypeVar("T")
 _OPENED_MAX = 1_000
 """Records that a search may open to look inside."""
+_TOO_MANY_TO_OPEN = Fault(
+    400,
+    "too-costly",
+    f"A vault cannot filter or sort more than {_OPENED_MAX} records of one type. Search by patient alone.",
+)
+_NO_TIMES = Fault(400, "not-supported", "Records in vaults cannot be searched by the time of their last update.")
 _PART = 50
 """Records of an export that are opened together."""
 _PARTICIPANT = "http://terminology.hl7.org/CodeSystem/provenance-participant-type"
@@ -115,6 +122,12 @@ class VaultReading:
         """Every record in a vault belongs to a chart."""
         raise Ended(NO_METHOD)
 
+    async def across_charts(
+        self, enquiry: Enquiry, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
+    ) -> Visible:
+        """Refuse, because a vault can only be searched for one patient."""
+        raise Ended(NEEDS_PATIENT)
+
     async def named(self, enquiry: Enquiry, identifier: str) -> str | None:
         """As the house's own table has it."""
         known = await self.desk.identifiers(identifier)
@@ -139,32 +152,32 @@ class VaultReading:
         parameters: Sequence[tuple[str, str]],
         part: Slice,
     ) -> Visible:
-        asker = await self._asker(enquiry)
+        filters = [(name, value) for name, value in parameters if name != "_id"]
+        if any(name.partition(":")[0] == "_lastUpdated" for name, _ in filters):
+            raise Ended(_NO_TIMES)
+        search, asker = LocalSearch.of(resource_types[0], filters), await self._asker(enquiry)
         readable, silent = await self._readable(enquiry, asker, patient)
         remarks = self._remarks(silent)
         if not readable:
             raise refusal(enquiry, await self.desk.member(enquiry.caller))
         found = [one for one in readable if one.record.resource_type in resource_types and _is_named(one, parameters)]
         found.sort(key=lambda one: one.record.clinical_date or "", reverse=True)
-        codes = [(name, value) for name, value in parameters if name in ("category", "code")]
-        if codes or enquiry.caller.scopes.has_conditions:
+        if filters or enquiry.caller.scopes.has_conditions:
             if len(found) > _OPENED_MAX:
-                raise Ended(TOO_MANY)
-            fitting = [
-                (one, item) for one, item in await self._paired(enquiry, asker, found) if _has_codes(item, codes)
-            ]
-            shown, total = part.of(fitting), len(fitting)
+                raise Ended(_TOO_MANY_TO_OPEN)
+            fitting = search.results(await self._paired(enquiry, asker, found), lambda pair: pair[1].resource)
+            found, shown = [one for one, _ in fitting], part.of(fitting, lambda pair: _name(pair[0]))
         else:
-            shown, total = await self._paired(enquiry, asker, part.of(found)), len(found)
-        provenance = tuple(self._provenance(one, enquiry) for one, _ in shown)
-        return Visible(tuple(item for _, item in shown), total, provenance=provenance, remarks=remarks)
+            shown = await self._paired(enquiry, asker, part.of(found, _name))
+        provenance, order = tuple(self._provenance(one, enquiry) for one, _ in shown), tuple(map(_name, found))
+        return Visible(tuple(item for _, item in shown), len(found), False, provenance, remarks, order)
 
     def _remarks(self, silent: Collection[str]) -> tuple[ExtractedResource, ...]:
         """One OperationOutcome about all that may be missing, or none."""
         texts = [f"{name} does not answer just now." for name in sorted(silent)]
         copied = (house.name for house in self.houses if house.is_from_copies and house.name not in silent)
         texts += [f"Records of {name} may come from a copy, which can lack the newest." for name in copied]
-        return (_incomplete(texts),) if texts else ()
+        return remarks_of(texts)
 
     async def committed(
         self, enquiry: Enquiry, resource_types: Sequence[str], patient: str
@@ -246,12 +259,6 @@ class VaultReading:
         return ExtractedResource(0, json.dumps(resource, ensure_ascii=False).encode(), resource)
 
 
-def _incomplete(texts: Sequence[str]) -> ExtractedResource:
-    issues = [{"severity": "warning", "code": "incomplete", "details": {"text": text}} for text in texts]
-    resource = {"resourceType": "OperationOutcome", "id": "incomplete", "issue": issues}
-    return ExtractedResource(0, json.dumps(resource, ensure_ascii=False).encode(), resource)
-
-
 async def _in_last_version(ask: Callable[[], Awaitable[T]]) -> T:
     """Asked once more where a record has had a new version since the chain was asked, or its vault has gone."""
     try:
@@ -281,11 +288,6 @@ def _is_named(one: Readable, parameters: Sequence[tuple[str, str]]) -> bool:
     return all(one.record.resource_id in value.split(",") for name, value in parameters if name == "_id")
 
 
-def _has_codes(item: ExtractedResource, codes: Sequence[tuple[str, str]]) -> bool:
-    """FHIR's tokens: `code`, `system|code`, several with commas between."""
-    for name, value in codes:
-        there = set(codings(item.resource.get(name)))
-        asked = [one.rpartition("|") for one in value.split(",")]
-        if not any(code == own and (not bar or system == where) for where, own in there for system, bar, code in asked):
-            return False
-    return True
+def _name(one: Readable) -> str:
+    """Return a name for paging. Two custodians can use the same id for different records."""
+    return f"{one.record.resource_type}/{one.record.resource_id}/{one.office.organisation.hex()}"

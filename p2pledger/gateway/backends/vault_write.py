@@ -26,6 +26,7 @@ from p2pledger.gateway.backends.overlay_write import CHANGED, MALFORMED, REFERS,
 from p2pledger.gateway.backends.vault_read import VaultReading, version_id
 from p2pledger.gateway.http.errors import DENIED, NO_LEDGER, NO_SCOPE, NOT_FOUND, Ended, Fault
 from p2pledger.gateway.r4 import VAULT, Interface
+from p2pledger.gateway.sent_bundles import NO_CONDITIONS
 from p2pledger.health.records.versions import RecordSupersede
 from p2pledger.primitives.crypto import sha256
 from p2pledger.primitives.errors import Code, InvalidInput, P2PLedgerError, Rejected
@@ -73,6 +74,7 @@ class ChainRules:
 class _Request(msgspec.Struct):
     method: str
     url: str
+    if_none_exist: str | None = msgspec.field(default=None, name="ifNoneExist")
 
 
 class _Entry(msgspec.Struct):
@@ -142,6 +144,8 @@ class VaultWriting:
         sent = _read(_Transaction, data)
         if sent.type != "transaction" or not sent.entry or any(one.request.method != "POST" for one in sent.entry):
             raise Ended(_MALFORMED)
+        if any(one.request.if_none_exist for one in sent.entry):
+            raise Ended(NO_CONDITIONS)
         made = await self._take(enquiry, sent.entry, data)
         entries = [{"response": {"status": "201 Created", "location": "/".join(name)}} for name in made]
         return json.dumps({"resourceType": "Bundle", "type": "transaction-response", "entry": entries}).encode()

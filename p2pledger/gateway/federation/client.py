@@ -13,17 +13,20 @@ from msgspec.structs import replace
 
 from p2pledger.audit.disclosures import AccessStatement
 from p2pledger.fhir.inheritance import sources
-from p2pledger.fhir.spans import ExtractedResource, read
+from p2pledger.fhir.spans import REMARK, ExtractedResource, LeftOut, read
 from p2pledger.gateway.access.break_glass import refusal, requester
 from p2pledger.gateway.access.decisions import Decisions
 from p2pledger.gateway.access.member_directory import FrontDesk, Practitioner
 from p2pledger.gateway.access.precheck import Request, Requester
 from p2pledger.gateway.access.query import WHOLE, Enquiry, Slice, Visible
 from p2pledger.gateway.access.timing import DecisionPace
+from p2pledger.gateway.bundles import remarks_of
 from p2pledger.gateway.federation.server import OCTETS, PATH
 from p2pledger.gateway.federation.wire import (
     HOUSE_REPLY,
+    PARAMETERS_MAX,
     REPLY_BYTES_MAX,
+    TEXT_MAX,
     AskHouse,
     HousePage,
     HouseReply,
@@ -31,7 +34,7 @@ from p2pledger.gateway.federation.wire import (
     signed_question,
 )
 from p2pledger.gateway.http.client import post
-from p2pledger.gateway.http.errors import DENIED, NO_METHOD, NOT_FOUND, Ended, Fault
+from p2pledger.gateway.http.errors import DENIED, NEEDS_PATIENT, NO_METHOD, NOT_FOUND, Ended, Fault
 from p2pledger.health.consent.contracts import AccessRequest, sign_pop
 from p2pledger.health.records.commitments import SALT_BYTES, commit
 from p2pledger.primitives.codec import decode
@@ -40,6 +43,10 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Bytes16, Millis
 
 NO_HOUSE = Fault(503, "transient", "The other house does not answer as it should.", retry_s=10)
+_NOT_THERE = Fault(
+    400, "not-supported", "The other organisation does not support this search. Use fewer or simpler parameters."
+)
+_INCOMPLETE = "The other organisation reports that these results may be incomplete."
 _ACCESS_MS = 60_000
 _READ_MS = 15 * 60_000
 _NAMES_MAX = 100_000
@@ -97,6 +104,12 @@ class OtherHouseReading:
         """Other houses are asked for charts."""
         raise Ended(NO_METHOD)
 
+    async def across_charts(
+        self, enquiry: Enquiry, resource_type: str, parameters: Sequence[tuple[str, str]], part: Slice
+    ) -> Visible:
+        """Refuse, because another organisation is only asked about one patient."""
+        raise Ended(NEEDS_PATIENT)
+
     async def named(self, enquiry: Enquiry, identifier: str) -> str | None:
         """Other houses are asked about our patients, by our ids."""
         return None
@@ -112,6 +125,9 @@ class OtherHouseReading:
         """A patient's records. Raises DENIED where nothing may be seen, and NO_HOUSE."""
         if enquiry.caller.is_patient:  # they ask that house themselves
             raise Ended(DENIED)
+        is_too_long = len(parameters) > PARAMETERS_MAX or any(len(value) > TEXT_MAX for _, value in parameters)
+        if is_too_long or (parameters and len(resource_types) > 1):
+            raise Ended(_NOT_THERE)
         member = await self.desk.member(enquiry.caller)
         asker = requester(enquiry, member, self.desk, _ACCESS_MS)
         pid = await self.desk.pid_at(self.house.organisation, self.house.people, patient)
@@ -132,11 +148,11 @@ class OtherHouseReading:
             count=wanted.count,
         )
         page = await self._page(enquiry, member, asker, question)
-        items = [item for item in self._items(page, resource_types) if enquiry.caller.scopes.show(item.resource)]
+        found, warnings = self._items(page, resource_types)
+        items = [item for item in found if enquiry.caller.scopes.show(item.resource)]
         self._remember(enquiry, patient, items)
-        if is_filtered:
-            return Visible(tuple(part.of(items)), len(items))
-        return Visible(tuple(items), page.total)
+        shown = part.page(items) if is_filtered else Visible(tuple(items), page.total)
+        return Visible(shown.items, shown.total, remarks=remarks_of(warnings), order=shown.order)
 
     async def _page(self, enquiry: Enquiry, member: Practitioner, asker: Requester, question: AskHouse) -> HousePage:
         """After the chain has allowed what the house offers."""
@@ -177,21 +193,25 @@ class OtherHouseReading:
         headers = {"Content-Type": OCTETS, "Authorization": f"Reader {asker.persona.account.hex()}"}
         status, body = await post(self.http, self.house.base + PATH, headers, data, NO_HOUSE)
         if status != 200:
-            raise Ended(DENIED if status == 403 else NO_HOUSE)
+            raise Ended({400: _NOT_THERE, 403: DENIED}.get(status, NO_HOUSE))
         try:
             return decode(HOUSE_REPLY, body, REPLY_BYTES_MAX)
         except InvalidInput as error:
             raise Ended(NO_HOUSE) from error
 
     @staticmethod
-    def _items(page: HousePage, resource_types: Sequence[str]) -> list[ExtractedResource]:
+    def _items(page: HousePage, resource_types: Sequence[str]) -> tuple[list[ExtractedResource], list[str]]:
+        """Return the records of a page, and a warning if it comes with an OperationOutcome."""
         try:
-            items = [one for data in page.items for one in read([data.decode()])]
+            seen = [one for data in page.items for one in read([data.decode()])]
         except (InvalidInput, UnicodeDecodeError) as error:
             raise Ended(NO_HOUSE) from error
+        items = [one for one in seen if not (isinstance(one, LeftOut) and one.reason == REMARK)]
         if any(not isinstance(one, ExtractedResource) or one.resource_type not in resource_types for one in items):
             raise Ended(NO_HOUSE)
-        return [one for one in items if isinstance(one, ExtractedResource)]
+        return [one for one in items if isinstance(one, ExtractedResource)], [_INCOMPLETE] if len(items) < len(
+            seen
+        ) else []
 
     def _remember(self, enquiry: Enquiry, patient: str, items: Sequence[ExtractedResource]) -> None:
         who, until = enquiry.caller.subject, (enquiry.now_ms + _READ_MS, patient)

@@ -22,7 +22,8 @@ from p2pledger.gateway.access.member_directory import FrontDesk
 from p2pledger.gateway.access.precheck import Requester
 from p2pledger.gateway.access.query import Slice
 from p2pledger.gateway.access.visible import PatientChart
-from p2pledger.gateway.bundles import Writer
+from p2pledger.gateway.backends.overlay_records import patient_records
+from p2pledger.gateway.bundles import Writer, remarks_of
 from p2pledger.gateway.federation.wire import (
     QUESTION_BYTES_MAX,
     AskHouse,
@@ -34,10 +35,10 @@ from p2pledger.gateway.federation.wire import (
     SealedPage,
     read_question,
 )
-from p2pledger.gateway.http.errors import DENIED, NO_UPSTREAM, STRANGERS, Ended
+from p2pledger.gateway.http.errors import DENIED, NO_UPSTREAM, Ended
 from p2pledger.gateway.http.middleware import Gate, HttpReply
-from p2pledger.gateway.r4 import OVERLAY
-from p2pledger.gateway.requests import parse
+from p2pledger.gateway.r4 import ELSEWHERE, OVERLAY, Interface
+from p2pledger.gateway.requests import NOBODY, parse, unsupported
 from p2pledger.gateway.routes.write import Enquire, body_of
 from p2pledger.gateway.upstream import Upstream
 from p2pledger.health.consent.contracts import AccessRequest
@@ -106,7 +107,7 @@ class GuestDesk:
         """What to ask the chain for."""
         chart = await PatientChart.of(self.desk, question.pid, question.types[0])
         if chart.is_open_to(asker):
-            items, patient = await self._found(question)
+            items, patient, _ = await self._found(question)
             lookup = await self.labeller.begin(patient or "", items, asker.purpose)
             selection = await chart.select(asker, lookup, Slice(question.start, question.count))
             if selection.remarks:  # An offer cannot say that it is incomplete.
@@ -120,16 +121,18 @@ class GuestDesk:
         note = OfferNote(_asked(question), parts, selection.total)
         return Offer(tuple(part.request for part in parts), bytes(SecretBox(self.key).encrypt(encode(note))))
 
-    async def _found(self, question: AskHouse) -> tuple[list[ExtractedResource], str | None]:
-        """What the server behind has, and whose it is there."""
-        parameters = _checked(question)
+    async def _found(self, question: AskHouse) -> tuple[list[ExtractedResource], str | None, Sequence[str]]:
+        """Return the upstream server's matching records, its id for the patient, and warnings."""
+        if any(kind not in ELSEWHERE.types for kind in question.types):
+            raise Ended(DENIED)
+        parameters = (
+            _checked(OVERLAY.in_front_of(await self.upstream.stated()), question) if question.parameters else ()
+        )
         patient = await self.desk.patient(question.pid)
         if patient is None:
-            return [], None
-        items = await self.upstream.chart(question.types, patient, parameters)
-        if any(self.upstream.owners(item) != {patient} or item.resource_type not in question.types for item in items):
-            raise Ended(STRANGERS)
-        return items, patient
+            return [], None, ()
+        records, warnings = await patient_records(self.upstream, question.types, patient, parameters)
+        return [one.item for one in records], patient, warnings
 
     # Afterwards
 
@@ -147,11 +150,12 @@ class GuestDesk:
         for access_id, slip in question.slips:
             with suppress(Rejected):  # another reason than the chain has is none
                 await self.desk.office.keep_slip(access_id, slip)
-        items = [item for item in (await self._found(question))[0] if _hash(item) in allowed] if allowed else []
+        found, _, warnings = await self._found(question)
+        items = [item for item in found if _hash(item) in allowed]
         if len(items) < len(allowed):
             return await self._offered(replace(question, note=b"", slips=()), asker)
         missing = sum(len(part.items) for part in note.parts) - len(allowed)
-        page = HousePage(tuple(map(self.writer.resource, items)), note.total - missing)
+        page = HousePage(tuple(map(self.writer.resource, (*items, *remarks_of(warnings)))), note.total - missing)
         return SealedPage(seal_to(keys.pop(), encode(page)))
 
     def _noted(self, question: AskHouse) -> OfferNote:
@@ -177,17 +181,15 @@ class GuestDesk:
         return found.request
 
 
-def _checked(question: AskHouse) -> Sequence[tuple[str, str]]:
-    """The parameters for the server behind. Raises Ended for those that could tell of other records."""
-    if any(kind not in OVERLAY.chart_types for kind in question.types):
-        raise Ended(DENIED)
-    if not question.parameters:
-        return ()
-    about = "_id" if question.types[0] == "Patient" else "patient"
-    asked = parse(OVERLAY, question.types[0], [(about, "x"), *question.parameters], is_strict=True)
+def _checked(interface: Interface, question: AskHouse) -> Sequence[tuple[str, str]]:
+    """Return the parameters for the upstream server. Raises Ended unless all are plain filters or a sort order."""
     if len(question.types) > 1:
         raise Ended(DENIED)
-    return asked.parameters
+    asked = parse(interface, question.types[0], question.parameters, is_strict=True, patient=NOBODY).parameters
+    for name, value in question.parameters:
+        if value and (name, value) not in asked:
+            raise unsupported(name)
+    return asked
 
 
 def _asked(question: AskHouse) -> Bytes32:

@@ -22,7 +22,8 @@ from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32, ChainId,
 QUESTION_BYTES_MAX = 1024 * 1024
 REPLY_BYTES_MAX = 64 * 1024 * 1024
 _SIGNATURE_BYTES = 64
-_Text = Annotated[str, Meta(max_length=1024)]
+TEXT_MAX, PARAMETERS_MAX = 1024, 64
+_Text = Annotated[str, Meta(max_length=TEXT_MAX)]
 
 
 class AskHouse(Record, frozen=True, tag=1):
@@ -35,7 +36,7 @@ class AskHouse(Record, frozen=True, tag=1):
     purpose: Purpose
     asked_ms: Millis
     types: Annotated[tuple[_Text, ...], Meta(min_length=1, max_length=256)]
-    parameters: Annotated[tuple[tuple[_Text, _Text], ...], Meta(max_length=64)]
+    parameters: Annotated[tuple[tuple[_Text, _Text], ...], Meta(max_length=PARAMETERS_MAX)]
     """Of a search."""
     start: U64 = 0
     count: U64 | None = None
@@ -63,6 +64,7 @@ class HousePage(Record, frozen=True):
     """Records as the house's server has them."""
 
     items: tuple[bytes, ...]
+    """Followed by an OperationOutcome if they may be incomplete. Release 0.2.0 then reports a failure to its reader."""
     total: U64
     """How many may be seen on all pages."""
 

@@ -104,7 +104,9 @@ class Gate:
 def _require_json(request: Request, also: Sequence[str]) -> None:
     """XML alone is not spoken. Raises NO_FORMAT."""
     asked = request.query_params.get("_format") or request.headers.get("accept", "*/*")
-    if not any(part.split(";")[0].strip() in (*_TAKEN, *also) for part in asked.replace(" json", "+json").split(",")):
+    if "*/*" not in also and not any(
+        part.split(";")[0].strip() in (*_TAKEN, *also) for part in asked.replace(" json", "+json").split(",")
+    ):
         raise Ended(NO_FORMAT)
 
 

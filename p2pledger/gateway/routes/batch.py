@@ -15,7 +15,7 @@ from p2pledger.gateway.http.errors import FHIR_JSON, NO_METHOD, NOT_FOUND
 from p2pledger.gateway.sent_bundles import SentEntry
 
 _AT_ONCE = 4
-_OF_THE_BUNDLE = (b"content-length", b"content-type", b"if-match", b"transfer-encoding")
+_OF_THE_BUNDLE = (b"content-length", b"content-type", b"transfer-encoding", b"accept")
 
 
 @dataclass(slots=True)
@@ -60,9 +60,17 @@ class Batches:
         """The request as it would have come by itself, from the same client."""
         url = urlsplit(entry.request.url.removeprefix(f"{self.base}/"))
         path, headers = f"{self.path}/{unquote(url.path).lstrip('/')}", list(request.scope["headers"])
-        headers = [(name, value) for name, value in headers if name.lower() not in _OF_THE_BUNDLE]
-        if entry.request.if_match is not None:
-            headers.append((b"if-match", entry.request.if_match.encode()))
+        headers = [
+            (name, value) for name, value in headers if name not in _OF_THE_BUNDLE and not name.startswith(b"if-")
+        ]
+        conditions = {
+            b"if-match": entry.request.if_match,
+            b"if-none-exist": entry.request.if_none_exist,
+            b"if-none-match": entry.request.if_none_match,
+            b"if-modified-since": entry.request.if_modified_since,
+        }
+        headers += [(name, value.encode()) for name, value in conditions.items() if value is not None]
+        headers.append((b"accept", FHIR_JSON.encode()))
         query = url.query.encode()
         about = {"method": entry.request.method, "path": path, "raw_path": path.encode(), "query_string": query}
         return {**request.scope, **about, "headers": headers, "root_path": "", "path_params": {}}

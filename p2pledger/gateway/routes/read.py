@@ -1,7 +1,6 @@
 """The FHIR interface over HTTP: what each route asks of the records, and how the answer is written."""
 
 import json
-import re
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -14,28 +13,31 @@ from starlette.requests import Request
 from starlette.routing import Route
 
 from p2pledger.gateway.access.directory import PeopleDesk
-from p2pledger.gateway.access.query import Enquiry, RecordReading, Slice, Visible
+from p2pledger.gateway.access.query import Enquiry, RecordReading
 from p2pledger.gateway.auth.role_limits import Remits
 from p2pledger.gateway.auth.scopes import Deed
 from p2pledger.gateway.auth.smart import configuration, security
 from p2pledger.gateway.auth.tokens import Bearer, TokenCheck
 from p2pledger.gateway.backends.ledger_resources import LedgerRecords, whose
-from p2pledger.gateway.backends.overlay_write import OverlayWriting
+from p2pledger.gateway.backends.overlay_write import MALFORMED, OverlayWriting, parsed
 from p2pledger.gateway.backends.vault_write import VaultWriting
-from p2pledger.gateway.bundles import CURSOR, PAGE, Cursors, PageCursor, Writer
-from p2pledger.gateway.http.errors import LATER, NO_SCOPE, NOT_ENROLLED, Ended
+from p2pledger.gateway.bundles import CURSOR, Cursors, Writer
+from p2pledger.gateway.http.errors import NO_SCOPE, NOT_ENROLLED, Ended
 from p2pledger.gateway.http.middleware import Gate, Handler, HttpReply
 from p2pledger.gateway.r4 import Interface
-from p2pledger.gateway.requests import NOBODY, name_in, parse, require, types_of
+from p2pledger.gateway.requests import name_in, require
 from p2pledger.gateway.routes.batch import Batches
 from p2pledger.gateway.routes.consents import ConsentDesk
-from p2pledger.gateway.routes.write import Enquire, ReadOnly, Routed, Writing, body_of
+from p2pledger.gateway.routes.resources import binary_reply, resource_reply
+from p2pledger.gateway.routes.search import SearchPages
+from p2pledger.gateway.routes.write import Enquire, ReadOnly, Routed, Writing, body_of, preference
+from p2pledger.gateway.search.definitions import values_at
+from p2pledger.gateway.search.page_orders import PageOrders
+from p2pledger.gateway.search.subsets import subset, subset_in
 from p2pledger.health.vocabulary import Role
 
-_PAGE_S = 900
 _PROVIDER_S = 2.0
 """Clients ask for the CapabilityStatement first; it does not wait longer for where tokens come from."""
-_VERSION = re.compile(r"[A-Za-z0-9.-]{1,64}")
 _FORM_BYTES_MAX = 64 * 1024
 
 
@@ -59,6 +61,7 @@ class Fhir:
     remits: Remits = field(default_factory=Remits)
     smart_capabilities: Sequence[str] = ()
     has_cors: bool = False
+    orders: PageOrders = field(default_factory=PageOrders)
 
     def app(self, path: str, door: Gate) -> Starlette:
         """Everything below a path."""
@@ -79,10 +82,13 @@ class Fhir:
         found = [Route(path + where, door.to(handler, where), methods=["GET"]) for where, handler in routes.items()]
         posted = "/{type}/_search"
         found.insert(0, Route(path + posted, door.to(self.search, posted), methods=["POST"]))
+        docref = "/DocumentReference/$docref"
+        found.insert(0, Route(path + docref, door.to(self.docref, docref), methods=["GET", "POST"]))
+        found.insert(0, Route(path + "/Binary/{id}", door.to(self.binary, "/Binary/{id}", ["*/*"]), methods=["GET"]))
         batches = Batches(path, self.base)
         if self.changes is not None:
             consents = ConsentDesk(self.desk)
-            writing = Writing(self.interface, self._enquiry, consents, self.writer, self.changes, batches)
+            writing = Writing(self.interface, self._enquiry, consents, self.writer, self.changes, batches, self.records)
             found = [*writing.routes(path, door), *found]
         batches.routes += [route for one in self.beside for route in one.routes(path, door, self._enquiry)] + found
         return batches.routes
@@ -110,51 +116,59 @@ class Fhir:
     async def read(self, request: Request) -> HttpReply:
         kind, identifier = request.path_params["type"], name_in(request.path_params["id"])
         require(self.interface, kind, "read")
-        return self._one(await self.records.read(await self._enquiry(request, kind, "r"), kind, identifier))
+        return await self._one(request, kind, identifier)
 
     async def vread(self, request: Request) -> HttpReply:
         kind, identifier = request.path_params["type"], name_in(request.path_params["id"])
         version = name_in(request.path_params["version"])
         require(self.interface, kind, "vread")
-        enquiry = await self._enquiry(request, kind, "r")
-        return self._one(await self.records.read(enquiry, kind, identifier, "_history", version))
+        return await self._one(request, kind, identifier, "_history", version)
+
+    async def binary(self, request: Request) -> HttpReply:
+        """Return a Binary as a resource if the client asks for FHIR, and otherwise its content."""
+        require(self.interface, "Binary", "read")
+        identifier = name_in(request.path_params["id"])
+        shown = await self.records.read(await self._enquiry(request, "Binary", "r"), "Binary", identifier)
+        return binary_reply(request, shown, self.writer)
+
+    async def _one(self, request: Request, *path: str) -> HttpReply:
+        enquiry, asked = await self._enquiry(request, path[0], "r"), subset_in(request.query_params.multi_items())
+        shown = await self.records.read(enquiry, *path)
+        return resource_reply(request, shown, self.writer.resource(subset(shown.items[0], asked)))
 
     async def history(self, request: Request) -> HttpReply:
         kind, identifier = request.path_params["type"], name_in(request.path_params["id"])
         require(self.interface, kind, "history-instance")
-        shown = await self.records.history(await self._enquiry(request, kind, "r"), kind, identifier)
-        return _answer(self.writer.history(shown.items, self.writer.url((kind, identifier, "_history"))), shown)
+        pages = await self._pages(await self._enquiry(request, kind, "r"))
+        if CURSOR in request.query_params:
+            return await pages.next_page(request.query_params[CURSOR])
+        return await pages.history(kind, identifier, request.query_params.multi_items())
 
     async def search(self, request: Request) -> HttpReply:
         kind = request.path_params["type"]
         require(self.interface, kind, "search-type")
-        enquiry = await self._enquiry(request, kind, "s")
+        pages = await self._pages(await self._enquiry(request, kind, "s"))
         if CURSOR in request.query_params:
-            return await self._next_page(request, enquiry)
+            return await pages.next_page(request.query_params[CURSOR])
         given = [*request.query_params.multi_items(), *(await _form(request))]
-        is_strict = "handling=strict" in request.headers.get("prefer", "")
-        interface, own = await self._offered(), enquiry.caller.patient
-        search = parse(interface, kind, given, is_strict=is_strict, patient=own)
-        patient, who, ends_s = search.patient, enquiry.caller.subject, int(self.now_s()) + _PAGE_S
-        if search.identifier is not None:
-            named = await self.records.named(enquiry, search.identifier)
-            patient = named if named is not None and patient in (None, named) else NOBODY
-        first = PageCursor((kind,), (kind,), patient, search.parameters, search.count, who, ends_s)
-        return await self._page(enquiry, first)
+        return await pages.search(kind, given, is_strict=preference(request, "handling") != "lenient")
 
     async def everything(self, request: Request) -> HttpReply:
-        """A patient's whole chart, as far as it may be seen."""
-        enquiry = await self._enquiry(request, "Patient", "r")
+        """Return a patient's whole chart, as far as the reader may see it."""
+        pages = await self._pages(await self._enquiry(request, "Patient", "r"))
         if CURSOR in request.query_params:
-            return await self._next_page(request, enquiry)
-        patient, given = request.path_params["id"], request.query_params.multi_items()
-        kinds = tuple(
-            kind for kind in types_of(given, self.interface.chart_types) if enquiry.caller.scopes.cover(kind, "s")
-        )
-        if not kinds:
-            raise Ended(NO_SCOPE)
-        path, ends_s = ("Patient", patient, "$everything"), int(self.now_s()) + _PAGE_S
-        return await self._page(enquiry, PageCursor(path, kinds, patient, (), PAGE, enquiry.caller.subject, ends_s))
+            return await pages.next_page(request.query_params[CURSOR])
+        return await pages.everything(request.path_params["id"], request.query_params.multi_items())
+
+    async def docref(self, request: Request) -> HttpReply:
+        """Return a patient's documents. A POST brings its arguments in a Parameters resource."""
+        pages = await self._pages(await self._enquiry(request, "DocumentReference", "s"))
+        posted = _arguments(await body_of(request, _FORM_BYTES_MAX)) if request.method == "POST" else []
+        return await pages.docref([*request.query_params.multi_items(), *posted])
+
+    async def _pages(self, enquiry: Enquiry) -> SearchPages:
+        interface = await self._offered()
+        return SearchPages(interface, self.desk, self.records, self.writer, self.cursors, self.orders, enquiry)
 
     async def accounting(self, request: Request) -> HttpReply:
         """To whom a patient's records were disclosed, as a document."""
@@ -162,46 +176,6 @@ class Fhir:
         pid = await whose(self.desk, enquiry, patient)
         ours = LedgerRecords(self.desk.office, self.desk.ledger)
         return HttpReply(await ours.accounting(pid, await self.desk.chart(pid)), media_type="text/html")
-
-    # Pages
-
-    async def _next_page(self, request: Request, enquiry: Enquiry) -> HttpReply:
-        cursor = self.cursors.open(request.query_params[CURSOR], enquiry.caller.subject, self.now_s())
-        if any(not enquiry.caller.scopes.cover(kind, "s") for kind in cursor.types):
-            raise Ended(NO_SCOPE)
-        return await self._page(enquiry, cursor)
-
-    async def _page(self, enquiry: Enquiry, cursor: PageCursor) -> HttpReply:
-        part = Slice(cursor.start, cursor.count or None)
-        if cursor.patient is None:
-            shown = await self.records.shared(enquiry, cursor.types[0], cursor.parameters, part)
-        elif self.interface.types[cursor.types[0]].source == "ledger":
-            shown = await self._ours(enquiry, cursor.types[0], cursor.patient, part)
-        else:
-            shown = await self.records.search(enquiry, cursor.types, cursor.patient, cursor.parameters, part)
-        own = self.writer.url(cursor.path, cursor.own)
-        if not cursor.count:
-            return _answer(self.writer.searchset((), shown.total, own, None), shown)
-        following = None
-        if cursor.start + cursor.count < shown.total:
-            sealed = self.cursors.seal(cursor.after())
-            following = self.writer.url(cursor.path, [(CURSOR, sealed)])
-        beside = (*shown.remarks, *(shown.provenance if len(cursor.path) > 1 else ()))
-        return _answer(self.writer.searchset(shown.items, shown.total, own, following, beside), shown)
-
-    async def _ours(self, enquiry: Enquiry, resource_type: str, patient: str, part: Slice) -> Visible:
-        """What the ledger knows of a patient. Raises what `whose` does."""
-        pid = await whose(self.desk, enquiry, patient)
-        ours = LedgerRecords(self.desk.office, self.desk.ledger)
-        items = await ours.of_type(resource_type, patient, pid, await self.desk.chart(pid))
-        return Visible(tuple(part.of(items)), len(items))
-
-    def _one(self, shown: Visible) -> HttpReply:
-        (item,) = shown.items
-        meta = item.resource.get("meta")
-        version = meta.get("versionId") if isinstance(meta, dict) else None
-        tag = {"ETag": f'W/"{version}"'} if isinstance(version, str) and _VERSION.fullmatch(version) else {}
-        return _answer(self.writer.resource(item), shown, tag)
 
     async def _enquiry(self, request: Request, kind: str | None, deed: Deed) -> Enquiry:
         """Who asks, with a scope for it. Raises NO_TOKEN, BAD_TOKEN, NO_SCOPE."""
@@ -240,10 +214,25 @@ class Elsewhere:
         return self.fhir.routes(f"{path}/at/{self.name}", door)
 
 
-def _answer(body: bytes, shown: Visible, headers: dict[str, str] | None = None) -> HttpReply:
-    return HttpReply(body, {**(headers or {}), **(LATER if shown.is_journalled else {})})
-
-
 async def _form(request: Request) -> list[tuple[str, str]]:
-    """The parameters in the body of a search by POST."""
+    """Return the parameters in the body of a search by POST."""
     return parse_qsl((await body_of(request, _FORM_BYTES_MAX)).decode(errors="replace"))
+
+
+def _arguments(data: bytes) -> list[tuple[str, str]]:
+    """Return the arguments in a Parameters resource, written as they would be in a URL. Raises Ended."""
+    found = []
+    for one in values_at(parsed(data, "Parameters").resource, ["parameter"]):
+        values = [value for name, value in one.items() if name.startswith("value")] if isinstance(one, dict) else []
+        if len(values) != 1:
+            raise Ended(MALFORMED)
+        for value in [*values_at(values[0], ["coding"])] or values:
+            if isinstance(value, dict):
+                token = "|".join(str(value[part]) for part in ("system", "code") if part in value)
+                text = value.get("reference") or token
+            else:
+                text = str(value).lower() if isinstance(value, bool) else value
+            if not text:
+                raise Ended(MALFORMED)
+            found.append((str(one.get("name")), str(text)))
+    return found

@@ -18,6 +18,7 @@ from p2pledger.gateway.access.query import Enquiry
 from p2pledger.gateway.bundles import Writer
 from p2pledger.gateway.http.errors import NO_SCOPE, Ended, Fault
 from p2pledger.gateway.http.middleware import Gate, Handler, HttpReply
+from p2pledger.gateway.requests import unsupported
 from p2pledger.gateway.routes.subscription_sender import Teller
 from p2pledger.gateway.routes.subscription_store import Subscription
 from p2pledger.gateway.routes.write import Enquire, body_of
@@ -52,6 +53,8 @@ class SubscriptionDesk:
 
         async def search(request: Request) -> HttpReply:
             enquiry = await enquire(request, "Subscription", "s")
+            for name in request.query_params.keys() - {"_format", "_pretty", "_total"}:
+                raise unsupported(name)
             own = [_item(one) for one in self.teller.folder.all() if one.is_of(enquiry)]
             return HttpReply(self.writer.searchset(own, len(own), self.writer.url(("Subscription",)), None))
 

@@ -1,14 +1,18 @@
 """What clients may change through the gateway: the routes for it, and who answers each."""
 
+import json
+import re
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Protocol
 
+import trio
 from starlette.requests import Request
 from starlette.routing import Route
 
 from p2pledger.fhir.pcf import BYTES_MAX
-from p2pledger.gateway.access.query import Enquiry
+from p2pledger.gateway.access.query import Enquiry, RecordReading
 from p2pledger.gateway.auth.scopes import Deed
 from p2pledger.gateway.backends.overlay_write import RESOURCE_BYTES_MAX, OverlayWriting, Stored
 from p2pledger.gateway.backends.vault_write import VaultWriting
@@ -17,12 +21,20 @@ from p2pledger.gateway.http.errors import NO_METHOD, Ended, Fault
 from p2pledger.gateway.http.limits import hold
 from p2pledger.gateway.http.middleware import Gate, Handler, HttpReply
 from p2pledger.gateway.r4 import Interface
-from p2pledger.gateway.requests import name_in, require
+from p2pledger.gateway.requests import name_in, require, unsupported
 from p2pledger.gateway.routes.batch import Batches
 from p2pledger.gateway.routes.consents import ConsentDesk, waits
-from p2pledger.gateway.sent_bundles import SentBundle, kind_of
+from p2pledger.gateway.sent_bundles import NO_CONDITIONS, SentBundle, kind_of
+from p2pledger.primitives.errors import P2PLedgerError
 
 _TOO_LONG = Fault(413, "too-costly", "The request is too long.")
+_READ_BACK_S = 3.0
+_STORED = json.dumps(
+    {
+        "resourceType": "OperationOutcome",
+        "issue": [{"severity": "information", "code": "informational", "details": {"text": "The record is stored."}}],
+    }
+).encode()
 Enquire = Callable[[Request, str | None, Deed], Awaitable[Enquiry]]
 """Who asks, with a scope for it; without a type each record is looked at later. Raises Ended."""
 
@@ -63,6 +75,7 @@ class Writing:
     writer: Writer
     records: OverlayWriting | VaultWriting | ReadOnly
     batches: Batches
+    reading: RecordReading
 
     def routes(self, path: str, door: Gate) -> list[Route]:
         """Beside those that read."""
@@ -91,12 +104,29 @@ class Writing:
     async def create(self, request: Request) -> HttpReply:
         kind = request.path_params["type"]
         require(self.interface, kind, "create")
+        _refuse_headers(request, "If-None-Match", "If-Unmodified-Since", *(["If-None-Exist"] * (kind == "Consent")))
         if kind == "Consent":
             return await self._proposed(request, None)
         enquiry = await self.enquire(request, kind, "c")
-        stored = await self.records.create(enquiry, kind, await body_of(request, RESOURCE_BYTES_MAX))
+        data, query = await body_of(request, RESOURCE_BYTES_MAX), request.headers.get("if-none-exist")
+        if query is None:
+            stored = await self.records.create(enquiry, kind, data)
+        elif isinstance(self.records, OverlayWriting):
+            stored = await self.records.create_unless_exists(enquiry, kind, data, query)
+        else:
+            raise Ended(NO_CONDITIONS)
         where = {} if stored.identifier is None else {"Location": self.writer.url((kind, stored.identifier))}
-        return HttpReply(b"", {**where, **_tag(stored)}, status=201)
+        body = await self._preferred(request, enquiry, kind, stored.identifier)
+        return HttpReply(body, {**where, **_tag(stored)}, status=201 if stored.is_new else 200)
+
+    async def _preferred(self, request: Request, enquiry: Enquiry, kind: str, identifier: str | None) -> bytes:
+        """Return the body that `Prefer: return=` asks for. A representation is an ordinary, logged read."""
+        wanted = preference(request, "return")
+        if wanted == "representation" and identifier is not None and enquiry.caller.scopes.cover(kind, "r"):
+            # The record is stored, so a read that fails or is slow must not make the client send it again.
+            with suppress(Ended, P2PLedgerError), trio.move_on_after(_READ_BACK_S):
+                return self.writer.resource((await self.reading.read(enquiry, kind, identifier)).items[0])
+        return _STORED if wanted == "operationoutcome" else b""
 
     async def transact(self, request: Request) -> HttpReply:
         """All of a Bundle or nothing; of a batch each request by itself."""
@@ -109,11 +139,13 @@ class Writing:
     async def update(self, request: Request) -> HttpReply:
         kind, identifier = request.path_params["type"], name_in(request.path_params["id"])
         require(self.interface, kind, "update")
+        _refuse_headers(request, "If-None-Match", "If-Unmodified-Since", "If-None-Exist")
         if kind == "Consent":
             return await self._proposed(request, identifier)
         enquiry, match = await self.enquire(request, kind, "u"), request.headers.get("if-match")
         data = await body_of(request, RESOURCE_BYTES_MAX)
-        return HttpReply(b"", _tag(await self.records.update(enquiry, kind, identifier, data, match)))
+        stored = await self.records.update(enquiry, kind, identifier, data, match)
+        return HttpReply(await self._preferred(request, enquiry, kind, identifier), _tag(stored))
 
     async def delete(self, request: Request) -> HttpReply:
         require(self.interface, request.path_params["type"], "delete")
@@ -128,6 +160,19 @@ class Writing:
             return HttpReply(waits(), status=202)
         where = self.writer.url(("Consent", str(made.resource["id"])))
         return HttpReply(self.writer.resource(made), {"Location": where}, status=201 if replaced is None else 202)
+
+
+def preference(request: Request, name: str) -> str | None:
+    """Return the value of one preference in the `Prefer` headers, in lower case (RFC 7240)."""
+    found = re.search(rf'(?:^|[,;])\s*{name}\s*=\s*"?([\w-]+)', ",".join(request.headers.getlist("prefer")).lower())
+    return None if found is None else found[1]
+
+
+def _refuse_headers(request: Request, *names: str) -> None:
+    """Refuse a write whose condition the gateway cannot check."""
+    for name in names:
+        if name in request.headers:
+            raise unsupported(name)
 
 
 def _tag(stored: Stored) -> dict[str, str]:

@@ -23,6 +23,7 @@ from p2pledger.demo.gateway import free_port, served
 from p2pledger.demo.issuer import Issuer
 from p2pledger.demo.r4_server import BASE, R4Server
 from p2pledger.fhir.spans import ExtractedResource
+from p2pledger.fhir.subjects import ABOUT
 from p2pledger.gateway.config import GatewayConfig, LimitsSection, checked
 from p2pledger.gateway.folder import Addresses, create
 from p2pledger.gateway.http.client import client
@@ -323,6 +324,16 @@ def observation(name: str, code: str = "8867-4", **more: Any) -> dict[str, Any]:
     """A heart rate, unless another LOINC code is given."""
     coding = {"system": "http://loinc.org", "code": code}
     return {"resourceType": "Observation", "id": name, "status": "final", "code": {"coding": [coding]}, **more}
+
+
+def about_ann(kind: str) -> dict[str, Any]:
+    """Return the element with which a record of this type names Patient/ann as its patient."""
+    found: Any = {"reference": "Patient/ann"}
+    if kind not in ABOUT:
+        return {"subject": found, "patient": found}
+    for name in reversed(ABOUT[kind][0].split(".")):
+        found = {name: found}
+    return found
 
 
 def ids(answer: httpx2.Response) -> list[str]:

@@ -9,7 +9,9 @@ import pytest
 import trio
 
 from p2pledger.gateway.r4 import OVERLAY
-from tests.unit.gateway.place import Place
+from p2pledger.gateway.search.definitions import PARAMETERS
+from p2pledger.gateway.search.matching import can_evaluate
+from tests.unit.gateway.place import Place, about_ann
 from tests.unit.gateway.vaults import vault_place
 
 pytestmark = pytest.mark.slow
@@ -31,18 +33,18 @@ OPERATIONS = {
         "summary": ("Patient/ann/$summary", 403),
         "ihe-pix": ("Patient/$ihe-pix?sourceIdentifier=urn:none|1", 404),
     },
+    "DocumentReference": {"docref": ("DocumentReference/$docref?patient=ann", 200)},
     "Consent": {"draft": (f"Consent/{'0' * 32}/$draft", 404)},
 }
 
 
 def record(kind: str) -> dict[str, Any]:
     """One about the patient, whatever its type calls her."""
-    her = {"reference": "Patient/ann"}
-    about = (
-        {}
-        if kind == "Patient" or OVERLAY.types[kind].source == "directory"
-        else dict.fromkeys(("subject", "patient", "beneficiary"), her)
-    )
+    about = {} if kind == "Patient" or OVERLAY.types[kind].source == "directory" else about_ann(kind)
+    if kind == "Binary":
+        about = {"securityContext": {"reference": "Patient/ann"}}
+    if kind == "DocumentReference":
+        about["content"] = [{"attachment": {"url": "Binary/x"}}]
     return {"resourceType": kind, "id": "ann" if kind == "Patient" else "x", "meta": {"versionId": "1"}, **about}
 
 
@@ -52,12 +54,14 @@ def stated(answer: httpx2.Response) -> dict[str, dict[str, Any]]:
 
 
 async def test_each_interaction_that_is_listed_works_and_no_other(place: Place) -> None:
-    """Of each type, with all search parameters at once, of which none may be unknown."""
+    """Of each type, with all search parameters at once that the sample server can evaluate."""
     place.patient("ann")
     place.consent("ann")
     types = stated(await place.get("metadata"))
     assert types.keys() == {*OVERLAY.types, "Subscription"}
     records = {kind: record(kind) for kind, one in OVERLAY.types.items() if one.source != "ledger"}
+    for about in records.values():
+        place.behind.put(about)
     headers, own = place.token(scope="user/*.cruds"), place.token("ann", "patient/*.cruds", fhirUser="Patient/ann")
 
     async def ask(kind: str) -> None:
@@ -66,12 +70,14 @@ async def test_each_interaction_that_is_listed_works_and_no_other(place: Place) 
             path = f"{kind}{where}".replace("/x", "/ann") if kind == "Patient" else f"{kind}{where}"
             if code == "search-type" and kind != "Subscription":
                 names = [one["name"] for one in types[kind].get("searchParam", ()) if one["name"] != "identifier"]
+                names = [name for name in names if name == "patient" or can_evaluate(PARAMETERS[kind][name])]
+                names = [name for name in names if name != "subject"]  # another name for `patient`
                 whose = (
                     {"_id" if kind == "Patient" else "patient": "ann"}
                     if "patient" in names or kind == "Patient"
                     else {}
                 )
-                path += "?" + urlencode(dict.fromkeys(names, "x") | whose)
+                path += "?" + urlencode(dict.fromkeys(names, "2026") | whose)
             about = records.get(kind)
             if about is not None:
                 place.behind.put(about)
@@ -79,7 +85,7 @@ async def test_each_interaction_that_is_listed_works_and_no_other(place: Place) 
             found = await place.http.request(
                 method,
                 f"{place.url}/{path}",
-                headers={**who, "If-Match": 'W/"1"', "Prefer": "handling=strict"},
+                headers={**who, "If-Match": 'W/"1"', "Accept": "application/fhir+json"},
                 content=json.dumps(about),
             )
             if code not in listed:
@@ -110,15 +116,15 @@ async def test_each_operation_that_is_listed_works_and_no_other(place: Place) ->
 async def test_what_the_server_behind_does_not_have_is_not_listed(place: Place) -> None:
     """Nor passed on as a filter that it would pass over."""
     deeds, names = [{"code": "read"}, {"code": "search-type"}], [{"name": "patient"}, {"name": "code"}]
-    behind = [{"type": "Observation", "interaction": deeds, "searchParam": names}, {"type": "Basic"}]
+    behind = [{"type": "Observation", "interaction": deeds, "searchParam": names}, {"type": "Questionnaire"}]
     place.behind.statement = {"resourceType": "CapabilityStatement", "rest": [{"mode": "server", "resource": behind}]}
     place.patient("ann")
     place.consent("ann")
     types = stated(await place.get("metadata"))
     assert types.keys() == {"Observation", "AuditEvent", "Consent", "Subscription"}
     assert [one["code"] for one in types["Observation"]["interaction"]] == ["read", "search-type"]
-    assert [one["name"] for one in types["Observation"]["searchParam"]] == ["_id", "patient", "code"]
-    assert (await place.get("Observation?patient=ann&date=2026", prefer="handling=strict")).status_code == 400
+    assert [one["name"] for one in types["Observation"]["searchParam"]] == ["_id", "code", "patient"]
+    assert (await place.get("Observation?patient=ann&date=2026")).status_code == 400
 
 
 async def test_programs_learn_where_tokens_come_from(place: Place) -> None:

@@ -12,7 +12,7 @@ from tests.unit.gateway.place import Place, ids, observation
         ("Observation?patient=ann&_has:Condition:patient:code=1", 400),
         ("Observation?patient=ann&patient.name=ann", 400),
         ("Observation?patient=ann&_count=many", 400),
-        ("Basic?patient=ann", 404),
+        ("Questionnaire?patient=ann", 404),
         ("AuditEvent/x", 405),
         ("Observation/%2e%2e", 404),
         ("Observation/x/_history/%2e%2e", 404),
@@ -24,18 +24,6 @@ async def test_what_is_not_served_is_said_in_fhir(place: Place, path: str, statu
     """An OperationOutcome with a fixed text."""
     answer = await place.get(path)
     assert (answer.status_code, answer.json()["resourceType"]) == (status, "OperationOutcome")
-
-
-@pytest.mark.slow
-async def test_unknown_parameters_are_passed_over_unless_the_client_is_strict(place: Place) -> None:
-    """The link `self` has what was understood."""
-    place.patient("ann", observation("pulse"))
-    place.consent("ann")
-    answer = await place.get("Observation?patient=Patient/ann&colour=red&code=8867-4")
-    assert ids(answer) == ["pulse"]
-    assert answer.json()["link"][0]["url"].endswith("/Observation?patient=ann&code=8867-4")
-    strict = await place.get("Observation?patient=ann&colour=red", prefer="handling=strict")
-    assert strict.status_code == 400
 
 
 async def test_only_json_is_spoken(place: Place) -> None:

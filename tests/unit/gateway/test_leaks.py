@@ -12,20 +12,19 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
+from p2pledger.gateway.access import member_directory
 from p2pledger.gateway.access.timing import DecisionPace
 from p2pledger.gateway.health import ops_app
-from tests.unit.gateway.place import Place, observation
+from tests.unit.gateway.place import Place, about_ann, observation
 from tests.unit.gateway.test_export import finished
 from tests.unit.gateway.test_export import lines as lines_of
 from tests.unit.gateway.test_overlay import HIV, shown
 
-ANN = {"patient": {"reference": "Patient/ann"}, "subject": {"reference": "Patient/ann"}}
 VERSION = {"meta": {"versionId": "1"}}
 
 
 def record(kind: str, name: str, **more: Any) -> dict[str, Any]:
-    about = {"beneficiary": ANN["patient"]} if kind == "Coverage" else ANN
-    return {"resourceType": kind, "id": name, **about, **more}
+    return {"resourceType": kind, "id": name, **about_ann(kind), **more}
 
 
 def requests(kind: str, deeds: set[str]) -> list[tuple[str, str, Any]]:
@@ -45,6 +44,8 @@ def requests(kind: str, deeds: set[str]) -> list[tuple[str, str, Any]]:
 
 @pytest.mark.slow
 async def test_hidden_records_leave_no_trace_in_any_interaction(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(member_directory, "_KEPT_MS", 3_600_000)  # longer than the test takes on the chain's clock
+
     async def wait(_: DecisionPace) -> None:
         place.node.asked["waited as long as a decision"] += 1
 
@@ -57,6 +58,7 @@ async def test_hidden_records_leave_no_trace_in_any_interaction(place: Place, mo
     chart = [one for one in stated if "patient" in {each["name"] for each in one.get("searchParam", ())}]
     kinds = {one["type"]: {each["code"] for each in one["interaction"]} for one in chart}
     del kinds["AuditEvent"], kinds["Consent"]
+    del kinds["Provenance"]  # Its targets must be looked up to decide on it; `test_search.py` compares its answers.
     asked = [one for kind, deeds in kinds.items() for one in requests(kind, deeds)]
     await place.get("Patient/ann/$everything")  # what is kept for a while is kept from now on
     asked += [("GET", f"Patient/ann/$everything{more}", None) for more in ("", "?_count=1")]

@@ -31,7 +31,7 @@ async def test_a_patient_is_found_by_an_identifier(place: Place) -> None:
     ]
     assert hidden.status_code == 403
     assert hidden.content == unknown.content == other.content
-    assert (await place.get("Patient?name=ann")).status_code == 400
+    assert (await place.get("Patient?gender=female")).status_code == 400
 
 
 async def test_the_house_finds_patients_where_the_server_behind_cannot(place: Place) -> None:
