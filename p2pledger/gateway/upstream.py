@@ -6,6 +6,7 @@ on; only the meaning of its status is.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
 from urllib.parse import quote, urlencode, urljoin, urlsplit
@@ -163,6 +164,9 @@ class Upstream:
             return await self.find(resource_types, [patient_filter(resource_types[0], patient), *parameters])
         found, failures = dict[str, UpstreamResult](), list[Ended]()
         limit = trio.Semaphore(_SEARCHES_AT_ONCE)
+        with suppress(Ended):  # Without a CapabilityStatement, try every type.
+            listed = [*values_at(await self.stated(), ["rest", "resource", "type"])]
+            resource_types = [name for name in resource_types if name in listed or not listed]
 
         async def of_type(name: str) -> None:
             async with limit:
