@@ -68,7 +68,9 @@ class SearchPages:
         named = {one for name, value in given if name == "_type" for one in value.split(",")}
         if not named <= {*self.interface.chart_types, *directory}:
             raise Ended(_UNKNOWN_TYPE)
-        types, shared = (self._covered(types_of(given, some)) for some in (self.interface.chart_types, directory))
+        # A Group is a list of people, and no part of a member's medical record unless the client asks for it.
+        chart = [name for name in self.interface.chart_types if name != "Group" or name in named]
+        types, shared = (self._covered(types_of(given, some)) for some in (chart, directory))
         if not types:
             raise Ended(NO_SCOPE)
         since = tuple(("_lastUpdated", f"ge{value.replace(' ', '+')}") for value in _since(given))
@@ -154,7 +156,8 @@ class SearchPages:
             return await self.records.search(self.enquiry, types, cursor.patient, cursor.parameters, part)
         if served is not None and served.source == "directory":
             return await self.records.shared(self.enquiry, resource_type, cursor.parameters, part)
-        return await self.records.across_charts(self.enquiry, resource_type, cursor.parameters, part)
+        page = part if cursor.count else Slice(0, 0)  # A bare total is no access to every match's chart.
+        return await self.records.across_charts(self.enquiry, resource_type, cursor.parameters, page)
 
     async def _versions(self, cursor: PageCursor, part: Slice) -> Visible:
         shown = await self.records.history(self.enquiry, *cursor.path[:2])

@@ -78,7 +78,7 @@ async def test_what_cannot_be_exported_is_refused_at_once(place: Place) -> None:
     """Parameters that would be passed over among it."""
     for path, status in {
         "Patient/ann/$export?_since=2026-01-01": 400,
-        "Patient/ann/$export?_type=Basic": 400,
+        "Patient/ann/$export?_type=Questionnaire": 400,
         "Patient/ann/$export?_outputFormat=csv": 400,
         "$export/" + 64 * "0": 404,
         "$export/made-up/Patient.ndjson": 404,

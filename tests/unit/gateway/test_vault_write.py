@@ -74,7 +74,7 @@ async def test_a_transaction_is_taken_in_once(place: VaultPlace) -> None:
         (transaction(record("Observation"), {"resourceType": "Observation"}), "user/*.c", 422),
         (transaction(record("Observation"), {"resourceType": "Patient", "id": "x"}), "user/*.c", 422),
         (transaction(record("Observation"), record("Consent")), "user/*.c", 422),
-        (transaction(record("Observation"), record("Basic")), "user/*.c", 422),
+        (transaction(record("Observation"), record("Questionnaire")), "user/*.c", 422),
         (transaction(record("Observation"), method="PUT"), "user/*.c", 400),
         (b'{"resourceType":"Bundle","type":"batch","entry":[]}', "user/*.c", 400),
         (b"[" * 100_000, "user/*.c", 400),
