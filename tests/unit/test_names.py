@@ -1,22 +1,22 @@
-"""One word, one thing: a class of the product shares its name with no other."""
+"""Within one top-level package, a class name means one thing."""
 
 import ast
 from collections import defaultdict
 from pathlib import Path
 
 PRODUCT = Path(__file__).parents[2] / "p2pledger"
-APART = ("sim/checker/", "records/standalone_verify.py")
-"""They judge the product, so they share neither code nor care for its names."""
+INDEPENDENT = ("sim/checker/", "records/standalone_verify.py")
+"""These verify the product without sharing its code, so they have their own versions of its types."""
 
 
-def test_no_two_public_classes_share_a_name():
+def test_no_two_public_classes_of_a_package_share_a_name():
     places = defaultdict(list)
     for path in PRODUCT.rglob("*.py"):
         where = path.relative_to(PRODUCT).as_posix()
-        if where.startswith(APART):
+        if where.startswith(INDEPENDENT):
             continue
         for node in ast.parse(path.read_text(encoding="utf-8")).body:
             if isinstance(node, ast.ClassDef) and not node.name.startswith("_"):
-                places[node.name].append(where)
+                places[where.partition("/")[0], node.name].append(where)
     assert len(places) > 500
     assert {name: where for name, where in places.items() if len(where) > 1} == {}

@@ -103,7 +103,7 @@ def test_expired_and_coming_consents_say_so(town, doctor, patient):
         (("--actor", "role:nurse", "--purpose", "TREAT", "--everything"), "--until"),
         (("--actor", "role:nurse", "--purpose", "FUN", "--for", "1h", "--everything"), "'FUN'"),
         (("--actor", "role:nurse", *TREAT, "--everything", "--pid", "00" * 16), "--pid"),
-        (("--actor", "role:nurse", *TREAT, "--everything", "--purpose", "TREAT"), "each once"),
+        (("--actor", "role:nurse", *TREAT, "--everything", "--purpose", "TREAT"), "no duplicates"),
     ],
 )
 def test_what_cannot_be_granted_is_named(town, patient, wrong, named):

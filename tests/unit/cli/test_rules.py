@@ -63,7 +63,7 @@ def test_members_adopt_the_next_rules_without_one_that_was_forgotten(upgraded, t
     for home in homes[1:3]:
         run("rules", "promise", "--yes", "--home", home)
     assert missing(upgraded) == dict.fromkeys(NAMES[:3], "") | {
-        NAMES[3]: "its node runs release 0.1.0: install this program"
+        NAMES[3]: "its node runs release 0.1.0: install this release"
     }
     run("rules", "adopt", "--home", homes[0], "--to", draft)
     assert "the members adopt rules 2" in run("tx", "show", draft, "--home", homes[1]).stdout

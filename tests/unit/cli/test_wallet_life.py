@@ -11,6 +11,8 @@ from p2pledger.wallet import identities, keyring
 from p2pledger.wallet.keyring import Wallet, open_wallet
 from tests.unit.cli.town import NAMES, Town, run, said
 
+pytestmark = pytest.mark.slow  # The tests build on each other, so they must be in one tier.
+
 
 def as_owner(town: Town, wallet: str) -> list[str]:
     return town.as_person(wallet)[:-2]
@@ -63,7 +65,6 @@ def test_wrong_words_restore_nothing(town: Town) -> None:
     assert "does not know these keys" in shown.stderr
 
 
-@pytest.mark.slow
 def test_rotating_goes_on_after_a_crash(
     town: Town, two_places: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -107,7 +108,6 @@ def test_a_rotated_wallet_comes_back_from_its_new_words(town: Town, two_places: 
     assert "newer phrase has replaced them" in shown.stderr
 
 
-@pytest.mark.slow
 def test_both_phrases_of_an_unfinished_rotation_restore_its_middle(town: Town, monkeypatch: pytest.MonkeyPatch) -> None:
     """The machine is lost between two organisations: new words and old words together go on from there."""
     run("wallet", "init", town.file("eve"), "--no-passphrase")
@@ -153,7 +153,6 @@ def test_nothing_is_rotated_before_the_words_are_on_paper(town: Town, two_places
     )
 
 
-@pytest.mark.slow
 def test_who_may_see_what_until_when_and_one_step_back(town: Town, two_places: dict[str, str], doctor: str) -> None:
     """F-75: one list over both hospitals, oldest first; taken back by its number, and only once."""
     for name, purpose in ((NAMES[0], "TREAT"), (NAMES[1], "HPAYMT")):
@@ -203,7 +202,6 @@ def test_the_views_are_commands_of_the_wallet() -> None:
     assert {"who", "consents", "log", "revoke"} <= set(cli_wallet.wallet.commands)
 
 
-@pytest.mark.slow
 def test_a_stolen_key_is_revoked_and_replaced(town: Town) -> None:
     """F-22: the employer ends it; the person comes back under the same id with a new wallet that both sign for."""
     did = town.enrol("nurse.wallet", "practitioner", NAMES[1])
@@ -230,7 +228,6 @@ def test_a_stolen_key_is_revoked_and_replaced(town: Town) -> None:
     assert ["revokedAtHeight" in method for method in document["verificationMethod"]] == [True, False]
 
 
-@pytest.mark.slow
 def test_a_credential_is_issued_presented_and_verified(town: Town) -> None:
     """F-21: from the employer's home to another hospital's desk; withdrawn, it is refused there."""
     did = town.enrol("pharmacist.wallet", "practitioner", NAMES[1])

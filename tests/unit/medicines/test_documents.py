@@ -83,7 +83,7 @@ def test_what_is_wrong_is_named(changes: dict[str, Any], told: str) -> None:
     [
         (b"\xff", "UTF-8"),
         (b"[]", "is an object"),
-        (b'{"a": 1, "a": 2}', "stands twice"),
+        (b'{"a": 1, "a": 2}', "appears twice"),
         (document(MADE, context=[]), "@context is missing"),
         (document(MADE, context=[{"eventTime": {"@id": "acme:other"}}]), "redefines eventTime"),
         (document(epcisBody={}), "no eventList"),

@@ -194,7 +194,7 @@ async def test_a_copy_that_is_another(own: DirectoryStore, tal: Holder, without:
         await ours.keep(EVERYTHING)
         path_of(tal, name).write_bytes(b"something else")
         own.delete(name)
-        with without(objects.checked, "raise Spoiled("):
+        with without(objects.checked, "raise CorruptObject("):
             assert await ours.get(name) == b"something else"
         with pytest.raises(Unavailable, match="was changed"):
             await ours.get(name)
