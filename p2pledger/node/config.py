@@ -87,7 +87,7 @@ class NodeSection(_Section, frozen=True):
 
 
 class P2PSection(_Section, frozen=True):
-    """Links to the other members' nodes, over mutual TLS."""
+    """Settings for the links to the other members' nodes, which use mutual TLS."""
 
     listen: str = "0.0.0.0:7420"
     """The host:port on which this node accepts links from other members. Open this port to them in your firewall."""
@@ -121,7 +121,9 @@ class P2PSection(_Section, frozen=True):
 
 
 class SignerSection(_Section, frozen=True):
-    """Where this validator's consensus key is. By default the node signs its votes itself, with keys/consensus.key."""
+    """Settings for where this validator's consensus key is kept. By default the node signs its votes itself, with
+    keys/consensus.key.
+    """
 
     at: str = ""
     """The address of a remote signer ('p2pledger node signer'), as host:port or unix:/path. Set it to run standby
@@ -210,7 +212,7 @@ class RetentionSection(_Section, frozen=True):
 
 
 class ReleaseSection(_Section, frozen=True):
-    """This validator's part in the threshold key that records are encrypted to."""
+    """Settings for how this validator takes part in generating the threshold key, which records are encrypted to."""
 
     begin: Literal["auto", "manual"] = "auto"
     """`auto` starts distributed key generation for the first threshold key once this node is linked to its peers.
@@ -336,7 +338,10 @@ class Config(_Section, frozen=True):
 
     @property
     def vault_replicas(self) -> dict[str, Address]:
-        """The replicas' addresses by name or id as written. `Home.vault_replicas` resolves these to node ids."""
+        """The addresses of the vault replicas, keyed by the member name or id in the settings.
+
+        `Home.vault_replicas` resolves the keys to node ids.
+        """
         return {name: Address.parse(address) for name, address in self.vault.replicas.items()}
 
     @property
@@ -346,12 +351,18 @@ class Config(_Section, frozen=True):
 
     @property
     def p2p_peers(self) -> dict[str, Address]:
-        """The peers' addresses by name or id as written. `Home.peers` resolves these to node ids."""
+        """The peers' addresses, keyed by the member name or id in the settings.
+
+        `Home.peers` resolves the keys to node ids.
+        """
         return {name: Address.parse(address) for name, address in self.p2p.peers.items()}
 
     @property
     def observer_sources(self) -> dict[str, Address]:
-        """The sources' addresses by name or id as written. `Home.sources` resolves these to node ids."""
+        """The addresses of the nodes that this observer follows, keyed by the member name or id in the settings.
+
+        `Home.sources` resolves the keys to node ids.
+        """
         return {name: Address.parse(address) for name, address in self.observers.sources.items()}
 
     @property

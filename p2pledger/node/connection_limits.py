@@ -19,7 +19,7 @@ def connection_fraction(home: Home) -> float:
 
 
 def link_settings(config: Config, seats: float) -> LinkSettings:
-    """Return the settings for new peer links. `seats` is the fraction from `connection_fraction`."""
+    """Return the settings for new peer links, with limits scaled by `seats`, the result of `connection_fraction`."""
     p2p = config.p2p
     return LinkSettings(
         rates=Rates(p2p.bytes_per_s_max, p2p.messages_per_s_max),
@@ -32,7 +32,7 @@ def link_settings(config: Config, seats: float) -> LinkSettings:
 
 
 def client_settings(config: Config, seats: float) -> ClientSettings:
-    """Return the settings for new client sessions. `seats` is the fraction from `connection_fraction`."""
+    """Return the settings for new client sessions, with limits scaled by `seats` (see `connection_fraction`)."""
     client = config.client
     sessions_max = max(1, int(client.connections_max * seats))
     return ClientSettings(

@@ -63,9 +63,11 @@ from p2pledger.primitives.ids import ChainId, NodeId, Signature
 from p2pledger.storage.sign_floor import SignFloor
 
 RIDE_ALONG_MS = 25
-"""The longest that a client's transactions wait for the driver's next turn."""
+"""The longest that a client's transactions wait for the next pass of the driver's loop."""
 EVENTS_AT_ONCE = 256
-"""Events handled in one go. A turn does this twice: before and after the inline signature checks."""
+"""The maximum number of events that the driver handles in one group. Each pass of its loop handles two groups: one
+before and one after the inline signature checks.
+"""
 INBOX_HIGH = 4_096
 """With this many events waiting, the driver stops reading from links."""
 FLOOR_EVERY_HEIGHTS = 64
@@ -81,7 +83,7 @@ LEVELS = {
     "state_refused": logging.WARNING,
     "sync_refused": logging.WARNING,
 }
-"""Log levels of the engine's notes. All others are logged as info."""
+"""The log level for each kind of note that the engine emits. Kinds that are not listed are logged as info."""
 Answered = Callable[[Sequence[Rejected | None]], None]
 """A callback with the outcome of each transaction in a group: None if accepted, otherwise the refusal."""
 _HandedIn: TypeAlias = tuple[Sequence[Transaction], Answered]
@@ -125,13 +127,13 @@ class Driver:
     on_handed_over: Callable[[HandOver], None] = lambda _: None
     """Receives peer messages that are for the node rather than the engine, such as status reports."""
     on_archive: Callable[[Archive], None] = lambda _: None
-    """Archives old blocks, and then posts Archived."""
+    """A callback that archives old blocks, and then posts the event Archived."""
     shelf: StagingStore | None = None
     """The staging store for state sync. None disables state sync."""
     state_writes: trio.Lock = field(default_factory=trio.Lock)
-    """Held while writing to the state store, which allows one writer at a time."""
+    """The lock to hold while writing to the state store, which allows one writer at a time."""
     observers: ObserverLinks | None = None
-    """Links to observers and sources, if the node has any."""
+    """The links to this node's observers and to the nodes that it follows, if there are any."""
     verifier: Verifier = field(init=False)
     cpu_s: dict[str, float] = field(default_factory=lambda: dict.fromkeys(("engine", "store", "flush"), 0.0))
     """CPU time by phase, for the metrics. It is measured once per group of events and once per write."""
@@ -186,7 +188,7 @@ class Driver:
             self._alarm.set(trio.current_time() + RIDE_ALONG_MS / 1000)
 
     def hand_in(self, transactions: Sequence[Transaction], answered: Answered) -> None:
-        """Pass checked transactions to the engine. `answered` is called with the outcome of each."""
+        """Pass verified transactions to the engine. `answered` is called with the outcome of each transaction."""
         self._handed_in.append((transactions, answered))
         self._wake.set()
 
@@ -402,7 +404,7 @@ class Driver:
                 log.info("link_failed", **self._log_fields(event.node), reason=event.reason)
 
     async def room(self) -> None:
-        """Wait until the inbox has room. Readers call this for backpressure."""
+        """Wait until the driver's event queue has room. The tasks that read from peers call this for backpressure."""
         while len(self._inbox) >= INBOX_HIGH:
             if self._room.is_set():
                 self._room = trio.Event()

@@ -51,4 +51,4 @@ class NodeEnvironment:
     disk: DiskWork = in_a_thread
     transport: Transport = TLS_OVER_TCP
     observers: Transport = TLS_TO_OBSERVERS
-    """The transport for links to observers and sources."""
+    """The transport for links to this node's observers and to the nodes that it follows."""

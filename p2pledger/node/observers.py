@@ -30,7 +30,10 @@ log = structlog.get_logger()
 
 
 class ObserverTask:
-    """The observer task. The driver sends through `links`; `run` does everything else."""
+    """The task that maintains the links to this node's observers and to the nodes that it follows.
+
+    The driver sends messages through `links`; `run` does everything else.
+    """
 
     def __init__(self, home: Home, engine: Engine, surroundings: NodeEnvironment, counters: LinkCounters) -> None:
         """Create the task. `counters` are shared with the node's other links."""
@@ -50,7 +53,7 @@ class ObserverTask:
         self.settle(home)
 
     def settle(self, home: Home) -> None:
-        """Apply new settings."""
+        """Apply reloaded settings to the observer links."""
         self._home = home
         self.guests.places = home.config.observers.places
         self.guests.listed = frozenset(home.admitted())
@@ -68,7 +71,7 @@ class ObserverTask:
         return ObservingFacts(linked(sources), linked(engine.router.served), own.places if own.listen else 0)
 
     def unserved(self) -> str:
-        """Return why the configured sources do not serve this node."""
+        """Return the reason why the nodes that this observer is configured to follow do not serve it."""
         named, failures = self._engine.charters.names, self.sources.failures
         return "; ".join(f"{named.get(node, node.hex())}: {failure}" for node, failure in sorted(failures.items()))
 

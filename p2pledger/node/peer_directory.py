@@ -26,9 +26,9 @@ def founding_peers(home: Home) -> dict[NodeId, Peer]:
 
 
 def dialed(home: Home, peers: Mapping[NodeId, Peer]) -> dict[NodeId, tuple[str, int]] | None:
-    """Return the peers to dial, or None for the default rule.
+    """Return the peers that this node must dial, or None if the default rule decides which end of a link dials.
 
-    A node that has moved or joined later dials everybody, because the others may not know its address.
+    A node that has moved or joined after the genesis dials every peer, because the peers may not know its address.
     """
     is_found = home.is_founder and not home.config.p2p.advertise
     return None if is_found else whom_to_dial(home.node, peers, is_reachable=False)
@@ -50,7 +50,10 @@ class PeerDirectory:
         self.look()
 
     def look(self) -> None:
-        """Link to every current or incoming validator, and drop later members that are neither. Call periodically."""
+        """Link to every current or incoming validator. Call this periodically.
+
+        A member that joined after the genesis is dropped once it is neither a current nor an incoming validator.
+        """
         state, last = self.engine.executor.state, self.engine.executor.last
         known = validator_set.passes(state)
         validator_nodes = frozenset[NodeId]()

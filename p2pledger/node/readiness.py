@@ -20,7 +20,9 @@ from p2pledger.primitives.ids import AccountKey, Height, Millis, TransactionId
 from p2pledger.rules import KNOWN
 
 LOOK_S = 5.0
-"""How often to check without a new block, because a notice period can also end by time."""
+"""How often to check for due announcements when no block arrives, because a proposal's notice period can end between
+blocks.
+"""
 SAY_AGAIN_MS = 30_000
 
 
@@ -30,14 +32,16 @@ class ReadyForChange:
 
     engine: Engine
     consensus: Ed25519Signer
-    """Co-signs the announcement if this key is about to join the validator set."""
+    """The node's consensus key, which cosigns the announcement if it is about to join the validator set."""
     driver: Driver
     receipts: Receipts
     _due_ms: dict[int, int] = field(default_factory=dict)
     """By proposal number, when to submit again if the chain has not recorded the announcement."""
 
     async def run(self) -> None:
-        """Submit announcements as they become due, until cancelled."""
+        """Announce on the chain that this node is ready for a proposed change, whenever that is due, until
+        cancelled.
+        """
         while True:
             if self.engine.is_at_tip and self.engine.admission.has_seat:
                 self._announce()

@@ -30,19 +30,21 @@ _Job: TypeAlias = tuple[str, Callable[[], Any], int, Callable[[Any], None]]
 """(kind, the check, which any thread may run, the number of signatures, the callback for the result)."""
 
 VOTES_PER_NODE = 4_096
-"""Queued votes per peer. Two votes for each height of the window, in 8 views, relayed for 50 validators, are at most
-3,200.
+"""The maximum number of queued votes per peer. An honest peer needs at most 3,200: two votes for each height that is
+open for voting, in 8 views, relayed for 50 validators.
 """
 TRANSACTION_BYTES_LEAST = 200
 """The approximate size of a small transaction, used to estimate a batch's signatures from its size."""
 BATCHES_PER_NODE = 64
-"""Queued batches per peer, which is at most 64 MiB."""
+"""The maximum number of queued transaction batches per peer. They take at most 64 MiB."""
 INLINE = 4
 """Up to this many signatures are verified inline, because handing them to a thread would cost as much."""
 CHUNK = 64
-"""Votes, submitted signatures or batches per job: enough to be worth a thread, too few to delay a vote."""
+"""The number of votes, client signatures or transaction batches in one verification job. It is large enough to be worth
+a thread, and small enough not to delay a vote.
+"""
 CHUNK_BYTES = 16 * 1024
-"""The size limit for a job of several batches: about forty transactions."""
+"""The size limit for a verification job that has several transaction batches: about forty transactions."""
 
 
 class Submission(Value, frozen=True):
@@ -69,7 +71,10 @@ def groups(transactions: Iterable[Transaction]) -> Iterator[list[Transaction]]:
 
 @dataclass
 class Verifier:
-    """The verification queues and their `threads` workers. With 0, everything is verified on the driver's thread."""
+    """The queues of signatures to verify, and their worker threads.
+
+    With `threads` set to 0, everything is verified on the driver's thread.
+    """
 
     checker: SignatureChecker
     post: Callable[[EngineEvent], None]
@@ -100,7 +105,9 @@ class Verifier:
         return len(self._batches)
 
     def ask_message(self, job: VerifyMessage) -> None:
-        """Queue a consensus message. If the peer's queue is full, drop it; it will be retransmitted."""
+        """Queue a consensus message for verification. If the peer's queue is full, drop it; it will be
+        retransmitted.
+        """
         if self._queued[job.node] >= VOTES_PER_NODE:
             self.post(MessageBad(job.node, "too many messages are waiting to be verified", is_forged=False))
             return
@@ -109,7 +116,10 @@ class Verifier:
         self._wake_worker()
 
     def ask_batch(self, job: VerifyBatch) -> None:
-        """Queue a batch. If the peer's queue is full, drop it; it is fetched again when a block refers to it."""
+        """Queue a transaction batch for verification.
+
+        If the peer's queue is full, the batch is dropped, and fetched again when a block refers to it.
+        """
         if self._batches_queued[job.node] >= BATCHES_PER_NODE:
             reason = "too many batches are waiting to be verified"
             self.post(MessageBad(job.node, reason, batch_id(job.data), is_forged=False))
@@ -120,7 +130,7 @@ class Verifier:
         self._wake_worker()
 
     def ask_submission(self, job: Submission) -> None:
-        """Queue a client's transactions."""
+        """Queue a client's transactions for signature verification."""
         self._submissions.append(job)
         self.submissions_waiting += len(job.transactions)
         self._signatures_submitted += _signatures([job])

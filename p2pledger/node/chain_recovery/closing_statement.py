@@ -32,7 +32,9 @@ _BYTES = ("chain", "validator", "block", "certificate", "signature")
 
 @dataclass(frozen=True, slots=True)
 class ClosingStatementFile:
-    """The file that a member sends to the others: its signed closing statement and the certificate that backs it."""
+    """The file that a member sends to the other members during a chain recovery: its signed closing statement, and the
+    certificate of the block that the statement names.
+    """
 
     chain: ChainId
     member: str
@@ -41,10 +43,10 @@ class ClosingStatementFile:
 
 
 def close(home: Home) -> ClosingStatementFile:
-    """Close this validator permanently and return its closing statement. Calling it again returns the same one.
+    """Permanently stop this validator from voting on its chain, and return its signed closing statement.
 
-    Raises ConfigError if the node is running, has never signed, no longer has its key, or does not know everything that
-    it has signed.
+    Calling this function again returns the same statement. Raises ConfigError if the node is running, has never signed,
+    no longer has its consensus key, or has signed more than its vote journal records.
     """
     if home.layout.ended.exists():
         raise ConfigError(

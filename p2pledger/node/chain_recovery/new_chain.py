@@ -1,6 +1,7 @@
-"""Found a chain that continues one which has lost its quorum, after the remaining members have closed.
+"""Found a new chain that continues a chain which has lost its quorum.
 
-Each member executes the old ledger to its end, and signs the new genesis only if it matches its own result
+This follows once the remaining members have stopped voting and signed their closing statements. Each member executes
+the old ledger to its end, and signs the new genesis only if the genesis matches the member's own result
 (docs/protocol.md, L2 to L4).
 """
 
@@ -67,10 +68,11 @@ def prepare(
     parameters: Mapping[str, str] | None = None,
     shown: Sequence[Certificate] = (),
 ) -> RecoveryGenesis:
-    """Build the new genesis from the members' closing statements, in a home that has the highest block.
+    """Build the genesis of a recovered chain from the members' closing statements.
 
-    `parameters` override those of the old chain. `shown` holds certificates of blocks that no closing statement names.
-    Raises InvalidInput, ConfigError or UnusableStore.
+    The node in `home` must have the highest block that any statement names. `parameters` override the old chain's
+    parameters. `shown` holds certificates of blocks that no closing statement names. Raises InvalidInput, ConfigError
+    or UnusableStore.
     """
     foreign = [paper.member for paper in papers if paper.chain != home.founding.chain]
     if foreign or not papers:
@@ -136,7 +138,7 @@ def _check_state(genesis: NextGenesis, rows: StateRows) -> None:
 
 
 def unreadable_records_in(rows: StateRows) -> UnreadableRecords:
-    """Return what can no longer be decrypted on the new chain."""
+    """Report which records in the old chain's final state can no longer be decrypted after the chain recovery."""
     state = Overlay(NOTHING)
     state.apply(dict(rows))
     return unreadable_after_recovery(state)
@@ -239,7 +241,7 @@ def _adopt_current_account_key(layout: Layout, genesis: NextGenesis) -> None:
 
 
 def member_card(home: Home) -> SignedCard:
-    """Return this member's card for the new chain: the old card, with the current account key."""
+    """Return this organisation's member card for the new chain: its old member card, with the current account key."""
     account = SigningKey(load_seed(home.layout.account_present))
     return sign_card(replace(home.card, account=AccountKey(account.public)), account)
 

@@ -54,13 +54,13 @@ class OldChainResult:
 
 
 def execute_old(home: Home, claim: Certificate, brought: Blocks | None = None, first: int = 0) -> OldChainResult:
-    """Execute the ledger of a closed home up to the block that `claim` certifies.
+    """Execute the old chain's ledger up to the block that the certificate `claim` is for, and return the result.
 
-    `brought` holds other members' last blocks, in case this ledger ends earlier. The result's `last_blocks` start at
-    height `first`, or after the last pruned block.
+    This member must already have closed the old chain. `brought` holds other members' last blocks, in case this
+    member's ledger ends earlier. The result's `last_blocks` start at height `first`, or after the last pruned block.
 
-    Raises ConfigError if the home has not closed, InvalidInput if a block is missing or differs from ours, and
-    UnusableStore if this node's execution disagrees with its chain.
+    Raises ConfigError if this member has not closed the chain, InvalidInput if a block is missing or differs from our
+    own, and UnusableStore if this node's execution disagrees with its chain.
     """
     with ExitStack() as stack:
         ledger = stack.enter_context(stopped_ledger(home))

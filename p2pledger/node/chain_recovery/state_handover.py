@@ -37,7 +37,7 @@ class InheritanceHead(Record, frozen=True, tag=1):
 
 
 class LastBodies(Record, frozen=True, tag=2):
-    """One of the old chain's last blocks, with its batches."""
+    """One of the old chain's last blocks, with its transaction batches."""
 
     header: Header
     bodies: tuple[bytes, ...]
@@ -58,7 +58,7 @@ def write(target: BinaryIO, chain: ChainId, blocks: Iterable[LastBodies], rows: 
 
 
 def read(path: Path, chain: ChainId) -> tuple[dict[BlockHash, LastBodies], list[tuple[bytes, bytes]]]:
-    """Return the file's blocks by hash and its state rows, both unverified. Raises InvalidInput."""
+    """Read a state handover file, and return its blocks by hash and its state rows, unverified. Raises InvalidInput."""
     blocks: dict[BlockHash, LastBodies] = {}
     rows: list[tuple[bytes, bytes]] = []
     try:
@@ -89,12 +89,14 @@ def _parts(path: Path) -> Iterator[Part]:
 
 
 def kept_in(layout: Layout) -> Path:
-    """Return where a home keeps the handover file, which it needs whenever its state store has to be rebuilt."""
+    """Return the path of the state handover file in a home directory. Rebuilding the state store requires this file."""
     return layout.root / "inheritance"
 
 
 def is_kept(layout: Layout, chain: ChainId) -> bool:
-    """Return whether the home has the handover file of this old chain, rather than none or an earlier one."""
+    """Return whether the home directory holds the state handover file of this old chain, and not of an
+    earlier chain.
+    """
     if not kept_in(layout).exists():
         return False
     try:
@@ -105,7 +107,7 @@ def is_kept(layout: Layout, chain: ChainId) -> bool:
 
 
 def keep(file: Path, layout: Layout) -> None:
-    """Copy the handover file into a home durably. Raises InvalidInput if that fails."""
+    """Copy the state handover file into a home directory durably. Raises InvalidInput if the copy fails."""
     target = kept_in(layout)
     if file.exists() and target.exists() and file.samefile(target):
         return

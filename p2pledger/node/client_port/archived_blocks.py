@@ -11,7 +11,7 @@ from p2pledger.primitives.ids import Height, Nonce
 
 @dataclass(frozen=True, slots=True)
 class ArchivedBlocks:
-    """Checks whether this node still has the contents of a block."""
+    """A check of whether this node still has a block's transactions and receipts, or has archived them."""
 
     engine: Engine
     ledger: LedgerStore

@@ -1,4 +1,8 @@
-"""Answer `network.bulk_read_api`: many proven values from one checkpoint, and headers that show they are current."""
+"""Answer bulk reads (`network.bulk_read_api`) on the client port.
+
+A reply holds many state values with their proofs, all from one checkpoint, and the later block headers that show that
+the values are still current.
+"""
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
@@ -17,13 +21,17 @@ from p2pledger.primitives.ids import AccountKey, Height
 from p2pledger.state import tree
 
 VALUES_MAX = 512
-"""Values in one reply: enough for all consents and proxies that a patient can have, plus 200 erasures."""
+"""The maximum number of state values in one reply: enough for all consents and proxies that a patient can have, plus
+200 erasure requests.
+"""
 VALUE_BYTES_MAX = 2 * 1024 * 1024
 QUIET_HEADERS_MAX = 1_024
-"""Headers sent after the checkpoint. By default the next checkpoint comes after 100 blocks."""
+"""The maximum number of block headers after the checkpoint that a reply includes. By default the next checkpoint comes
+after 100 blocks.
+"""
 REST = 4
-"""After each reply, pause for this multiple of the time it took. One request can need hundreds of proofs, and the same
-thread has to vote.
+"""After each bulk read, the handler pauses for this multiple of the time that the read took. One request can need
+hundreds of proofs, and the same thread has to vote.
 """
 
 
@@ -98,7 +106,11 @@ class BulkReadHandler:
 
 
 def quiet_anchor(ledger: LedgerStore, checkpoint: Height, sealed: Anchor) -> Anchor:
-    """Extend the anchor `sealed` back to the checkpoint and forward over empty blocks. Raises Unavailable."""
+    """Return a certified chain of headers that starts at the checkpoint and covers the empty blocks after it.
+
+    `sealed` is the shorter certified chain of headers that is extended in both directions. Raises Unavailable if this
+    node lacks a header.
+    """
     headers: list[Header] = []
     for height in range(checkpoint, sealed.headers[0].height):
         record = ledger.block(Height(height))

@@ -24,7 +24,9 @@ from p2pledger.primitives.ids import AccountKey, Bytes16, Height
 from p2pledger.state.view import StateView
 
 QUIET_S = 15.0
-"""The longest interval between two replies. An empty reply tells the subscriber how far the node has got."""
+"""The longest interval between two replies to a subscriber. An empty reply tells the subscriber which height the node
+has reached.
+"""
 HEIGHTS_PER_REPLY_MAX = 1_000
 """Heights without matching events after which an empty reply is sent, so that the subscriber's cursor advances."""
 ITEM_BYTES_MAX = 1024 * 1024
@@ -39,7 +41,7 @@ class _FeedEvent:
     """An event that the feed reports."""
 
     place: int
-    """Its index among the events of its transaction."""
+    """The event's index among the events of its transaction."""
     topics: frozenset[Topic]
     person: Bytes16 | None
 
@@ -51,7 +53,7 @@ class _Entry:
     executed: Executed
     told: tuple[_FeedEvent, ...]
     persons: frozenset[Bytes16 | None]
-    """Everybody its events are about, including events that the feed does not report."""
+    """Everybody that the transaction's events are about, including events that the feed does not report."""
 
 
 class History(Protocol):
@@ -63,7 +65,7 @@ class History(Protocol):
 
     @property
     def state(self) -> StateView:
-        """The state at that height."""
+        """The state at the last executed height."""
 
     def receipts_at(self, height: Height) -> list[Executed]:
         """Return all receipts of an executed height, in order."""
@@ -75,9 +77,11 @@ class Feed:
 
     history: History
     tip: Callable[[], Height]
-    """The last height that is durable here."""
+    """Returns the last height that this node has made durable."""
     sealed: Callable[[Height], Anchor | None]
-    """Returns the anchor that proves a height's receipts, or None if no committed header covers them yet."""
+    """Returns the certified chain of headers that proves a height's receipts, or None if no committed header covers the
+    receipts yet.
+    """
     proof: Callable[[Executed], ReceiptProof]
     next_block: Callable[[], Awaitable[None]]
     """Returns when the next block has been executed."""

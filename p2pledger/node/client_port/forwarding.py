@@ -1,8 +1,8 @@
-"""Forward transactions from an observer's clients to the validators, which alone can order them.
+"""Forward transactions from an observer's clients to the validators, because only validators can order transactions.
 
-The observer checks the signatures, passes the transactions to one of its sources, and tells its clients whether each
-was accepted. Receipts come from the blocks that the observer executes itself. A source treats forwarded transactions
-like those of any client, and forwards them again if it is an observer too.
+The observer checks the signatures, passes the transactions to one of its sources (the nodes that it follows), and tells
+its clients whether each transaction was accepted. Receipts come from the blocks that the observer executes itself. A
+source treats forwarded transactions like any client's transactions, and forwards them again if it is an observer too.
 """
 
 from collections import Counter
@@ -23,11 +23,15 @@ from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import NodeId
 
 ANSWER_MS = 5_000
-"""How long to wait for a source. The client is then told to try again, and the retry goes to another source."""
+"""How long an observer waits for the node to which it forwarded transactions. The client is then told to try again, and
+the retry goes to another node.
+"""
 UNDER_WAY_MAX = 200
-"""Pending transactions per observer. It is the limit for an unregistered client, since anybody may use an observer."""
+"""The maximum number of pending transactions that one observer may have forwarded. It equals the limit for an
+unregistered client, because anybody may use an observer.
+"""
 TOGETHER_MAX = 50
-"""Transactions in one message."""
+"""The maximum number of transactions forwarded in one message."""
 
 HandIn = Callable[[Sequence[Transaction], Answered], None]
 TakeIn = Callable[[Submit, Decided], None]
@@ -61,7 +65,9 @@ class _PendingRequest:
 
 @dataclass
 class Forwarding:
-    """Both ends of forwarding: requests to this node's sources, and replies to its observers."""
+    """Both ends of transaction forwarding: requests to the nodes that this node follows, and replies to its
+    observers.
+    """
 
     engine: Engine
     send: Send
@@ -74,7 +80,10 @@ class Forwarding:
     # For clients
 
     def hand_in(self, transactions: Sequence[Transaction], answered: Answered) -> None:
-        """Submit checked transactions: to the engine on a validator, or to the sources in turn on an observer."""
+        """Submit transactions whose signatures have been checked.
+
+        A validator passes them to its engine. An observer forwards them to the nodes that it follows, in rotation.
+        """
         sources = sorted(self.engine.router.links)
         if not self.engine.syncer.follows or not sources:
             self.driver.hand_in(transactions, answered)
@@ -112,7 +121,7 @@ class Forwarding:
     # For observers
 
     def serve(self, node: NodeId, request: ForwardRequest, take_in: TakeIn) -> None:
-        """Submit an observer's transactions, and tell it which were refused."""
+        """Submit the transactions that an observer has forwarded, and tell the observer which of them were refused."""
         if node not in self.engine.router.served:
             return
         refusals: list[ForwardRefusal] = []

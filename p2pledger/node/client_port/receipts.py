@@ -35,7 +35,9 @@ REMEMBERED_MAX = 20_000
 LULL_S = 0.2
 """The shortest time that `Receipts.news` waits."""
 HEIGHTS_MAX = 32
-"""How many heights' proofs are cached. Clients usually ask for a receipt soon after it is made."""
+"""The number of heights for which receipt proofs are cached. Clients usually ask for a receipt soon after its block is
+executed.
+"""
 
 
 class ReceiptWaiter(Protocol):
@@ -119,7 +121,10 @@ class Receipts:
         return self.unindexed.get((account, nonce))
 
     def decided_by(self, transaction: Transaction) -> Executed | None:
-        """Return the receipt for this transaction's nonce, durable or not. It may be another transaction's."""
+        """Return the receipt that used this transaction's sender and nonce, even if its block is not durable yet.
+
+        The receipt may belong to another transaction with the same nonce.
+        """
         executor = self._engine.executor
         number = keys.account_number(transaction.body.sender, executor.state)
         return None if number is None else executor.receipt(number, transaction.body.nonce)
@@ -139,7 +144,9 @@ class Receipts:
         remember(self._submitted, transaction.id, (transaction.body.sender, transaction.body.nonce))
 
     def wait(self, waiting: ReceiptWaiter, place: int, transaction: Transaction) -> None:
-        """Deliver this transaction's receipt to index `place` of a request as soon as there is one."""
+        """Register a waiting request, so that it gets this transaction's receipt, at index `place`, once
+        there is one.
+        """
         self._awaited[transaction.id] = (waiting, place, transaction, self._awaited.get(transaction.id))
 
     def forget(self, waiting: ReceiptWaiter, wanted: _Wanted) -> None:
@@ -154,10 +161,10 @@ class Receipts:
             self._awaited[wanted] = kept
 
     def answer(self, session: Session, request: api.AwaitReceipt, decided: Decided) -> bool:
-        """Call `decided` once, with the receipt or on timeout, without starting a task.
+        """Answer an AwaitReceipt request without starting a task: call `decided` once, with the receipt or on timeout.
 
-        Return False, and do nothing, if the key has no account yet, because its nonces are then not indexed. Raises
-        Rejected if the receipt has been archived.
+        Return False, and do nothing, if the sender's key has no account yet, because its nonces are then not indexed.
+        Raises Rejected if the receipt has been archived.
         """
         executed = self.find(request.account, request.nonce)
         if executed is not None:
@@ -244,14 +251,17 @@ class Receipts:
         return None if anchor is None else ReceiptEvidence(executed, self.proof(executed), anchor)
 
     def sealed(self, height: Height) -> Anchor | None:
-        """Return the anchor that proves the effects root of a height, or None until a committed header has it."""
+        """Return the certified chain of headers that proves a height's effects root.
+
+        Return None until a committed header lists that root.
+        """
         anchor = self._anchors.get(height) or self.anchor(height, lambda header_executed: header_executed >= height)
         if anchor is not None:
             remember(self._anchors, height, anchor, HEIGHTS_MAX)
         return anchor
 
     def proof(self, executed: Executed) -> ReceiptProof:
-        """Return the receipt's path in the effects tree of its height."""
+        """Return the Merkle proof that links a receipt to the effects root of its height."""
         height = executed.receipt.height
         tree = self._trees.get(height)
         if tree is None:
@@ -260,9 +270,10 @@ class Receipts:
         return ReceiptProof(tree.size, tree.path(executed.receipt.index))
 
     def anchor(self, above: Height, is_wanted: Callable[[Height], bool]) -> Anchor | None:
-        """Return the headers from the first wanted one after `above` to the next one with its own certificate.
+        """Return a chain of consecutive headers above height `above`, with the certificate of the last header.
 
-        `is_wanted` is called with each header's executed height. Return None if there is no such range yet.
+        The chain starts at the first header whose executed height satisfies `is_wanted`, and ends at the next header
+        that has its own certificate. Return None if there is no such chain yet.
         """
         tip, size = self._ledger.tip(), 0
         headers: list[Header] = []

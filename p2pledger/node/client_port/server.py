@@ -36,7 +36,7 @@ from p2pledger.state import tree
 
 @dataclass
 class Server:
-    """Answers requests from the engine's state, on the driver's thread."""
+    """The handler for client requests. It answers from the engine's state, on the driver's thread."""
 
     engine: Engine
     ledger: LedgerStore
@@ -48,11 +48,13 @@ class Server:
     reload: Callable[[Level | None], Reloaded]
     """Reloads the settings file, optionally overriding the log level. Raises ConfigError."""
     compact: Callable[[bool], None] = lambda _: None
-    """Restarts the node to compact its stores; with True, even if the chain would stall. Raises ConfigError."""
+    """Restarts the node to compact its stores. If called with True, it does so even if the chain would stall. Raises
+    ConfigError.
+    """
     feed: Feed = field(init=False)
     affairs: BulkReadHandler = field(init=False)
     log_page_bytes: int = limits.LOG_PAGE_BYTES_MAX
-    """The most bytes of access log lines in one reply."""
+    """The maximum total size of the access log entries in one reply, in bytes."""
 
     def __post_init__(self) -> None:
         self.affairs = BulkReadHandler(self.engine, self.ledger, self._checkpoint)
@@ -172,9 +174,9 @@ class Server:
     # Transactions
 
     def take(self, session: Session, request: api.Request, decided: Decided) -> bool:
-        """Handle a request that needs no task: a submission, or a wait for the client's own unproven receipt.
+        """Handle a request directly if it needs no task of its own, and return whether it was handled.
 
-        Return False for any other request.
+        This applies to submissions, and to a client that waits for its own receipt without asking for a proof.
         """
         match request:
             case api.SubmitMany():
@@ -242,7 +244,9 @@ class Server:
 
     def _pack_contents(self, session: Session, request: medicine_api.GetPackContents) -> api.Reply:
         if not self._is_member(session):
-            raise Rejected(Code.E_ROLE, f"key {session.account.hex()} is not a member's: only members may list a pack")
+            raise Rejected(
+                Code.E_ROLE, f"key {session.account.hex()} is not a member's: only members may list a pack's contents"
+            )
         page = stock.search_contents(request.packs, request.kind, self.engine.executor.state, request.after)
         return medicine_api.PackContentsReply(request.id, *page)
 
@@ -311,7 +315,9 @@ class Server:
         receipts = self.engine.executor.receipts_at(line.height) if line.height <= self.ledger.tip() else []
         executed = next((one for one in receipts if one.receipt.transaction == line.transaction), None)
         if executed is not None and executed.events is None:
-            raise Rejected(Code.E_NOT_FOUND, f"the events that prove line {request.sequence} were pruned")
+            raise Rejected(
+                Code.E_NOT_FOUND, f"the events that prove line {request.sequence} of the access log were pruned"
+            )
         evidence = None if executed is None else self.receipts.evidence(executed)
         if evidence is None:
             raise Unavailable(

@@ -26,7 +26,9 @@ from p2pledger.primitives.errors import Code, Rejected
 SUBMISSIONS_MAX = 4_000
 """With this many unverified transactions queued, the node answers E_BUSY."""
 BULK_MAX = 40_000
-"""Undecided transactions across all bulk requests: half of the overall limit on undecided transactions."""
+"""The maximum number of undecided transactions across all bulk requests. It is half of the node's overall limit on
+undecided transactions.
+"""
 BULK_OF_SESSION_MAX, BULK_OF_STRANGER_MAX = 2_000, 200
 """Per session. A gateway carries many senders, each with its own nonce window; an unregistered client only needs to
 register.
@@ -69,7 +71,7 @@ class _Bulk:
         return self.sees_all or transaction.body.sender == self.session.account
 
     def settle(self, place: int, executed: Executed) -> None:
-        """Record the receipt of an open place, without its events if this session may not see them."""
+        """Record an undecided transaction's receipt, without its events if this session may not see them."""
         transaction = self.open.pop(place)
         self.receipts.append((place, executed if self.may_see(transaction) else executed.pruned()))
 
@@ -80,11 +82,11 @@ class _Bulk:
         self.intake.send(self)
 
     def expire(self) -> None:
-        """Report a timeout for every place that is still open."""
+        """Report a timeout for every transaction in this request that has no outcome yet."""
         self.intake.expire(self)
 
     def refuse(self, place: int, refusal: Rejected) -> None:
-        """Record a refusal as the final outcome of a place."""
+        """Record a refusal as the final outcome of the transaction at this index."""
         self.open.pop(place, None)
         self.refusals.append(api.Refusal(place, int(refusal.code), refusal.detail[: api.DETAIL_CHARS_MAX]))
 
@@ -111,9 +113,10 @@ class SubmissionHandler:
     # Single transactions
 
     def take_one(self, request: api.Submit, decided: Decided) -> None:
-        """Submit one transaction: check the cheap rules, queue space and signatures, then ask the engine.
+        """Submit one transaction to the engine, after checking the cheap admission rules, queue space and signatures.
 
-        Calls `decided` once, unless the cheap rules or a full queue refuse the transaction: that raises Rejected.
+        Raises Rejected if an admission rule or a full queue refuses the transaction at once. Otherwise `decided` is
+        called once, with the outcome.
         """
         driver = self._driver
         try:
@@ -255,7 +258,7 @@ class SubmissionHandler:
     # Outcomes
 
     def expire(self, bulk: _Bulk) -> None:
-        """Report a timeout for every place that is still open."""
+        """Report a timeout for every transaction in a bulk request that has no outcome yet."""
         for place, transaction in list(bulk.open.items()):
             self._receipts.forget(bulk, transaction.id)
             bulk.refuse(place, self._not_yet(transaction))

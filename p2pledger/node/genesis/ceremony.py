@@ -100,7 +100,7 @@ DEFAULT_MEMBERS: tuple[tuple[str, str], ...] = (
 )
 PORT_DEFAULT = 7420
 PORTS_OF_ONES_OWN = (10_240, 32_768)
-"""Where to look for free ports: above those of common services and below Linux's ephemeral range."""
+"""The range in which to look for free ports: above the ports of common services and below Linux's ephemeral range."""
 PORTS_PER_MEMBER = 10
 
 
@@ -232,7 +232,10 @@ def sign_as_member(root: Path, genesis: Genesis, organisation_keys: Path | None 
 
 
 def combine_signatures(genesis: Genesis, signatures: Sequence[MemberSignature]) -> SignedGenesis:
-    """Return the signed genesis. Raises InvalidInput that names whose signature is missing, invalid or misplaced."""
+    """Combine a genesis with all members' signatures, and return the signed genesis.
+
+    Raises InvalidInput, naming the member, if a signature is missing, invalid or for another genesis.
+    """
     names = {card.account: card.name for card in genesis.cards}
     for signature in signatures:
         if signature.account not in names:
@@ -248,10 +251,10 @@ def combine_signatures(genesis: Genesis, signatures: Sequence[MemberSignature]) 
 
 
 def install_genesis(root: Path, signed: SignedGenesis, *, joins: bool = False) -> VerifiedGenesis:
-    """Install a signed genesis in a home.
+    """Install a signed genesis in a home directory.
 
-    Pass `joins` for a home that is not a founder's and is to be admitted later. Raises InvalidInput if `joins` does not
-    match the genesis, or if a genesis is already installed.
+    Pass `joins` for a node that is not a founder and is to be admitted later. Raises InvalidInput if `joins` is set for
+    a founder or omitted for any other node, or if a genesis is already installed.
     """
     layout = Layout(existing_home(root))
     founding = check_founding(signed)

@@ -26,7 +26,7 @@ class MemberSignature:
 
 
 def checked_card(card: Card, source: str) -> Card:
-    """Return the card after validating its name and field types. Raises InvalidInput that names `source`."""
+    """Validate a member card's name and field types, and return the card. Raises InvalidInput, mentioning `source`."""
     if any(not character.isprintable() for character in card.name) or card.name != card.name.strip():
         raise InvalidInput(
             f"{source}: a public name must have only printable characters, and no leading or trailing spaces"
@@ -81,7 +81,10 @@ def signature_from_json(text: str, source: str) -> MemberSignature:
 
 
 def fields_of(text: str, source: str, form: str, names: tuple[str, ...]) -> dict[str, str]:
-    """Parse a JSON file of format `form`. Raises InvalidInput unless it has exactly these fields, all strings."""
+    """Parse a JSON file whose format name must be `form`, and return its fields.
+
+    Raises InvalidInput unless the file has exactly the expected fields, and all of them are strings.
+    """
     value = read_json(text, f"{form} in {source}")
     if not isinstance(value, dict) or value.get("format") != form:
         raise InvalidInput(f"{source} is not in the format {form}")
@@ -94,7 +97,9 @@ def fields_of(text: str, source: str, form: str, names: tuple[str, ...]) -> dict
 
 
 def bytes_of(text: str, what: str) -> bytes:
-    """Decode a field of lower-case hexadecimal digits. Raises InvalidInput that names the field."""
+    """Decode a field of lower-case hexadecimal digits. Raises InvalidInput, mentioning the field, if it is
+    malformed.
+    """
     if not re.fullmatch(r"(?:[0-9a-f]{2})*", text):
         raise InvalidInput(f"{what} is not an even number of lower-case hexadecimal digits")
     return bytes.fromhex(text)

@@ -27,8 +27,9 @@ KEPT = (
     *("node.crt.der", "card.json", "genesis", "config.toml", "joins", "ended", "inheritance", "staff.csv"),
     *("medicines.key", "sign_floor"),
 )
-"""What is copied besides the stores and the custodian database. Key shares are left out because an old copy would undo
-a refresh; records and vital signs are left out because erasure could not reach the copy.
+"""The files that a backup copies besides the stores and the custodian service's database. Key shares are left out
+because an old copy would undo a refresh of the threshold key. Records and vital signs are left out because an erasure
+could not reach the backup.
 """
 
 
@@ -51,7 +52,7 @@ class CopyRateLimiter:
 
 @dataclass(frozen=True, slots=True)
 class HomeCopy:
-    """A verified backup of a home."""
+    """A verified backup of a node's home directory."""
 
     folder: Path
     bytes: int
@@ -84,7 +85,9 @@ def copy_home(home: Home, folder: Path, pace: Callable[[int], None], progress: P
 
 
 def prove_copy(folder: Path, progress: Progress) -> VerifiedState:
-    """Verify that a node can run from this copy: check every certificate and value, and execute the last blocks."""
+    """Verify that a node can run from a backup: check every certificate and state value, and execute the
+    last blocks.
+    """
     home = Home.load(folder, {}, {"node.data": "data"})
     with stopped(home, KNOWN) as node:
         return node.prove(progress)

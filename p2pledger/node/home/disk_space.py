@@ -1,7 +1,8 @@
-"""Check the free space on a home's disk. Below `node.free_mib_min`, no node starts and no vault is ready.
+"""Check the free space on the disk of a node's home directory.
 
-A running node reports free space in the metric `p2pledger_store_free_bytes`. An alert and a health finding warn the
-operator before the disk is full.
+Below `node.free_mib_min`, the node refuses to start and the vault service is not ready. A running node reports free
+space in the metric `p2pledger_store_free_bytes`. An alert and a health finding warn the operator before the disk is
+full.
 """
 
 import shutil

@@ -88,7 +88,7 @@ class RemoteConsensusKey:
 
     def sign(self, message: bytes) -> Signature:
         """Raise ConfigError, because the key is not here."""
-        raise ConfigError("this home does not hold its consensus key: its signer does (signer.at)")
+        raise ConfigError("this home does not hold its consensus key: the remote signer in signer.at holds it")
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,13 +96,15 @@ class OrganisationKeys:
     """The keys with which an organisation signs and decrypts."""
 
     account: SigningKey
-    """Signs the organisation's transactions and the genesis. It is the member card's key, even after a rotation."""
+    """The key that signs the organisation's transactions and the genesis. This is always the key on the member card,
+    even after a key rotation.
+    """
     box: BoxKey
 
 
 @dataclass(frozen=True, slots=True)
 class MemberKeys:
-    """The four keys of a new member, one for each purpose."""
+    """The four keys of a new member: its consensus, node, account and box keys."""
 
     account: SigningKey
     consensus: SigningKey
@@ -128,18 +130,20 @@ class MemberKeys:
 
 @dataclass(frozen=True)
 class Home:
-    """A home that a node can start from: its keys, genesis and settings have been checked against each other."""
+    """A home directory that a node can start from: its keys, genesis and settings have been checked for consistency."""
 
     layout: Layout
     keys: NodeKeys
     founding: VerifiedGenesis
     card: Card
-    """This member's card from the genesis, or the newer one with which it joined or changed its keys."""
+    """This organisation's member card: from the genesis, or the newer card with which it joined or changed its keys."""
     config: Config
     organisation_keys: OrganisationKeys | None = None
-    """None if they are kept outside the home."""
+    """The organisation's account and box keys, or None if they are kept outside the home directory."""
     spared: "Home | None" = None
-    """On a standby node, the home as configured, before it was adapted to a role (`node/standby/follower.py`)."""
+    """On a standby node, the original `Home`, before its keys and settings were adapted to the node's current role
+    (`node/standby/follower.py`).
+    """
 
     @staticmethod
     def load(
@@ -209,7 +213,7 @@ class Home:
 
     @property
     def taken(self) -> Path:
-        """The staging store for state sync. It exists only during a sync."""
+        """The path of the staging store, which holds the downloaded state and exists only during a state sync."""
         return self.data / "taken"
 
     @property
@@ -237,7 +241,7 @@ class Home:
         return self._by_node("observers.sources", self.config.observer_sources)
 
     def admitted(self) -> dict[NodeId, str]:
-        """Return the names of the observers that this member admits, by node id. Raises ConfigError."""
+        """Return the names of the observers that may follow this node, by node id. Raises ConfigError."""
         found: dict[NodeId, str] = {}
         for name, text in self.config.observers.admitted.items():
             if not re.fullmatch("[0-9a-fA-F]{64}", text):
@@ -283,7 +287,7 @@ def home_path(flag: str | None, environ: Mapping[str, str]) -> Path:
 
 
 def existing_home(root: Path) -> Path:
-    """Return `root`. Raises ConfigError if it is not a directory."""
+    """Check that the home directory `root` exists, and return it. Raises ConfigError if it is not a directory."""
     if not root.is_dir():
         raise ConfigError(
             f"there is no member's home at {root}; name yours with --home DIR, or create one with 'p2pledger node init'"
@@ -494,7 +498,7 @@ TEXT_BYTES_MAX = 64 * 1024
 
 
 def read_text(path: Path, bytes_max: int = TEXT_BYTES_MAX) -> str:
-    """Read a user's text file, in any encoding that `text_of` accepts. Raises InvalidInput that names the file."""
+    """Read a user's text file, in any encoding that `text_of` accepts. Raises InvalidInput, mentioning the file."""
     try:
         return text_of(read_bounded(path, bytes_max), str(path), bytes_max)
     except FileNotFoundError as error:

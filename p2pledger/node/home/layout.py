@@ -10,7 +10,7 @@ KEY_NAMES = (*NODE_KEY_NAMES, *ORGANISATION_KEY_NAMES)
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """The paths in one home."""
+    """The paths of the files and folders in one home directory."""
 
     root: Path
     organisation_keys: Path | None = None
@@ -26,7 +26,7 @@ class Layout:
 
     @property
     def pin(self) -> Path:
-        """The PIN of the HSM that holds the consensus key, if one does."""
+        """The file with the PIN of the hardware security module (HSM), if an HSM holds the consensus key."""
         return self.keys / "pin"
 
     @property
@@ -36,7 +36,7 @@ class Layout:
 
     @property
     def account_now(self) -> Path:
-        """The current account key, if the one on the member card has been rotated."""
+        """The file of the current account key, if the key on the member card has been rotated."""
         return self.office / "account.now"
 
     @property
@@ -46,7 +46,7 @@ class Layout:
 
     @property
     def account_next(self) -> Path:
-        """The new account key, while a rotation is in progress."""
+        """The file of the new account key, while a key rotation is in progress."""
         return self.office / "account.next"
 
     @property
@@ -63,12 +63,12 @@ class Layout:
 
     @property
     def joins(self) -> Path:
-        """A marker with the chain id. If present, `card` applies instead of a member card in the genesis."""
+        """A marker file, containing the chain id, for a node whose member card is in `card` and not in the genesis."""
         return self.root / "joins"
 
     @property
     def ended(self) -> Path:
-        """A marker that this node has left the validator set and its consensus key is erased."""
+        """A marker file which shows that this node has left the validator set and that its consensus key is erased."""
         return self.root / "ended"
 
     @property
@@ -91,12 +91,14 @@ class Layout:
 
     @property
     def vitals(self) -> Path:
-        """The minutes of this hospital's vital signs that are not in a record yet (`vitals/`)."""
+        """The hospital's collected vital signs, in one-minute batches, until they are filed as records (`vitals/`)."""
         return self.root / "vitals"
 
     @property
     def medicine_names(self) -> Path:
-        """The secret from which members derive the on-chain names of medicine packs (`medicines/client.py`)."""
+        """The shared secret from which members derive the on-chain handles of medicine packs
+        (`medicines/client.py`).
+        """
         return self.root / "medicines.key"
 
     @property
@@ -116,7 +118,10 @@ class Layout:
 
     @property
     def deposits(self) -> Path:
-        """Deposit keys. Back them up like other secret keys, because data encrypted to them is never re-encrypted."""
+        """The private keys with which this validator decrypts the key shares that custodians deposit with it.
+
+        Back them up like other secret keys, because data encrypted to them is never re-encrypted.
+        """
         return self.root / "deposits"
 
     @property

@@ -29,7 +29,7 @@ from p2pledger.storage.staging import LmdbStagingStore
 from p2pledger.storage.state_store import LmdbStateStore, finish_replacing
 
 ELSEWHERE = bytes(16)
-"""Written to the sign floor instead of a journal identity when a remote signer keeps the key's journal."""
+"""The value that the sign floor stores instead of a vote journal's identity when a remote signer keeps the journal."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,15 +46,17 @@ class Stores:
     """Called last in a clean shutdown, to leave the state store in a form that release 0.1.0 can read."""
     shelf: LmdbStagingStore
     has_promised: bool = False
-    """Whether the ledger is marked so that release 0.1.0 refuses to open it (A2)."""
+    """Whether the ledger is marked as ready to leave protocol version 1, so that release 0.1.0 refuses to
+    open it (A2).
+    """
 
 
 @contextmanager
 def opened_stores(home: Home, accept_resign_risk: bool = False) -> Iterator[Stores]:
-    """Open the stores under the home's exclusive lock, and check the ledger against the sign floor.
+    """Open the stores under the home directory's exclusive lock, and check the ledger against the sign floor.
 
-    On a first start, or with `accept_resign_risk`, the sign floor adopts the ledger instead. Raises ConfigError or
-    StoreError.
+    On a first start, or with `accept_resign_risk`, the check is skipped and the sign floor is bound to this ledger
+    instead. Raises ConfigError or StoreError.
     """
     with ExitStack() as stack:
         stack.enter_context(exclusive_lock(home.layout.lock))
@@ -142,7 +144,10 @@ def promise(home: Home) -> None:
 
 
 def has_promised(home: Home) -> bool:
-    """Return whether `promise` has marked the ledger. The node may be running. Raises ConfigError or StoreError."""
+    """Return whether the ledger is marked so that release 0.1.0 cannot vote with it (see `promise`).
+
+    The node may be running. Raises ConfigError or StoreError.
+    """
     if not _store_exists(home.ledger):
         return False
     with closing(_ledger(home, may_create=False)) as ledger:
@@ -188,7 +193,7 @@ def _view_record(ledger: LmdbLedgerStore) -> ViewRecord | None:
 
 
 def closing_mark(ledger: LedgerStore) -> ClosedRecord | None:
-    """Return the journal record which says that this validator has closed its chain, if it has."""
+    """Return the vote journal's record that this validator has permanently stopped voting on its chain, or None."""
     return next((record for record in ledger.journal() if isinstance(record, ClosedRecord)), None)
 
 

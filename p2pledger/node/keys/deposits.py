@@ -43,7 +43,10 @@ log = structlog.get_logger()
 
 @dataclass
 class DepositHandler:
-    """The deposit task and request handler. A node that is not a validator has no keeper and refuses all deposits."""
+    """The task and request handler that accept deposited shares of one-time secrets.
+
+    A node that is not a validator refuses all deposits.
+    """
 
     engine: Engine
     files: DepositFiles
@@ -54,7 +57,7 @@ class DepositHandler:
     next_block: Callable[[], Awaitable[None]]
     news: Callable[[], Awaitable[None]]
     threads: int = 1
-    """With 0, shares are checked on the node's thread."""
+    """The number of worker threads that check shares. With 0, shares are checked on the node's own thread."""
     keeper: DepositKeeper | None = field(init=False)
     _under_way: Counter[Session] = field(default_factory=Counter)
     _limiter: trio.CapacityLimiter = field(default_factory=lambda: trio.CapacityLimiter(1))
@@ -67,11 +70,17 @@ class DepositHandler:
             self.keeper = DepositKeeper(validator, self.files.load(), random)
 
     def holder_of(self, table: DepositTable) -> OneTimeHolder | None:
-        """Return this node's holder for a deposit table, or None if it has no key in the table."""
+        """Return the object that releases this node's shares for a table of deposit keys.
+
+        Return None if this node has no key in the table.
+        """
         return None if self.keeper is None else self.keeper.holder(table)
 
     async def run(self) -> None:
-        """Step the keeper as blocks arrive, until cancelled. Raises StoreError, which stops the node."""
+        """Announce deposit keys and acknowledge deposits as blocks arrive, until cancelled.
+
+        Raises StoreError, which stops the node.
+        """
         if self.keeper is None:
             return
         while True:

@@ -37,7 +37,9 @@ class HsmKey:
 
 
 def token_key(layout: Layout, signer: SignerSection) -> HsmKey:
-    """Open the Ed25519 key that the settings name. Raises ConfigError that says which step failed."""
+    """Open the Ed25519 consensus key in the HSM that the settings specify. Raises ConfigError, naming the
+    failed step.
+    """
     from pkcs11 import Attribute, KeyType, ObjectClass, PKCS11Error
 
     where = f"key {signer.label!r} in token {signer.token!r}"

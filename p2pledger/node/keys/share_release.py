@@ -40,7 +40,9 @@ from p2pledger.threshold.long_term import LongTermHolder
 from p2pledger.threshold.one_time import ONE_TIME_EPOCH, OneTimeHolder, read_capsule
 
 RECORDS_WAITING_MAX = 16 * limits.RELEASE_RECORDS_MAX
-"""Pending records across all sessions: about four seconds of work for one CPU."""
+"""The maximum number of records that may be waiting for key shares, across all sessions. That is about four seconds of
+work for one CPU.
+"""
 ACCESS_WAIT_S = 2.0
 """How long to wait for an access that this node has not executed yet. The reader's receipt may be from a
 faster node.
@@ -60,7 +62,7 @@ class _OwnShare:
     validator: ValidatorId
     key_epoch: int
     share_epoch: int
-    """For one-time secrets, the number of their deposit table."""
+    """The share epoch of a threshold key or, for one-time secrets, the number of their table of deposit keys."""
 
 
 @dataclass
@@ -71,9 +73,9 @@ class ShareReleaseHandler:
     holder_of: HolderOf
     """Returns this node's share of an active threshold key."""
     one_time_holder_of: OneTimeHolderOf
-    """Returns this node's holder for a deposit table."""
+    """Returns the object that releases this node's shares of one-time secrets, for a given table of deposit keys."""
     write_down: WriteDown
-    """Returns once the entries are durable."""
+    """Records key releases in the node's release log, and returns once they are durable."""
     next_block: Callable[[], Awaitable[None]]
     now: Callable[[], Now]
     random: Random
@@ -81,7 +83,7 @@ class ShareReleaseHandler:
     started_at: Height
     """The tip of the ledger when the node started."""
     threads: int = 1
-    """With 0, shares are computed on the node's thread."""
+    """The number of worker threads that compute shares. With 0, shares are computed on the node's own thread."""
     _under_way: Counter[Session] = field(default_factory=Counter)
     _limiter: trio.CapacityLimiter = field(default_factory=lambda: trio.CapacityLimiter(1))
 
@@ -101,7 +103,7 @@ class ShareReleaseHandler:
         return api.SharesReply(question.id, held.validator, held.holder.index, held.key_epoch, held.share_epoch, shares)
 
     def judge(self, question: api.Judge) -> api.JudgeReply:
-        """Return the code with which `shares` would decide this request, without releasing anything."""
+        """Dry-run a request for key shares: return OK or the refusal code, without releasing any share."""
         judged = self._judged(question.request)
         asker = recovery_release.asker_of(question.request, self.engine.executor.state)
         if question.reader is not None and asker not in (None, question.reader):
@@ -118,7 +120,10 @@ class ShareReleaseHandler:
         return api.JudgeReply(question.id, int(judged))
 
     async def foresee(self, question: dry_run_api.Foresee) -> dry_run_api.ForeseeReply:
-        """Predict how the chain would decide these access requests. Yields between requests so that votes go on."""
+        """Predict how the chain would decide these access requests.
+
+        Other tasks get to run between requests, so that voting is not delayed.
+        """
         decisions = []
         for request in question.requests:
             if not self._is_current:
@@ -158,7 +163,9 @@ class ShareReleaseHandler:
     def _permitted(self, request: ShareRequest) -> tuple[ReleaseEntry, ...]:
         judged = self._judged(request)
         if isinstance(judged, Code):
-            raise Rejected(judged, f"no share for access {request.access_id.hex()} at height {self._height}")
+            raise Rejected(
+                judged, f"no share for access {request.access_id.hex()} may be released at height {self._height}"
+            )
         return judged
 
     def _judged(self, request: ShareRequest) -> Code | tuple[ReleaseEntry, ...]:
@@ -241,16 +248,19 @@ class ShareReleaseHandler:
             else:
                 spent_s, shares = await trio.to_thread.run_sync(compute, limiter=self._limiter)
         except Refused as refusal:
-            raise Rejected(refusal.code, "a capsule was not made for its record, or not for this key") from refusal
+            raise Rejected(
+                refusal.code, "an encrypted record key (capsule) belongs to another record or another key"
+            ) from refusal
         self.metrics.node_cpu_seconds["release"].inc(spent_s)
         return shares
 
 
 def is_current(engine: Engine, started_at: Height) -> bool:
-    """Return whether this node is nearly up to date. A node restored from a backup is not, at first.
+    """Return whether this node is close enough to the chain's tip to release key shares.
 
-    It is up to date if at most f validators report a height more than one window above ours, so that no correct
-    validator is known to be further ahead. If too few have reported, it must have executed a block since it started.
+    A node restored from a backup is too far behind at first. A node is close enough if at most f validators report a
+    height more than `window` blocks above its own, so that no correct validator is known to be further ahead. If too
+    few validators have reported, the node must have executed a block since it started.
     """
     if not engine.is_at_tip:
         return False
@@ -263,7 +273,10 @@ def is_current(engine: Engine, started_at: Height) -> bool:
 
 @contextmanager
 def room(under_way: Counter[Session], session: Session, records: int) -> Iterator[None]:
-    """Reserve capacity for this many records while the context is open. Raises Rejected(E_BUSY) if there is none."""
+    """Reserve capacity to compute key shares for this many records, for as long as the context is open.
+
+    Raises Rejected(E_BUSY) if too many records are already waiting.
+    """
     own, most = under_way[session], limits.RELEASE_RECORDS_MAX
     if own + records > most:
         raise Rejected(

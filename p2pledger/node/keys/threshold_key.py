@@ -77,11 +77,11 @@ class ThresholdKeyTask:
             )
 
     def holder_of(self, active: ActiveKey) -> LongTermHolder | None:
-        """Return this node's share of an active key, if it has one."""
+        """Return this node's share of an active threshold key, or None if it has no share."""
         return None if self.keeper is None else self.keeper.holder(active)
 
     async def write_down(self, entries: Sequence[ReleaseEntry]) -> None:
-        """Record releases durably, and then have the keeper report them on the chain."""
+        """Record key releases durably in this node's release log, and queue them to be reported on the chain."""
         totals: dict[bytes, int] = {}
 
         def write() -> None:
@@ -92,7 +92,9 @@ class ThresholdKeyTask:
             self.keeper.entered(totals)
 
     async def run(self) -> None:
-        """Step the keeper until cancelled. Raises StoreError, which stops the node."""
+        """Take part in key generation and report key releases until cancelled. Raises StoreError, which
+        stops the node.
+        """
         if self.keeper is None:
             return
         while True:

@@ -34,7 +34,10 @@ def retention_of(config: Config) -> Retention:
 
 
 class ArchiveStep:
-    """One archive being written. Without a folder, it only collects the receipt keys to remove from the state store."""
+    """The job of writing one archive of old blocks.
+
+    If no archive folder is configured, the job only collects the receipt keys to remove from the state store.
+    """
 
     def __init__(self, founding: VerifiedGenesis, ledger: LedgerStore, state: StateStore, asked: Archive) -> None:
         self.upto: Height | None = None
@@ -61,7 +64,7 @@ class ArchiveStep:
             write_part(self._file.stream, head)
 
     def more(self) -> None:
-        """Add the next few blocks, if there are any. Raises OSError."""
+        """Add the next few blocks to the archive, if any are left. Raises OSError."""
         part = next(self._parts, None)
         if part is None:
             self.is_over = True
@@ -120,7 +123,7 @@ class Archiver:
         self._send, self._receive = trio.open_memory_channel[Archive](1)
 
     def ask(self, step: Archive) -> None:
-        """Queue a request from the engine, which has at most one outstanding."""
+        """Queue the engine's request to archive old blocks. The engine has at most one request outstanding."""
         self._send.send_nowait(step)
 
     async def run(self) -> None:

@@ -9,7 +9,9 @@ from p2pledger.primitives.errors import InvalidInput, ProofError
 
 T = TypeVar("T")
 PART_BYTES_MAX = 32 * 1024 * 1024
-"""Far above the size of a block with its batches, or of one height's receipts."""
+"""The size limit for one length-prefixed record. It is far above the size of a block with its transaction batches, or
+of one height's receipts.
+"""
 _LENGTH = Struct(">I")
 
 

@@ -53,7 +53,7 @@ class VerifiedState:
 
 
 def halt_mark(ledger: LmdbLedgerStore) -> HaltRecord | None:
-    """Return the journal's record of a halt, if there is one."""
+    """Return the vote journal's record that this node has halted itself, or None if it has not."""
     return next((record for record in ledger.journal() if isinstance(record, HaltRecord)), None)
 
 
@@ -78,7 +78,7 @@ class StoppedNode:
         self.halt = halt_mark(ledger)
 
     def damage(self) -> str | None:
-        """Check the whole state store against its own Merkle tree. Return what is wrong, or None."""
+        """Check the whole state store against its own Merkle tree. Return a description of the damage, or None."""
         if not self._home.state.exists():
             return "there is no state store"
         try:

@@ -54,9 +54,11 @@ from p2pledger.storage.state_store import LmdbStateSnapshot, LmdbStateStore, fin
 
 FORMAT = 3
 LATER_FORMAT = 4
-"""The format of a snapshot that also has the configurations of later epochs."""
+"""The format version of a snapshot that also holds the configurations of the epochs after the first."""
 BARE_FORMAT = 5
-"""The format of a snapshot whose first blocks are headers only, because the sender has archived their contents."""
+"""The format version of a snapshot whose first blocks are headers only, because the node that wrote it had archived
+their contents.
+"""
 ROWS_EACH = 1_000
 
 
@@ -72,7 +74,7 @@ class Head(Record, frozen=True, tag=1):
 
 
 class KeptBlock(Record, frozen=True, tag=2):
-    """A block with each batch either whole or pruned, or with no batches if they were archived."""
+    """A block in a snapshot. Each transaction batch is either whole or pruned; an archived block has no batches."""
 
     record: CommittedRecord
     whole: tuple[bytes | None, ...]
@@ -80,7 +82,7 @@ class KeptBlock(Record, frozen=True, tag=2):
 
 
 class HeightOutcome(Record, frozen=True, tag=3):
-    """The receipts and effects of one height."""
+    """The receipts of one height, and the Merkle leaves from which its effects root is computed."""
 
     height: Height
     receipts: tuple[Executed, ...]
@@ -215,19 +217,24 @@ class VerifiedSnapshot:
     hashes: Mapping[int, bytes]
     """Header hashes by height."""
     parts: list[bytes]
-    """The SHA-256 of every part, in order, to detect a file that changes before it is read a second time."""
+    """The SHA-256 of every length-prefixed record in the file, in order. It detects a file that changes between
+    verification and installation.
+    """
     flush: StateFlush
     gone: Height
     """Blocks up to this height have headers only."""
 
 
 def parts(source: BinaryIO) -> Iterator[tuple[bytes, Part]]:
-    """Yield (encoded bytes, value) for each part of a snapshot. Raises ProofError if it is malformed or truncated."""
+    """Yield (encoded bytes, decoded value) for each length-prefixed record in a snapshot file.
+
+    Raises ProofError if the file is malformed or truncated.
+    """
     return read_parts(source, _PART)
 
 
 def check(founding: VerifiedGenesis, source: BinaryIO) -> VerifiedSnapshot:
-    """Verify a snapshot against this chain's genesis. Raises ProofError that names what is wrong."""
+    """Verify a snapshot against this chain's genesis. Raises ProofError, saying what is wrong, if it is invalid."""
     reading = _SnapshotChecker(EpochConfigs(founding))
     for data, part in parts(source):
         reading.digests.append(sha256(data))
@@ -327,7 +334,7 @@ class _SnapshotChecker:
         leaves = [outcome.leaves[i : i + 32] for i in range(0, len(outcome.leaves), 32)]
         receipts = [executed.receipt for executed in outcome.receipts]
         if effects_leaves(receipts, {}) != leaves[: len(receipts)] or len(receipts) != len(outcome.receipt_keys):
-            raise ProofError(f"the receipts of height {height} are not the leaves of its effects")
+            raise ProofError(f"the receipts of height {height} are not the leaves of that height's effects tree")
         for place, executed in enumerate(outcome.receipts):
             receipt = executed.receipt
             if (receipt.height, receipt.index) != (height, place) or not executed.is_whole:
@@ -362,7 +369,7 @@ class _SnapshotChecker:
         for outcome in self.outcomes:
             leaves = [outcome.leaves[i : i + 32] for i in range(0, len(outcome.leaves), 32)]
             if self.effects.get(outcome.height) != effects_root(self.headers[outcome.height - first], leaves):
-                raise ProofError(f"no header lists these effects of height {outcome.height}")
+                raise ProofError(f"no header lists the effects root that the snapshot has for height {outcome.height}")
         root, records = tree.update(lambda key: None, dict(self.rows))
         if self.states.get(head.checkpoint) != root:
             raise ProofError(f"the state has root {root.hex()}, which no header lists for checkpoint {head.checkpoint}")

@@ -21,16 +21,19 @@ from p2pledger.node.verifier import Verifier
 from p2pledger.state.view import StateView
 
 ERASURES_EVERY = 60
-"""Erasures are counted only every this many readings: their deadlines are weeks, and counting uses the
-node's thread.
+"""Open erasure requests are counted only once in this many metric updates, because their deadlines are weeks away and
+counting uses the node's thread.
 """
 ERASURES_MAX = 1_000
-"""The most erasures that are counted, earliest deadline first."""
+"""The maximum number of erasure requests that are counted for the metrics, earliest deadline first."""
 
 
 @dataclass
 class MetricsCollector:
-    """Reads the node's components, on the node's own thread. The components do not know about it."""
+    """The collector that reads metric values from the node's components, on the node's own thread.
+
+    The components do not know about the collector.
+    """
 
     home: Home
     engine: Engine

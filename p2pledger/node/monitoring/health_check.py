@@ -19,7 +19,9 @@ STILL_MS_LEAST = 10_000
 consensus timeout, to allow for a view change.
 """
 SETTLED_MS = 3_000
-"""Problems that end sooner are not logged, such as a link being dialled again or a node just starting."""
+"""A problem is logged only once it has lasted this long. That leaves out brief ones, such as a link being dialled again
+or a node just starting.
+"""
 REPEAT_MS = 600_000
 """A lasting problem is logged again this often, so that it shows at the end of the log. A clock step is reported for
 the same length of time.
@@ -40,17 +42,17 @@ class HealthMonitor:
     engine: Engine
     now: Callable[[], Now]
     scarce_mib: Callable[[], int | None] = lambda: None
-    """Returns the free disk space in MiB if it is low."""
+    """Returns the free disk space in MiB if it is low, and None otherwise."""
     failures: Mapping[NodeId, str] = field(default_factory=dict)
-    """Why dialling each unlinked peer failed."""
+    """For each peer that is not connected, the reason why dialling it failed."""
     promised: int = 1
     """The protocol version that this node has promised to vote under."""
     unarchived: Callable[[], str] = lambda: ""
-    """Returns why archiving failed, if it did."""
+    """Returns the reason why archiving failed, or an empty string."""
     unserved: Callable[[], str] = lambda: ""
-    """Returns why this observer's sources do not serve it."""
+    """Returns the reason why the nodes that this observer follows do not serve it, or an empty string."""
     unsigned: Callable[[], str] = lambda: ""
-    """Returns why the remote signer does not answer."""
+    """Returns the reason why the remote signer does not answer, or an empty string."""
     condition: Condition = field(init=False)
     troubles: list[Problem] = field(init=False)
     _clock_ms: int = field(init=False)

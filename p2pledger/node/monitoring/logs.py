@@ -22,7 +22,7 @@ ITEMS_MAX = 32
 DEPTH_MAX = 4
 FRAMES_MAX = 20
 REPEATS_MAX = 60
-"""Lines per minute for one event name and one peer."""
+"""The maximum number of log lines per minute with the same event name and peer."""
 CAUSES_MAX = 1024
 
 _EVENT = re.compile(r"[a-z][a-z0-9]*(_[a-z0-9]+)+|[a-z][a-z0-9]*")

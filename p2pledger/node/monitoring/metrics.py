@@ -13,7 +13,9 @@ from p2pledger.primitives.errors import Code
 
 _S = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0)
 SIGNED_KINDS = ("vote", "batch", "transaction", "submission")
-"""What a verified signature was on. The node that first receives a transaction verifies it as a `submission`."""
+"""The kinds of signed object by which verified signatures are counted. The node that first receives a transaction
+counts it as a `submission`.
+"""
 PHASES = ("verify_vote", "verify_batch", "verify_submission", "engine", "store", "flush", "release")
 """The phases whose CPU time is counted. The rest goes to TLS, framing, the client port and the event loop."""
 _COUNTS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000)
@@ -21,7 +23,7 @@ _COUNTS = (1, 2, 5, 10, 20, 50, 100, 200, 500, 1_000, 2_000, 5_000)
 
 @dataclass(frozen=True, slots=True)
 class Metrics:
-    """One handle for each metric; all belong to `registry`."""
+    """The node's Prometheus metrics, one field for each. All of them are registered in `registry`."""
 
     registry: CollectorRegistry
     node_info: Gauge

@@ -1,4 +1,4 @@
-"""Diagnose from its own machine why a node does not answer, without changing anything or sending signals."""
+"""Find out why a node does not answer, by inspecting its machine, without changing anything or sending signals."""
 
 import socket
 from pathlib import Path

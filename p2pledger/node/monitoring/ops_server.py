@@ -21,7 +21,7 @@ from p2pledger.node.config import Address
 from p2pledger.primitives.errors import ConfigError
 
 STALE_S = 30.0
-"""The node counts as stuck if it has posted no facts for this long."""
+"""The node counts as stuck if it has not updated its health facts for this long."""
 REQUEST_S_MAX = 5.0
 THREADS_MAX = 8
 
@@ -42,7 +42,10 @@ class HealthFacts:
 
 
 class HealthBoard:
-    """The latest facts, written by the node and read by the ops port. Facts are immutable, so a swap is enough."""
+    """The node's latest `HealthFacts`, written by the node and read by the ops port's threads.
+
+    The facts are immutable, so replacing the reference needs no lock.
+    """
 
     def __init__(self, now: Callable[[], float] = monotonic) -> None:
         self._now = now
@@ -51,12 +54,12 @@ class HealthBoard:
         self._posted = now()
 
     def post(self, facts: HealthFacts) -> None:
-        """Replace the facts. This also serves as the node's heartbeat."""
+        """Publish the node's current health facts. This also serves as the node's heartbeat."""
         with self._lock:
             self._facts, self._posted = facts, self._now()
 
     def read(self) -> tuple[HealthFacts, float]:
-        """Return the facts and their age in seconds."""
+        """Return the node's latest health facts and their age in seconds."""
         with self._lock:
             return self._facts, self._now() - self._posted
 

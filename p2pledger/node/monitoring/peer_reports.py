@@ -36,7 +36,9 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import Height, NodeId
 
 ANSWER_S_MAX = 2.0
-"""How long to wait for a peer's report. A frozen peer keeps its link for another half minute."""
+"""How long to wait for a peer's status report. A timeout is needed because a frozen peer stays connected for another
+half minute.
+"""
 KNOWN_S = 0.5
 """How long a peer's report is cached, so that clients cannot make this node flood its peers."""
 ANSWER_EVERY_S = 0.1
@@ -51,7 +53,7 @@ class OwnReport:
     ledger: LedgerStore
     watch: HealthMonitor
     home: Home | None = None
-    """None for a node without a home, as in tests of the client port."""
+    """The node's home directory, or None if it has none, as in tests of the client port."""
     observing: Callable[[], ObservingFacts] | None = None
 
     def status(self, number: int = 0) -> StatusReply:
@@ -118,7 +120,7 @@ class _PendingRequest:
 
 @dataclass
 class PeerReports:
-    """Requests reports from peers and answers their requests."""
+    """The exchange of status reports with peers: it requests their reports, and answers their requests."""
 
     own: OwnReport
     links: PeerLinks
@@ -132,7 +134,7 @@ class PeerReports:
     # For peers
 
     def take(self, event: HandOver) -> None:
-        """Handle a peer's request for our report, or its reply to ours."""
+        """Handle a peer's request for this node's status report, or a status report that this node asked for."""
         match event.message:
             case ConditionRequest():
                 self._answer(event.node, event.message.serial)
@@ -164,7 +166,7 @@ class PeerReports:
     # For clients
 
     async def member(self, request: GetMember) -> MemberReply:
-        """Return a member's report, or the reason why there is none."""
+        """Return a member's status report, or the reason why it could not be fetched."""
         node, signs = NodeId(request.node), self.own.engine.pulse.members.get(NodeId(request.node))
         if node == self.own.engine.me:
             return MemberReply(request.id, Report(self.own.status(), self.own.condition()))

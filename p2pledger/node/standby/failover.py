@@ -46,12 +46,14 @@ class SignerClient:
     links: PeerLinks
     life: Bytes16
     waits_elsewhere: bool = False
-    """Whether this node follows the chain as an observer while on standby, and so must restart to go on standby
-    (`node/standby/follower.py`).
+    """Whether this copy of the node runs as an observer while it is on standby. If so, it must restart to switch from
+    active to standby (`node/standby/follower.py`).
     """
     driver: Driver = field(init=False)
     is_speaking: bool = False
-    """Whether the signer has made this copy the active one and, as far as we know, has not replaced it."""
+    """Whether the remote signer has made this copy of the node the active one and, as far as we know, has not chosen
+    another copy since.
+    """
     is_heard: bool = False
     """Whether the signer answers."""
     _wanted: list[Message] = field(default_factory=list)
@@ -92,7 +94,7 @@ class SignerClient:
             self.is_heard = self.links.is_calling = False
             if self.waits_elsewhere and self.is_speaking and trio.current_time() - self._lost_s > SILENCE_S:
                 # Peers that dialled us would keep those links and never hear the copy that may be active by now.
-                raise Superseded("the signer cannot be reached: this copy makes way for another")
+                raise Superseded("the signer cannot be reached, so this copy of the node returns to standby")
             await trio.sleep(RETRY_S)
 
     def _note(self, reason: str) -> None:

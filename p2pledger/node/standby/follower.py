@@ -1,7 +1,7 @@
 """Let a standby node follow the chain as an observer, so that it is up to date when it takes over (P25).
 
-Its observer key is derived from the node key, and a pass signed by the node key admits it everywhere, so no other
-member has to list it.
+The standby's observer key is derived from the node key. The node key also signs an admission pass for that observer
+key, which every node accepts, so no other member has to list the standby in its settings.
 """
 
 from dataclasses import dataclass, replace
@@ -23,7 +23,7 @@ RETRY_S = 0.2
 
 
 def role_of(home: Home) -> Home:
-    """Return the home adapted to the node's current role: a standby runs as an observer while another copy
+    """Return a `Home` adapted to the node's current role: a standby runs as an observer while another copy
     is active.
     """
     if not (home.config.signer.at and home.config.observers.sources):
@@ -45,7 +45,7 @@ def _as_observer(home: Home) -> Home:
 
 
 def own_pass(home: Home, observer: NodeId, now_ms: int) -> ObserverPass:
-    """Return the pass with which a member admits its own standby node as an observer."""
+    """Return a signed admission pass that lets this member's standby node connect to other nodes as an observer."""
     return issue_pass(home.founding.chain, home.keys.node, observer, now_ms)
 
 
@@ -73,7 +73,9 @@ class StandbyTask:
     """Why the signer does not answer; empty while it does."""
 
     async def wait(self) -> None:
-        """Raise Superseded as soon as no copy is active, so that this one restarts as the active copy."""
+        """Raise Superseded as soon as no copy of the node is active, so that this standby restarts as the
+        active copy.
+        """
         while True:
             try:
                 await _await_turn(self.home)
