@@ -1,1 +1,1 @@
-
+"""The `p2pledger` command line."""

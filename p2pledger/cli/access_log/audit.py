@@ -189,7 +189,7 @@ def export(
 @click.option("--pid", type=Hex(16), help="The patient's id; required for organisations. [default: the wallet's owner]")
 @with_connection
 def prove(connection: Connection, line: int, file: Path, pid: bytes | None) -> None:
-    """Write one LINE of the access log to FILE, with a proof that does not reveal the other lines."""
+    """Write entry number LINE of the access log to FILE, with a proof that does not reveal the other entries."""
     from p2pledger.client.export import write_line
     from p2pledger.node.home.home import write_new
 

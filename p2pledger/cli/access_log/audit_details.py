@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class PatientLogExport:
-    """The files and settings that are available for exporting one patient's log."""
+    """The input files and settings with which one patient's access log is exported."""
 
     connection: Connection
     pid: bytes
@@ -31,14 +31,20 @@ class PatientLogExport:
     """The language of the accounting of disclosures."""
 
     async def proofs(self, ledger: "LedgerClient") -> "tuple[bytes, VerifiedLog]":
-        """Return the self-contained export and the log that it proves. Raise ProofError if it does not verify."""
+        """Return the access log as a self-contained file with proofs, together with the verified log.
+
+        Raise ProofError if the log does not verify.
+        """
         from p2pledger.client.export import verify_export
 
         data = await ledger.export_log(self.pid)
         return data, verify_export(data, ledger.founding.chain)
 
     async def rows(self, ledger: "LedgerClient") -> "tuple[VerifiedLog, list[DescribedLine]]":
-        """Return the verified log and its lines with all known details. Raise InvalidInput for an unusable file."""
+        """Return the verified access log, and its entries with all known names and details added.
+
+        Raise InvalidInput if an input file is unusable.
+        """
         from p2pledger.audit.disclosures import SLIP_CHARACTERS_MAX, AccessStatement, LogContext, named
         from p2pledger.audit.readers import roles_of
         from p2pledger.cli.consents.consent import read_card

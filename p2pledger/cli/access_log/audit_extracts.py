@@ -13,7 +13,7 @@ from p2pledger.vitals.anchors import receipts_since
 
 
 def proofs_of(connection: Connection, study: bytes | None, package: str | None, since_ms: int | None) -> ExtractProofs:
-    """Fetch the proofs for the study or package, or for the home's vital signs if neither is given."""
+    """Fetch the proofs for a study or a medicine package or, if neither is given, for this hospital's vital signs."""
     if study is not None:
         return connection.ask(connection.anybody(), lambda ledger: ask_extract(ledger, "study", study))
     account = connection.organisation().account

@@ -1,4 +1,4 @@
-"""`p2pledger access emergency`: open a summary while the ledger is unreachable, and log the access afterwards."""
+"""`p2pledger access emergency`: read a patient's emergency summary while the ledger is down, and log it afterwards."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -35,9 +35,9 @@ def emergency() -> None:
 )
 @with_connection
 def seal(connection: Connection, summary: Path, recipient: str, target: Path) -> None:
-    """As a patient, sign your SUMMARY and encrypt it for one organisation.
+    """As a patient, sign your emergency SUMMARY and encrypt it for one organisation.
 
-    Give the resulting capsule to that organisation.
+    Give the encrypted file to that organisation.
     """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.cli.records.erase_request import box_of
@@ -61,7 +61,10 @@ def seal(connection: Connection, summary: Path, recipient: str, target: Path) ->
 @click.argument("file", type=FILE)
 @with_connection
 def store(connection: Connection, file: Path) -> None:
-    """Store a patient's capsule FILE in the home, after checking the patient's key on the chain."""
+    """Store a patient's encrypted emergency summary FILE in the home directory.
+
+    The command first checks the patient's key on the chain.
+    """
     from p2pledger.node.home.home import read_bounded
     from p2pledger.records.emergency import SUMMARY_BYTES_MAX
 
@@ -85,12 +88,11 @@ def store(connection: Connection, file: Path) -> None:
 )
 @with_connection
 def open_(connection: Connection, pid: bytes, reason: str) -> None:
-    """Print a patient's summary without contacting the ledger.
+    """Print a patient's emergency summary without contacting the ledger.
 
-    The opening is recorded in the home first. If the ledger is reachable, break the glass instead, with 'record ask
-    --purpose BTG'.
-
-    Exits with status 4 if an earlier opening has not been anchored for more than a day.
+    The opening is first recorded in the home directory. If the ledger is reachable, break the glass instead, with
+    'record ask --purpose BTG'. Exits with status 4 if an earlier opening is more than a day old and has not been logged
+    on the chain with 'anchor'.
     """
     import sys
 
@@ -108,7 +110,10 @@ def open_(connection: Connection, pid: bytes, reason: str) -> None:
 @emergency.command("anchor")
 @with_connection
 def anchor(connection: Connection) -> None:
-    """Log all new openings on the chain, where patients see them and they await review."""
+    """Log all new openings of emergency summaries on the chain.
+
+    Patients can then see them, and they await review.
+    """
     summaries = _summary_store(connection)
 
     async def work(ledger: "LedgerClient") -> int:
@@ -120,7 +125,10 @@ def anchor(connection: Connection) -> None:
 @emergency.command("status")
 @with_connection
 def status(connection: Connection) -> None:
-    """List this organisation's openings, and show which are not on the chain yet."""
+    """List the emergency summaries that this organisation has opened.
+
+    The list shows which openings are not logged on the chain yet.
+    """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.health.access.emergency import ANCHOR_WITHIN_MS
 

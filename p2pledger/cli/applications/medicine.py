@@ -31,7 +31,10 @@ PACK = click.argument("pack", metavar="SSCC")
 
 @click.group(cls=CommandGroup, epilog="\b\nExample:\n  p2pledger medicine check $CODE")
 def medicine() -> None:
-    """Commission, ship, check, dispense and recall medicines. CODE is what a scanner types, or (01)…(21)…"""
+    """Commission, ship, check, dispense and recall medicines.
+
+    CODE is the GS1 barcode on a package, either as a scanner types it or written as (01)…(21)…
+    """
 
 
 medicine.add_command(alerts)
@@ -219,7 +222,7 @@ def move(connection: Connection, codes: tuple[str, ...], source: str, target: st
 @click.option("--into", "into", metavar="SSCC", help="One of your packs, or a new one. [default: take the case out]")
 @with_connection
 def put(connection: Connection, pack: str, into: str | None) -> None:
-    """Put a case onto a pallet, which may be a new one, or take it off."""
+    """Put a case onto a new or existing pallet, or take it off its pallet."""
     from p2pledger.health.medicines.contracts import PackPut
     from p2pledger.medicines.capture import EventPlan, PackOrder
     from p2pledger.medicines.order_execution import OrderRefused
@@ -227,7 +230,7 @@ def put(connection: Connection, pack: str, into: str | None) -> None:
     executor, name = _executor(connection), _pack_name(pack)
     outer = None if into is None else executor.names.pack(_pack_name(into))
     if not executor.carry_out(EventPlan((PackOrder(name, PackPut(executor.names.pack(name), outer)),))):
-        raise OrderRefused(Code.E_STATE, f"{name} is already there")
+        raise OrderRefused(Code.E_STATE, f"nothing was moved: {name} is already where you asked to put it")
 
 
 # Packages in hand
@@ -321,7 +324,11 @@ def hold(connection: Connection, codes: tuple[str, ...], clear: bool) -> None:
 @click.argument("code")
 @with_connection
 def suspect(connection: Connection, code: str) -> None:
-    """Alert all members to a package that the ledger has as unknown, already dispensed or ended, or somebody else's."""
+    """Alert all members to a suspect package.
+
+    A package is suspect if the ledger shows it as unknown, already dispensed, destroyed or decommissioned, or held by
+    somebody else.
+    """
     from p2pledger.health.medicines.contracts import UnitSuspect
     from p2pledger.medicines.client import is_with_us
 
@@ -462,7 +469,7 @@ def _set_fate(connection: Connection, codes: tuple[str, ...], fate: "Fate") -> N
     units = _units(executor.names, tuple(code for name, code in named.items() if name not in packs))
     orders = (*fate_operations(units, fate), *(ContentsOrder(pack, fate) for pack in sorted(packs)))
     if not executor.carry_out(EventPlan(orders)):
-        raise OrderRefused(Code.E_UNIT_GONE, "no packages are left inside")
+        raise OrderRefused(Code.E_UNIT_GONE, "no packages are left inside the given cases or pallets")
 
 
 from p2pledger.cli.applications import medicine_documents as _documents  # noqa: E402, F401  (more commands)

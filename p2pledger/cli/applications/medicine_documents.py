@@ -64,7 +64,10 @@ def capture(
 
 
 def capture_job(connection: Connection, events: "Sequence[Event]", unsaid: "CaptureOptions | None") -> "CaptureJob":
-    """Prepare the capture of some events, which are only stored if `unsaid` is None. Raises InvalidInput."""
+    """Prepare a job that stores EPCIS events and carries them out on the ledger. Raises InvalidInput.
+
+    `unsaid` supplies the details that the events leave out. If it is None, the job only stores the events.
+    """
     from p2pledger.medicines.capture_job import CaptureJob
 
     ledger = None if unsaid is None else (commands._executor(connection), unsaid)
@@ -142,14 +145,14 @@ def now() -> str:
 
 
 def contacts(connection: Connection, tell: "Sequence[str]") -> tuple[bytes, ...]:
-    """Return our organisation's id, encrypted for each of these members."""
+    """Return this organisation's id, encrypted for each member in `tell`, so that they can reach it in a recall."""
     from p2pledger.medicines.client import contact
 
     return tuple(contact(connection.organisation().organisation, connection.card(name).box) for name in tell)
 
 
 def tables(connection: Connection) -> "Tables":
-    """Return the tables of the home's `office.db`."""
+    """Open the custodian service's database (`office.db`) in the home directory."""
     from p2pledger.custodian.service.database import Tables
 
     return Tables(connection.home().layout.office_tables, connection.organisation().custodian)

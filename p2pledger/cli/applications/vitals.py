@@ -40,7 +40,7 @@ def vitals() -> None:
 def serve(
     connection: Connection, listen: str, mqtt: str | None, mqtt_password: Path | None, mqtt_ca: Path | None
 ) -> None:
-    """Run the gateway, which receives samples from monitors and anchors them on the chain once a minute."""
+    """Receive samples from bedside monitors, and commit to them on the chain once a minute."""
     import trio
 
     from p2pledger.cli.common.clock import now_ms
@@ -143,7 +143,10 @@ def _warn_of(summary: "ExportSummary") -> None:
 @WITHOUT_RELEASE
 @with_connection
 def file(connection: Connection, beds: Path, patients: Path, one_time: bool, without_release: bool) -> None:
-    """File anchored samples in the records of the patients they were taken from. Run this once an hour."""
+    """Store collected samples as records of the patients they were taken from.
+
+    Only samples that are already anchored on the chain are stored. Run this once an hour.
+    """
     from p2pledger.cli.records.patients import patients_given
     from p2pledger.node.home.home import read_text
     from p2pledger.vitals.beds import read_stays, unused_columns

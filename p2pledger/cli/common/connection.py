@@ -84,7 +84,10 @@ class Connection:
         return founding
 
     def epochs(self) -> "Epochs":
-        """Return the known validator sets. A wallet or home remembers them; other clients learn them on each run."""
+        """Return the chain's known epoch configurations.
+
+        A wallet or home directory caches them on disk; other clients fetch them again on each run.
+        """
         from p2pledger.client.epochs import Epochs
         from p2pledger.node.home.home import Layout
 
@@ -181,11 +184,14 @@ class Connection:
             return member_named(self.members(), text)
 
     def organisation_id(self, text: str) -> bytes:
-        """Return the id that `text` spells out, or else the id of the member with that name."""
+        """Return an organisation's id, given in `text` either in hexadecimal or as a member's name."""
         return bytes.fromhex(text) if re.fullmatch(r"[0-9a-fA-F]{32}", text) else self.member(text).organisation
 
     def places(self) -> "Callable[[OpenAs, Wallet], Awaitable[list[bytes]]]":
-        """Return a function that lists where a wallet's owner may be registered: at --at if given, else anywhere."""
+        """Return a function that lists the organisations at which a wallet's owner may be registered.
+
+        The list is the organisation in --at if that is given, and otherwise all members.
+        """
         from p2pledger.wallet.identities import with_later_members
 
         at = None if self.at is None else self.organisation_id(self.at)
@@ -234,7 +240,11 @@ class Connection:
         return OrganisationWallet.of_seeds(home.card.organisation, load_seed(home.layout.account_present), box.seed)
 
     def signer_of(self, signers: "Sequence[AccountKey]") -> "SigningKey":
-        """Like `signer`, but return the organisation's next key if `signers` lists it instead of the current one."""
+        """Return the key with which to sign a draft whose required keys are `signers`.
+
+        This is the result of `signer`, unless `signers` lists the organisation's next account key instead of its
+        current key.
+        """
         from p2pledger.node.home.home import load_seed
         from p2pledger.primitives.crypto import SigningKey
 
@@ -264,7 +274,7 @@ class Connection:
         return self.organisation().account, pid
 
     def anybody(self) -> "SigningKey":
-        """Like `signer`, but return a throwaway key if there is no wallet and no organisation key."""
+        """Return a key for reading public data: the wallet's or the organisation's key, or else a throwaway key."""
         import secrets
 
         from p2pledger.primitives.crypto import SigningKey
@@ -299,7 +309,10 @@ class Connection:
         return self.ask(account, work)
 
     def ask_as_many(self, work: "Callable[[OpenAs], Awaitable[T]]") -> T:
-        """Like `ask`, but let `work` open its own clients. A person has a different key at each organisation."""
+        """Run `work` with a function that opens a ledger client for any key. Otherwise like `ask`.
+
+        A person needs several clients, because they have a different key at each organisation.
+        """
         import trio
 
         from p2pledger.cli.common.clock import now_ms
@@ -407,7 +420,9 @@ def node_at(text: str, charters: "EpochConfigs", what: str = "node") -> "Node":
 
 
 def own_node(home: "Home") -> "Node":
-    """Return the address of the home's node: the port that it recorded at startup, or else the configured one."""
+    """Return the client address of this home directory's node, with the port that it bound or else the
+    configured port.
+    """
     import json
 
     from p2pledger.client.links import Node
@@ -439,7 +454,7 @@ async def _anybody_listens(nodes: "Sequence[Node]") -> bool:
 
 
 def vault_of(connection: Connection, custodian: "OrganisationWallet") -> "Vault":
-    """Open the home's vault, in its folder or bucket."""
+    """Open the organisation's vault, in its local folder or S3 bucket."""
     from p2pledger.custodian.daemon import own_store
     from p2pledger.records.vault import Vault
 

@@ -9,7 +9,9 @@ from click.shell_completion import CompletionItem
 from p2pledger.cli.commands import ALIASES, COMMANDS, SECTIONS
 
 SUMMARY_CHARACTERS_MAX = 400
-"""Longer than any command's first sentence. By default, click would cut that sentence off at the end of the line."""
+"""The length limit for a command's summary in the help. It is longer than any command's first sentence, which click
+would otherwise cut off at the end of the line.
+"""
 
 
 class CommandGroup(click.Group):

@@ -28,7 +28,7 @@ def language_option(
 
 
 def explainer_for(connection: Connection, language: str | None) -> "Explainer | None":
-    """Return an explainer for the language, or None if no language was chosen or the output is JSON."""
+    """Return the object that translates tables into the language, or None for JSON output or if no language is set."""
     from p2pledger.audit.sentences import Explainer
     from p2pledger.cli.common.clock import now_ms
 

@@ -70,7 +70,7 @@ class CommandContext:
         return Home.load(self.home, os.environ, organisation_keys=self.organisation_keys)
 
     def show(self, record: Mapping[str, Any]) -> None:
-        """Print one record."""
+        """Print one row of data to stdout, in the format chosen with --output."""
         if self.form == "table":
             width = max((len(key) for key in record), default=0)
             for key, value in record.items():
@@ -79,7 +79,7 @@ class CommandContext:
             click.echo(_json(record, indent=2 if self.form == "json" else None))
 
     def show_all(self, rows: Sequence[Mapping[str, Any]], columns: Sequence[str]) -> None:
-        """Print records with the same columns: as a table, as one JSON list, or as one JSON object per line."""
+        """Print rows with the same columns: as a table, as one JSON list, or as one JSON object per line."""
         if self.form == "table":
             _table(rows, columns)
         elif self.form == "json":

@@ -50,7 +50,10 @@ class Hex(click.ParamType[bytes]):
 
 
 class LabelValue(click.ParamType[bytes | str]):
-    """A label, given by its handle or by a code such as PSY. A names file translates codes to handles."""
+    """A security label, given by its handle or by a code such as PSY.
+
+    Codes are translated to handles with the file that 'consent names' writes.
+    """
 
     name = "hex"  # The released type name, which programs that inspect our options rely on.
 
@@ -177,7 +180,7 @@ class CompartmentValue(click.ParamType["Compartment"]):
 
 
 def ref_of(text: str) -> "RecordRef":
-    """Parse BATCH/INDEX. Raise InvalidInput if the text has another form."""
+    """Parse a record reference of the form BATCH/INDEX. Raise InvalidInput if the text has another form."""
     from p2pledger.health.records.commitments import RecordRef
 
     match = _REF.fullmatch(text)

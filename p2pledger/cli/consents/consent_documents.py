@@ -94,7 +94,7 @@ def import_(
 
 
 def end_of(connection: Connection, terms: "ConsentGrant") -> str:
-    """Format the end of a consent. In a table, an open-ended consent is described in words; JSON has `never`."""
+    """Format a consent's expiry time. A consent that never expires is described in words, or as `never` in JSON."""
     from p2pledger.fhir.pcf import FOREVER_MS
 
     if connection.session.form != "table" or terms.valid_to_ms < FOREVER_MS:
@@ -166,10 +166,10 @@ def _revoke_imported(connection: Connection, whose: "ConsentingPatient", ended: 
 @click.option("--to", "target", type=FILE, help="Write the names to this file. [default: stdout]")
 @with_connection
 def names(connection: Connection, pid: bytes, target: Path | None) -> None:
-    """As the custodian, write a patient's names file.
+    """As the custodian, write the file that maps a patient's labels, classes and records to handles.
 
-    The file maps labels, classes and records to their handles on the chain. 'consent grant' and 'consent import' read
-    it with --names. Add the actors yourself, as in "actors": {"Practitioner/7": "<did>"}.
+    The chain knows them only by these handles. 'consent grant' and 'consent import' read the file with --names. Add the
+    actors yourself, as in "actors": {"Practitioner/7": "<did>"}.
     """
     from p2pledger.custodian.daemon import own_store
     from p2pledger.health.records.versions import RecordSupersede

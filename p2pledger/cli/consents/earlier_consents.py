@@ -74,7 +74,7 @@ async def end_versions(
 
 
 def warn_about_outdated_consents(connection: Connection, vault: "Vault", patients: "Iterable[bytes]") -> None:
-    """As the custodian, warn about consents that name records of which there are now newer copies."""
+    """Warn the custodian about consents that list individual records which now have newer copies."""
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.custodian.ingest.exclusions import consents_missing_copies, names_records
 

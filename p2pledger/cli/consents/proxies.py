@@ -92,7 +92,7 @@ def grant(
 @_TO
 @with_connection
 def revoke(connection: Connection, pid: bytes | None, did: bytes, others: tuple[str, ...], target: Path | None) -> None:
-    """Revoke a proxy, as whoever appointed it or as the proxy."""
+    """Revoke a proxy's appointment, either as whoever made the appointment or as the proxy."""
     from p2pledger.health.consent.proxies import ProxyRevoke
     from p2pledger.primitives.ids import Bytes16
 
@@ -118,7 +118,7 @@ def show(connection: Connection, pid: bytes, did: bytes) -> None:
 
     height, data = connection.ask(connection.signer(), work)
     if data is None:
-        raise InvalidInput(f"{did.hex()} was not a proxy of {pid.hex()} at height {height}, proven")
+        raise InvalidInput(f"{did.hex()} was not a proxy of {pid.hex()} at height {height}, as the checkpoint proves")
     found = decode_proxy(data)
     connection.session.show(
         {

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from p2pledger.primitives.ids import ChainId
 
 PROOF_BYTES_MAX = 256 * 1024 * 1024
-"""Large, because a proof can be a long exported log."""
+"""The size limit for a proof file. It is large, because a proof can be a long exported access log."""
 _INHERITANCE = click.option(
     "--inheritance",
     "file",
@@ -88,9 +88,9 @@ def close(session: CommandContext, target: Path, yes: bool) -> None:
 )
 @with_session
 def card(session: CommandContext, target: Path) -> None:
-    """Write this member's card for the new chain, with its current keys.
+    """Write this organisation's member card for the new chain, with its current keys.
 
-    A new member gets its card from 'node init' instead.
+    A new member gets its member card from 'node init' instead.
     """
     from p2pledger.node.chain_recovery.new_chain import member_card
     from p2pledger.node.genesis.ceremony import card_to_json
@@ -193,7 +193,7 @@ def sign(session: CommandContext, genesis: Path, file: Path, target: Path | None
 @click.argument("genesis", type=FILE)
 @with_session
 def show(session: CommandContext, genesis: Path) -> None:
-    """Show who has closed the old chain, who is missing, and who is founding the new one."""
+    """Show which members have signed closing statements, which have not, and which found the new chain."""
     _show(session, read_next(genesis), None)
 
 
@@ -263,7 +263,7 @@ def _certified_in(path: Path, continued: "Continuation") -> "tuple[Certificate, 
 
 
 def read_next(path: Path) -> "NextGenesis":
-    """Read a signed or unsigned genesis that continues another chain. Raise InvalidInput for any other file."""
+    """Read the signed or unsigned genesis of a recovered chain. Raise InvalidInput for any other file."""
     from p2pledger.chain.continuation import NextGenesis
     from p2pledger.cli.governance.genesis import read_any
 
@@ -316,7 +316,10 @@ def _lost(shut: "UnreadableRecords") -> dict[str, Any]:
 
 
 def signing_notes(made: "NextGenesis", shut: "UnreadableRecords", has_executed: bool) -> list[str]:
-    """Return what a member should know before signing. `has_executed` is true if this home has the old ledger."""
+    """Return the notes to show a member before it signs the genesis of a recovered chain.
+
+    `has_executed` is true if the member has the old chain's ledger.
+    """
     continued = made.continues
     return [
         f"the old chain ended with block {continued.tip.height}; "

@@ -45,8 +45,8 @@ def prune(
     """Draft the removal of operations and events from old blocks.
 
     A majority of the members must sign the draft with 'tx sign'. Without --kind and --subject, everything up to the
-    horizon is removed. Pruned blocks cannot be executed, so a node that is still below the horizon will download the
-    state from its peers instead.
+    chosen height (the horizon) is removed. Pruned blocks cannot be executed, so a node that is still below the horizon
+    will download the state from its peers instead.
     """
     from p2pledger.cli.governance.tx import make_draft
     from p2pledger.health.pruning import Prune

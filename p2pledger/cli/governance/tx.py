@@ -206,8 +206,8 @@ def make_draft(
 ) -> None:
     """Write a draft signed by `author` and the keys in `also`, for the cosigners to sign with 'tx sign'.
 
-    A cosigner is an account key, or a member, who signs with its current key. When writing several drafts at once, pass
-    each a different `room` from `rooms`.
+    A cosigner is an account key, or a member, who signs with its current key. When writing several drafts at once, give
+    each draft a different nonce offset from `draft_nonce_offsets` as `room`.
     """
     from p2pledger.client.drafts import Draft
     from p2pledger.primitives.ids import AccountKey, Millis, Nonce
@@ -239,7 +239,7 @@ def draft_nonce_offsets(drafts: int) -> list[int]:
 
 
 async def account_of(ledger: "LedgerClient", member: "NamedMember") -> "AccountKey":
-    """Return a member's account key as of the last checkpoint, or from its card if there is no checkpoint yet."""
+    """Return a member's account key as of the last checkpoint, or from its member card if there is no checkpoint."""
     from p2pledger.chain.genesis import Card
     from p2pledger.health import state_keys
     from p2pledger.health.identity.directory import Organisation

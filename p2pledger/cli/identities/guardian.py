@@ -135,7 +135,10 @@ def set_(
 @click.argument("card", type=FILE)
 @with_connection
 def store_card(connection: Connection, card: Path) -> None:
-    """As a custodian, store a patient's copy.card, in case all the guardian cards are lost."""
+    """As a custodian, store the spare copy of a patient's guardian card (copy.card).
+
+    The patient needs it for a wallet recovery if all the guardians lose their cards.
+    """
     from p2pledger.wallet import guardians
 
     kept = cards_in(connection).keep(read_file(guardians.GuardianCard, card, connection))
@@ -230,9 +233,9 @@ def freeze(
 @click.argument("card", type=FILE, required=False)
 @with_connection
 def status(connection: Connection, card: Path | None) -> None:
-    """Show the guardians, recoveries and freezes of the wallet's owner.
+    """Show the guardians, wallet recoveries and key freezes of the wallet's owner.
 
-    As a guardian, pass your CARD to see those of the patient.
+    As a guardian, pass your guardian CARD to see the patient's instead.
     """
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.wallet import guardians
@@ -266,14 +269,14 @@ def status(connection: Connection, card: Path | None) -> None:
 
 
 def cards_in(connection: Connection) -> "GuardianCards":
-    """Open the home's store of patients' guardian card copies."""
+    """Open the custodian's store of spare guardian cards, in its home directory."""
     from p2pledger.wallet.guardian_cards import GuardianCards
 
     return GuardianCards(connection.session.home / "guardian-cards", connection.home().card.organisation)
 
 
 def guarded_places(connection: Connection) -> "list[tuple[bytes, bytes, GuardianStatus]]":
-    """Return (organisation, pid, status) wherever the wallet's owner has guardians or is recovering a wallet.
+    """Return (organisation, patient id, status) wherever the wallet's owner has guardians or is recovering a wallet.
 
     If --at is given, look only at that organisation.
     """
@@ -345,7 +348,7 @@ def submit_anonymously(connection: Connection, *operations: "Record") -> "list[R
 
 
 def place_row(connection: Connection, organisation: bytes, pid: bytes) -> dict[str, Any]:
-    """Return the columns that identify a patient at an organisation."""
+    """Return the table columns that identify a patient at an organisation."""
     from p2pledger.audit import words
 
     return {"organisation": words.organisation(organisation, connection.members()), "pid": pid}

@@ -152,7 +152,7 @@ def veto(connection: Connection, yes: bool) -> None:
 @recovery.command("finalize")
 @with_connection
 def finalize(connection: Connection) -> None:
-    """After the delay, replace the lost keys with those of the new --wallet."""
+    """Complete a recovery after its delay, replacing the lost keys with the new --wallet's keys."""
     from p2pledger.cli.common.clock import now_ms
     from p2pledger.health.identity.guardian_state import RecoveryFinalize
 

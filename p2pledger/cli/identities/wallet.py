@@ -201,7 +201,7 @@ def card(connection: Connection, organisation: str | None) -> None:
 
 
 def read_patient_card(path: Path) -> tuple[bytes, bytes]:
-    """Return the pid and box key on a patient card from `wallet card`. Raise ConfigError if it is malformed."""
+    """Return the patient id and box key on a patient card from `wallet card`. Raise ConfigError if it is malformed."""
     from p2pledger.node.home.home import read_text
 
     text = read_text(path)

@@ -61,6 +61,6 @@ def follow(connection: Connection, genesis: Path, told: str | None, yes: bool) -
         }
     )
     if not yes and not click.confirm("Do you want to follow these members to the new chain?", err=True):
-        raise InvalidInput("your wallet stays with the old chain")
+        raise InvalidInput("cancelled; your wallet stays with the old chain")
     remember(connection.wallet_file, made.chain)
     say(f"from now on use --genesis {genesis}")

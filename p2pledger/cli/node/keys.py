@@ -21,7 +21,9 @@ PURPOSES = {
     "box": "opens what others seal to this member",
 }
 FOUNDING = "founding-account"
-"""The account key on the member card. The home still needs it after 'keys rotate' has replaced "account"."""
+"""The name of the original account key, which is on the member card. The node still needs this key after 'keys rotate'
+has replaced the key named "account".
+"""
 _NAME = click.argument("name", type=click.Choice([*PURPOSES, FOUNDING]))
 
 

@@ -36,7 +36,7 @@ def reload(connection: Connection, log_level: str | None) -> None:
 
     done = connection.ask(connection.home().keys.node, work)
     if done.failure:
-        raise ConfigError(f"nothing has changed: {done.failure}")
+        raise ConfigError(f"the settings were not reloaded, so the previous settings stay in effect: {done.failure}")
     connection.session.show({"changed": done.changed, "need_restart": done.pending})
     if done.pending:
         say(

@@ -9,7 +9,9 @@ import click
 from p2pledger.cli.common.output import CommandContext, with_session
 
 GC_YOUNG = 20_000
-"""Allocations between young garbage collections. A block creates tens of thousands of containers, but no cycles."""
+"""The number of allocations between collections of the youngest garbage collector generation. It is high because a
+block creates tens of thousands of containers, but no reference cycles.
+"""
 
 SWITCH_S = 0.000_5
 """How long a thread may hold the GIL while another is waiting to return from libsodium or the disk.

@@ -245,10 +245,10 @@ def status(connection: Connection, pid: bytes | None, language: str | None) -> N
 )
 @with_connection
 def holder(connection: Connection, name: str, leave: bool) -> None:
-    """Register the member NAME as a holder of copies for this custodian.
+    """Register the member NAME as a holder of this custodian's vault replicas.
 
-    Holders must certify every erasure. The members in vault.replicas are registered automatically, so you need this
-    only for others.
+    Replica holders must certify every erasure. The members in vault.replicas are registered automatically, so you need
+    this command only for other members that hold copies.
     """
     from p2pledger.health.records.erasure import HolderRegister
     from p2pledger.primitives.ids import Bytes16
@@ -272,7 +272,7 @@ def _erasure_context(connection: Connection) -> "ErasureContext":
 
 
 def backups_of(connection: Connection) -> "Backups":
-    """Open the home's store of backup keys."""
+    """Open the store, in the home directory, of the keys that encrypt the vault's backup sets."""
     from p2pledger.custodian.backup import Backups
 
     return Backups(connection.session.home / "vault-backups")

@@ -84,7 +84,9 @@ def request(connection: Connection, texts: tuple[str, ...], pid: bytes | None, n
 
 
 def box_of(connection: Connection, asking: "Persona", custodian: bytes) -> bytes:
-    """Return a custodian's encryption key: from its card in the genesis, or from the chain if it joined later."""
+    """Return a custodian's encryption key: from its member card in the genesis, or from the chain if it
+    joined later.
+    """
     from p2pledger.health import state_keys
     from p2pledger.health.identity.directory import Organisation
     from p2pledger.primitives import limits

@@ -7,7 +7,9 @@ from pathlib import Path
 from p2pledger.primitives.errors import InvalidInput
 
 Given = dict[str | None, tuple[bytes, bytes | None]]
-"""Maps a FHIR id (or None, if there is only one patient) to the pid and, if given, the box key."""
+"""A mapping from a patient's FHIR id (or None, if there is only one patient) to their patient id on the chain and, if
+given, their box key.
+"""
 
 _PID = re.compile(r"([0-9a-fA-F]{32})(?::([0-9a-fA-F]{64}))?")
 _COLUMNS = ("id|fhir id|patient id|patient", "card|pid|card or pid")
@@ -15,7 +17,10 @@ _TABLE_BYTES_MAX = 64 * 1024 * 1024
 
 
 def patients_given(texts: Sequence[str], table: Path | None) -> Given:
-    """Combine the --patient options and the table. Raise InvalidInput, or ConfigError for a malformed card."""
+    """Combine the --patient options and the --patients table into one mapping of patients.
+
+    Raise InvalidInput, or ConfigError for a malformed patient card.
+    """
     found: Given = {}
     for text in texts:
         name, separator, value = text.rpartition("=")

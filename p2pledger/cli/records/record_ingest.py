@@ -203,7 +203,7 @@ def origin_of(
     one_time: bool,
     without_release: bool,
 ) -> "tuple[IngestContext, dict[str, Patient]]":
-    """Return this custodian's encryption and labelling context, and the given patients as the chain knows them."""
+    """Return the keys and labelling rules for an ingest, and the given patients as they are registered on the chain."""
     from p2pledger.custodian.ingest.commit import capsules_of, one_time_of, patient_of
     from p2pledger.custodian.ingest.context import ingest_context
     from p2pledger.custodian.ingest.labelling import LabellingPolicy
@@ -324,7 +324,7 @@ def deposit(connection: Connection, batch: bytes) -> None:
 
 
 def deposit_all(connection: Connection, vault: "Vault", batches: "Iterable[bytes]") -> None:
-    """Deposit the shares of those batches that use one-time secrets."""
+    """Deposit key shares with the validators, for each record batch that is encrypted with one-time secrets."""
     from p2pledger.custodian.ingest.deposits import with_one_time_secrets
 
     _deposit(connection, vault, with_one_time_secrets(vault, batches))

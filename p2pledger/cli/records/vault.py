@@ -24,7 +24,9 @@ if TYPE_CHECKING:
     from p2pledger.vault.replicas import Replicas
 
 SAMPLE = 100
-"""Objects checked per audit. A holder that has lost one object in fifty is caught in 87% of such audits."""
+"""The number of objects checked per audit. A replica holder that has lost one object in fifty is caught in 87% of such
+audits.
+"""
 
 
 @click.group(cls=CommandGroup, commands=[backup])
@@ -220,7 +222,9 @@ def repair(connection: Connection, restore: bool) -> None:
 
 
 async def register_replica_holders(connection: Connection, ledger: "LedgerClient") -> None:
-    """Register this custodian's replicas as holders of copies, and report those that are new."""
+    """Register the members in `vault.replicas` on the chain as replica holders, and report the newly
+    registered ones.
+    """
     from p2pledger.custodian.daemon import replica_holder_names
     from p2pledger.custodian.ingest.commit import register_holders
 
@@ -231,7 +235,7 @@ async def register_replica_holders(connection: Connection, ledger: "LedgerClient
 
 
 def home_vault(connection: Connection, home: "Home") -> "Vault":
-    """Open a home's vault, in its folder or bucket."""
+    """Open the organisation's vault, in its local folder or S3 bucket."""
     from p2pledger.custodian.daemon import own_store
     from p2pledger.records.vault import Vault
 

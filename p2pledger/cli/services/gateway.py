@@ -222,7 +222,7 @@ def own_token(path: Path) -> str:
 
 
 def load_gateway_setup(session: CommandContext, folder: Path) -> "GatewaySetup":
-    """Load the gateway's settings from a folder, and resolve the members and addresses in them."""
+    """Load the gateway's settings from a folder, and resolve the member names and addresses in the settings."""
     from p2pledger.cli.records.vault import vault_address
     from p2pledger.gateway.config import load_config
     from p2pledger.gateway.federation.client import OtherHouse
