@@ -63,7 +63,7 @@ def requests(transactions: Sequence[Transaction]) -> Iterator[dict[int, Transact
 
 
 class BulkSubmission:
-    """The submission of one group of transactions. `settle` is called exactly once for each index."""
+    """The submission of one group of transactions. `settle` is called exactly once for each transaction's outcome."""
 
     def __init__(
         self,

@@ -20,7 +20,7 @@ from p2pledger.primitives.ids import NodeId
 LAG_HEIGHTS = 64
 """A 0.1.0 node that is more than this many blocks behind is reported as lagging."""
 CAUGHT_HEIGHTS = 10_000
-"""Equivocation is reported for this many blocks after the chain has recorded it."""
+"""`doctor` reports a validator's equivocation for this many blocks after the chain has recorded it."""
 _SETTINGS_REMEDY = "if this is not intended, correct that node's config.toml and run 'p2pledger node reload' there"
 _COMMON = frozenset({ProblemKind.QUORUM_MISSING, ProblemKind.CHAIN_STANDS, ProblemKind.CHAIN_TIME_AHEAD})
 """Problems that are attributed to the whole consortium, unless some node reports that the chain is making progress."""
@@ -110,7 +110,7 @@ class ConsortiumDiagnosis:
     def moves(self) -> bool:
         """Whether the chain can commit blocks.
 
-        One node that sees no obstacle is enough, because others may be cut off.
+        One node that reports no obstacle is enough, because the other nodes may merely be cut off.
         """
         return any(self._finds_it_moving(status, condition) for _, status, condition in self.answers)
 
@@ -124,7 +124,7 @@ class ConsortiumDiagnosis:
 
     @property
     def sees_members(self) -> bool:
-        """Whether any node that replied reports on the validators. An observer does not."""
+        """Whether any reply describes the validators. Only validators' nodes report on them; observers do not."""
         return any(condition is None or condition.validators for _, _, condition in self.answers)
 
     @cached_property
@@ -156,7 +156,7 @@ class ConsortiumDiagnosis:
         return sorted(found, key=lambda one: one.member is not None)
 
     def is_heard(self, node: Node) -> bool:
-        """Return whether any other node that replied is receiving messages from this one."""
+        """Return whether any other node that replied is receiving messages from the given node."""
         return any(
             any(seen.node == node.key and seen.is_heard for seen in condition.validators)
             if condition is not None

@@ -72,7 +72,7 @@ class Draft:
         return self.joined({account: key.sign(self.body_bytes)})
 
     def joined(self, signatures: Mapping[AccountKey, Signature]) -> "Draft":
-        """Return a copy with other signers' signatures of the same body added."""
+        """Return a copy of this draft with other signers' signatures of the same transaction body added."""
         return Draft(self.body_bytes, self.operations_bytes, {**self.signatures, **signatures})
 
     def transaction(self) -> Transaction:
@@ -102,11 +102,11 @@ class Draft:
     def load(text: str) -> "Draft":
         """Parse a draft and check its structure and signatures. Raises InvalidInput or Rejected."""
         if len(text) > _TEXT_BYTES_MAX:
-            raise InvalidInput(f"draft of {len(text)} characters, the limit is {_TEXT_BYTES_MAX}")
+            raise InvalidInput(f"the draft has {len(text)} characters, but the limit is {_TEXT_BYTES_MAX}")
         try:
             parts = read_json(text, "a draft of a transaction")
             if parts["format"] != _FORMAT:
-                raise InvalidInput(f"draft of format {parts['format']!r}, this version reads {_FORMAT!r}")
+                raise InvalidInput(f"the draft has format {parts['format']!r}, but this version reads only {_FORMAT!r}")
             draft = Draft(
                 bytes.fromhex(parts["body"]),
                 bytes.fromhex(parts["operations"]),

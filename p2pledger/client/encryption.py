@@ -23,7 +23,7 @@ KEY_BYTES = 32
 
 
 class Algorithm(IntEnum):
-    """A content cipher. Its number is stored before the ciphertext."""
+    """A cipher for record content. The algorithm's number is stored in front of the ciphertext."""
 
     XCHACHA20_POLY1305 = 1
     AES_256_GCM = 2
@@ -71,7 +71,9 @@ def decrypt(
 ) -> bytes:
     """Decrypt and authenticate. Raises InvalidInput if the key, nonce, context, algorithm or ciphertext is wrong."""
     if len(nonce) != _NONCE_BYTES[algorithm]:
-        raise InvalidInput(f"a nonce of {len(nonce)} bytes; {algorithm.name} has {_NONCE_BYTES[algorithm]}")
+        raise InvalidInput(
+            f"cannot decrypt with a nonce of {len(nonce)} bytes; {algorithm.name} needs {_NONCE_BYTES[algorithm]}"
+        )
     try:
         match algorithm:
             case Algorithm.XCHACHA20_POLY1305:

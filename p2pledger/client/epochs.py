@@ -79,16 +79,17 @@ class Epochs:
         return rules.have(self.charters.newest.rules, operation)
 
     def passages_to(self, anchor: Anchor) -> tuple[EpochChangeProof, ...]:
-        """Return the epoch change proofs needed to verify `anchor` from the genesis alone."""
+        """Return the epoch change proofs needed to verify the certified headers in `anchor` from the genesis alone."""
         last = anchor.headers[-1]
         if last.validators_hash == self.charters.founding.validators.hash:
             return ()
         return tuple(self._passages[: last.epoch])
 
     async def believed(self, check: Callable[[], A], ask: Ask) -> A:
-        """Run `check` and return its result. If it meets an unknown validator set, fetch newer epochs and retry.
+        """Run the proof verification `check`, and return its result.
 
-        Raises whatever `check` raises, or Forked.
+        If the proof is signed by an unknown validator set, fetch newer epochs and retry. Raises whatever `check`
+        raises, or Forked.
         """
         while True:
             known = self.charters.newest

@@ -1,4 +1,7 @@
-"""Check when the TLS certificates of a member's web servers expire. Nodes and vaults use pinned keys, which do not."""
+"""Check when the TLS certificates of a member's web servers expire.
+
+Nodes and vaults need no such check, because they use pinned keys, which never expire.
+"""
 
 import socket
 import ssl
@@ -36,7 +39,10 @@ class Expiry:
 
 
 def expiry_of(place: str) -> Expiry:
-    """Read the expiry from a PEM file, or from `https://HOST[:PORT]` using this machine's trust store. Blocks."""
+    """Read a TLS certificate's expiry from a PEM file, or from `https://HOST[:PORT]`. This call blocks.
+
+    A server's certificate is verified with this machine's trust store.
+    """
     try:
         chain = [_served(place)] if place.startswith("https://") else _in_file(Path(place))
     except ssl.SSLCertVerificationError as error:

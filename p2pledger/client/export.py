@@ -37,8 +37,8 @@ FORMAT = "p2pledger/access-log/1"
 LINE_FORMAT = "p2pledger/access-log-line/1"
 LATER_FORMAT = "p2pledger/access-log/2"
 LATER_LINE_FORMAT = "p2pledger/access-log-line/2"
-"""Version 2 adds epoch change proofs, for when the validators have changed since the genesis. Release 0.1.0 cannot read
-it.
+"""Version 2 of the format for one exported access log entry. It adds epoch change proofs, for when the validators have
+changed since the genesis. Release 0.1.0 cannot read it.
 """
 _FILE_BYTES_MAX = 256 * 1024 * 1024
 """Enough for about 200,000 lines."""
@@ -46,7 +46,7 @@ _PART_BYTES_MAX = 8 * 1024 * 1024
 
 
 class Export(Record, frozen=True):
-    """The raw parts of an export, exactly as a node returned them."""
+    """The raw parts of an exported access log, exactly as a node returned them."""
 
     genesis: bytes
     pid: bytes
@@ -57,19 +57,19 @@ class Export(Record, frozen=True):
     anchor: Anchor
     releases: tuple[bytes, ...] = ()
     passages: tuple[EpochChangeProof, ...] = ()
-    """The epoch change proofs from the genesis to the anchor's epoch, if the validators have changed."""
+    """The epoch change proofs from the genesis to the epoch of the log's proof, if the validators have changed."""
 
 
 def export_from_reply(
     reply: LogReply, founding: VerifiedGenesis, passages: tuple[EpochChangeProof, ...] = ()
 ) -> Export:
-    """Build an export from a node's reply. Lines after the checkpoint are not proven and are left out."""
+    """Build an access log export from a node's reply. Entries after the checkpoint are unproven and are left out."""
     genesis, log = encode(founding.signed), (reply.pid, reply.height, reply.lines, reply.head)
     return Export(genesis, *log, reply.proof, reply.anchor, reply.releases, passages)
 
 
 def write_export(export: Export, chain: ChainId) -> bytes:
-    """Verify an export and return the contents of its file. Raises ProofError."""
+    """Verify an access log export and return the contents of its file. Raises ProofError."""
     founding, log = _check(export, chain)
     return _dump(export, founding, log)
 
@@ -95,7 +95,7 @@ def verify_export(data: bytes, chain: ChainId, known: EpochConfigs | None = None
 def read_export(data: bytes) -> Export:
     """Parse an export file without verifying it. Raises ProofError if it is malformed."""
     if len(data) > _FILE_BYTES_MAX:
-        raise ProofError(f"text: file of {len(data)} bytes, the limit is {_FILE_BYTES_MAX}")
+        raise ProofError(f"text: the file has {len(data)} bytes, but the limit is {_FILE_BYTES_MAX}")
     try:
         parts = _parts_of(data)
         _check_format(parts, FORMAT, LATER_FORMAT)
@@ -155,21 +155,24 @@ def write_line(
     evidence: ReceiptEvidence,
     passages: tuple[EpochChangeProof, ...] = (),
 ) -> bytes:
-    """Verify one log line and return it as a file that can be verified on its own. Raises ProofError."""
+    """Verify one access log entry, and return a file that proves this entry on its own. Raises ProofError."""
     return _dump_line(_Line(encode(founding.signed), pid, sequence, line, evidence), founding, passages)[0]
 
 
 def verify_line(data: bytes, chain: ChainId, known: EpochConfigs | None = None) -> LogLine:
-    """Verify a single-line export and return the line. The arguments and errors are those of `verify_export`."""
+    """Verify an export of a single access log entry, and return the entry.
+
+    The arguments and errors are the same as for `verify_export`.
+    """
     if len(data) > 2 * _PART_BYTES_MAX:
-        raise ProofError(f"text: file of {len(data)} bytes, the limit is {2 * _PART_BYTES_MAX}")
+        raise ProofError(f"text: the file has {len(data)} bytes, but the limit is {2 * _PART_BYTES_MAX}")
     try:
         parts = _parts_of(data)
         _check_format(parts, LINE_FORMAT, LATER_LINE_FORMAT)
         found = decode(_Line, bytes.fromhex(parts["proof"]), _PART_BYTES_MAX)
         passages = _read_passages(parts)
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError, InvalidInput) as error:
-        raise ProofError(f"text: not an export of a line: {error}") from error
+        raise ProofError(f"text: not an export of a line of an access log: {error}") from error
     founding = verify_genesis_for_chain(found.genesis, chain)
     written, line = _dump_line(found, founding, passages)
     if written != data:
@@ -207,7 +210,7 @@ def commit_in(data: bytes, chain: ChainId) -> tuple[Certificate, ValidatorSet]:
 
 
 def is_line(data: bytes) -> bool:
-    """Return whether a file claims to be a single-line export."""
+    """Return whether a file claims to be an export of a single access log entry."""
     try:
         parts = _parts_of(data)
     except (ValueError, InvalidInput):
@@ -235,7 +238,7 @@ def _dump_line(
 
 def _check(export: Export, chain: ChainId) -> tuple[VerifiedGenesis, VerifiedLog]:
     if len(export.genesis) > GENESIS_BYTES_MAX:
-        raise ProofError(f"genesis: {len(export.genesis)} bytes, the limit is {GENESIS_BYTES_MAX}")
+        raise ProofError(f"genesis: it has {len(export.genesis)} bytes, but the limit is {GENESIS_BYTES_MAX}")
     founding = verify_genesis_for_chain(export.genesis, chain)
     charters = check_epoch_proofs(export.passages, export.anchor, founding)
     proven = (export.head, export.proof, export.anchor)

@@ -10,14 +10,17 @@ from p2pledger.primitives.codec import decode
 
 @dataclass(frozen=True, slots=True)
 class GuardianStatus:
-    """A patient's guardianship and recovery as last stored. `Guardianship.at` applies changes that are due since."""
+    """A patient's guardians and wallet recovery, as last stored on the chain.
+
+    Use `Guardianship.at` to apply the delayed changes that have become due since then.
+    """
 
     guardianship: Guardianship
     recovery: PatientRecovery | None
-    """The recovery that the request asked about, if any."""
+    """The wallet recovery that the request asked about, if any."""
 
 
 def decode_guardian_status(reply: GuardiansReply) -> GuardianStatus:
-    """Decode a node's reply. Raises InvalidInput."""
+    """Decode a node's reply about a patient's guardians. Raises InvalidInput if it is malformed."""
     recovery = None if reply.recovery is None else decode_recovery(reply.recovery)
     return GuardianStatus(decode(Guardianship, reply.guardianship, limits.STATE_VALUE_BYTES_MAX), recovery)

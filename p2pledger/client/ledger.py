@@ -139,8 +139,8 @@ class LedgerClient(Submitter):
     def as_account(self, account: SigningKey) -> "LedgerClient":
         """Return a client for another account that shares this client's connections, and is valid while they are open.
 
-        This is cheap. Keep the result while the account is in use, because it tracks the account's nonces. It takes
-        them from this process's own `Lane`, so that several processes can share a key.
+        This is cheap. Keep the returned client while the account is in use, because it tracks the account's nonces.
+        Each process draws nonces from its own subset (a `Lane`), so that several processes can share a key.
         """
         links = self._links.as_account(account)
         return LedgerClient(self.founding, links, account, self._patience, self.time.now_s, self.epochs, self._lane)
@@ -247,7 +247,7 @@ class LedgerClient(Submitter):
         )
 
     async def check_release(self, request: ReleaseRequest, node: Node | None = None) -> Code:
-        """Return the code with which a node would answer `shares` now, without releasing anything.
+        """Dry-run a request for key shares: return the code with which a node would answer, without releasing anything.
 
         This is meant for a member asking its own node. A code that this version does not know becomes E_INTERNAL.
         """
@@ -257,9 +257,10 @@ class LedgerClient(Submitter):
         return Code(reply.code) if reply.code in Code.__members__.values() else Code.E_INTERNAL
 
     async def recheck_access(self, access_id: bytes, node: Node | None = None) -> Code:
-        """Return OK if one of our earlier accesses would still be allowed now, or else the first reason against it.
+        """Return OK if an access granted to this account would still be allowed now, or else the first refusal code.
 
-        Use this for records outside a vault, where no validator checks the release. The reply is not verified.
+        Use this for records outside a vault, where no validator checks the access before releasing a key. The reply is
+        not verified.
         """
         question = JudgeAccess(_ID, Bytes16(access_id))
         asked = self.ask_unverified(question, JudgeReply) if node is None else self.ask_one(node, question, JudgeReply)
@@ -283,7 +284,7 @@ class LedgerClient(Submitter):
         )
 
     async def line(self, pid: bytes, sequence: int) -> LineReply:
-        """Return one verified line of an access log, with its proof. Raises Rejected(E_NOT_FOUND) or Unavailable."""
+        """Return one verified entry of an access log, with its proof. Raises Rejected(E_NOT_FOUND) or Unavailable."""
         return await self.ask(
             GetLine(_ID, pid, sequence), LineReply, partial(proven_line, self.epochs.charters, pid, sequence)
         )
@@ -321,9 +322,10 @@ class LedgerClient(Submitter):
             return (await self.state(key))[1]
 
     async def cached_state(self, key: bytes) -> tuple[Height, bytes | None]:
-        """Return the same as `state`, but from a cache. Calling `state` for the key refreshes the cache.
+        """Return (checkpoint height, value) for a state key, from a cache of verified values if possible.
 
-        Use this for values that rarely change, when the caller would notice a stale one.
+        Calling `state` for the key refreshes the cache. Use this method for values that rarely change, when the caller
+        would notice a stale value.
         """
         known = self._once.get(key)
         if known is None:

@@ -24,7 +24,7 @@ class Node:
     port: int
     key: NodeId
     name: str = field(default="", compare=False)
-    """The name of the node's member. `named` fills it in."""
+    """The name of the member that runs the node, for messages. The function `named` fills it in."""
 
     def __str__(self) -> str:
         return f"{self.name or f'node {self.key[:4].hex()}'} at {self.host}:{self.port}"
@@ -70,9 +70,10 @@ class Links:
             yield nodes[(first + offset) % len(nodes)]
 
     def pass_over(self, node: Node | None = None) -> None:
-        """Prefer the next node from now on.
+        """Switch the preferred node to the next one in the list.
 
-        If `node` is given, do so only if it is still the preferred one, because many calls may fail on it at once.
+        If `node` is given, switch only if that node is still the preferred one, because many calls may fail on the same
+        node at once.
         """
         if node in (None, self.preferred):
             self._sessions.first = (self._sessions.first + 1) % len(self._sessions.nodes)

@@ -32,7 +32,9 @@ class Membership:
     names: Mapping[bytes, str]
     """Organisation names by id, including those of proposed members."""
     lost: Mapping[int, LostShares] = field(default_factory=dict)
-    """For each proposal, the keys that must first be reshared and the records that must be re-encrypted."""
+    """For each proposal, the threshold keys that must be reshared and the records that must be re-encrypted before the
+    change, because too few of their key shares would remain.
+    """
 
     def name(self, organisation: bytes) -> str:
         """Return an organisation's name, or its id in hexadecimal if the name is unknown."""
@@ -54,18 +56,21 @@ class ProposalProgress:
     due_ms: Millis | None
     """When the notice period ends, or None if too few members have agreed."""
     nodes: tuple[Validator, ...]
-    """The validators of the next set whose nodes are not ready. Empty if another change has invalidated the
+    """The validators of the proposed set whose nodes are not ready. Empty if another change has invalidated the
     proposal.
     """
     nodes_needed: int
-    """How many of those nodes must become ready."""
+    """How many of the validators in `nodes` must still become ready."""
     newcomers: tuple[Validator, ...]
-    """The new validators among them, all of which must become ready."""
+    """The validators in `nodes` that would be new to the set. All of these must become ready."""
     until_ms: Millis
 
 
 async def membership(ledger: LedgerClient) -> Membership:
-    """Fetch the current membership. Members only. Raises InvalidInput if the chain runs protocol version 1."""
+    """Fetch the current validator set and the open proposals. Only members may ask.
+
+    Raises InvalidInput if the chain runs protocol version 1.
+    """
     _, data = await ledger.state(keys.CHARTER)
     if data is None:
         raise InvalidInput(
@@ -104,7 +109,10 @@ async def _lost_by(ledger: LedgerClient, found: Membership, proposal: Proposal) 
 
 
 async def lost_by(ledger: LedgerClient, found: Membership, change: Change) -> LostShares:
-    """Return the keys and records that would have fewer than t share holders after a change, and so be lost."""
+    """Return the threshold keys and records that would be lost by a change of the validator set.
+
+    They are lost if fewer than t of the remaining validators hold shares of them.
+    """
     after = following(change, found.present, found.present.first).validators
     _, epoch, _ = await threshold_keys.newest(ledger)
     active = [await threshold_keys.of_epoch(ledger, number) for number in range(1, epoch + 1)]
@@ -123,7 +131,9 @@ async def lost_by(ledger: LedgerClient, found: Membership, change: Change) -> Lo
 
 
 def waiting(proposal: Proposal, present: NextEpochConfig, periods: Periods) -> ProposalProgress:
-    """Return what a proposal is still waiting for, given the current validator set."""
+    """Return the votes, notice period and nodes that a proposal is still waiting for, given the current
+    validator set.
+    """
     subjects = proposals.subjects(proposal.change, present)
     voters = {seat.organisation for seat in present.validators} - subjects
     agreeing = proposals.seats_held(voters.intersection(proposal.agree), present)

@@ -17,7 +17,9 @@ from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import NodeId
 
 VISIT_S_MAX = 3.0
-"""The timeout per node. A healthy node needs milliseconds, and a node that relays the request waits two seconds."""
+"""The timeout for querying one node. A healthy node answers in milliseconds, and a node that relays the query to a peer
+waits up to two seconds for that peer.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +37,7 @@ class NodeSurvey:
     remedy: str = ""
     """What to do about the failure. Only known if the node's home directory is available."""
     is_still: bool = False
-    """Whether the node hangs: its peers are connected to it, but get no reply either."""
+    """Whether the node hangs: its peers are still connected to it, but they get no reply from it either."""
 
     @property
     def is_named(self) -> bool:

@@ -18,16 +18,18 @@ from p2pledger.primitives.errors import Unavailable
 from p2pledger.primitives.ids import Nonce
 
 LANES = 16
-"""How many processes can share a key. Each can have a sixteenth of the nonce window in flight."""
+"""The number of disjoint subsets (lanes) into which an account's nonces are split, and so the number of processes that
+can share a key. Each process can have a sixteenth of the nonce window in flight.
+"""
 _ID = 0
 """A placeholder request id. The connection assigns the real one."""
 
 
 class Lane:
-    """Every sixteenth nonce. A process uses one lane for all its accounts."""
+    """The subset of nonces, every sixteenth number, from which one process draws the nonces of all its accounts."""
 
     width = limits.NONCE_WINDOW // LANES - 1
-    """How many transactions of one account may be in flight before their nonces would leave the window."""
+    """How many of one account's transactions this process may have in flight without exceeding the nonce window."""
 
     def __init__(self) -> None:
         self._place = secrets.randbelow(LANES)
@@ -37,12 +39,12 @@ class Lane:
         return number + (self._place - number) % LANES
 
     def leave(self) -> None:
-        """Move to another random lane, because another process is using this one."""
+        """Switch to another random subset of the nonces, because another process is using the current subset."""
         self._place = (self._place + 1 + secrets.randbelow(LANES - 1)) % LANES
 
 
 class AllNonces:
-    """The lane of all nonces, for an account that other processes rarely or never use."""
+    """A replacement for `Lane` that uses every nonce, for an account that other processes rarely or never use."""
 
     width = limits.NONCE_WINDOW - 1
 
@@ -85,7 +87,11 @@ class NonceAllocator:
         return Nonce(number)
 
     def collided(self) -> None:
-        """Note that another process uses this account: change lanes, and query the nodes before the next nonce."""
+        """Note that another process uses this account.
+
+        The allocator switches to another subset of the nonces, and queries the nodes before it allocates the next
+        nonce.
+        """
         self._next = None
         self._lane.leave()
 
@@ -106,7 +112,7 @@ class NonceAllocator:
         return answers
 
     async def is_lost(self, transaction: Transaction) -> bool:
-        """Return whether a transaction can never execute, because its nonce was used by another or has left the window.
+        """Return whether a transaction can never execute, because its nonce is used up or is outside the nonce window.
 
         f + 1 nodes (or all, if there are fewer) must agree. If they do not reply in time, the result is False, because
         the transaction may still execute.

@@ -21,9 +21,9 @@ class Release:
     """The key releases reported for one access."""
 
     records: int
-    """The largest number of records for which any one validator released shares."""
+    """The largest number of records for which any one validator released key shares."""
     validators: int
-    """How many validators reported a release."""
+    """How many validators reported that they released key shares."""
     of: int
     """The total number of validators."""
     enough: int
@@ -33,12 +33,12 @@ class Release:
 
     @property
     def is_open(self) -> bool:
-        """Whether enough validators released shares for the reader to decrypt."""
+        """Whether enough validators released key shares for the reader to decrypt a record."""
         return self.validators >= max(self.enough, 1)
 
     @property
     def verdict(self) -> str:
-        """`yes`, `too few shares` or `no`."""
+        """Whether the reader received the keys, in words: `yes`, `too few shares` or `no`."""
         return "yes" if self.is_open else "too few shares" if self.validators else "no"
 
     @property
@@ -59,12 +59,12 @@ class Releases:
     """The total number of validators."""
     enough: int
     reports: Mapping[bytes, Mapping[bytes, ReleaseLine]] = field(default_factory=dict)
-    """The newest report, by access id and validator."""
+    """The newest key release report, by access id and validator."""
     first_ms: Mapping[bytes, int] = field(default_factory=dict)
 
     @staticmethod
     def of_lines(lines: Sequence[ReleaseLine], validators: ValidatorSet) -> "Releases":
-        """Summarise release reports, given oldest first."""
+        """Build the summary from the validators' key release reports, given oldest first."""
         reports: dict[bytes, dict[bytes, ReleaseLine]] = {}
         first: dict[bytes, int] = {}
         for line in lines:
@@ -73,17 +73,17 @@ class Releases:
         return Releases(validators.n, validators.n - validators.f, reports, first)
 
     def about(self, access_id: bytes) -> Release:
-        """Return the releases for one access or recovery."""
+        """Return the key releases for one access or wallet recovery."""
         told = self.reports.get(access_id, {})
         records = max((line.records for line in told.values()), default=0)
         return Release(records, len(told), self.of, self.enough, self.first_ms.get(access_id))
 
     def of_line(self, line: LogLine) -> Release | None:
-        """Return the releases for a line of the access log, or None if the access was denied."""
+        """Return the key releases for an access log entry, or None if the access was denied."""
         return self.about(line.access_id) if line.decision == Code.OK else None
 
     def told(self, line: LogLine) -> str:
-        """Describe the releases for a line of the access log in words."""
+        """Describe the key releases for an access log entry in words."""
         found = self.of_line(line)
         if found is None:
             return "-"
@@ -94,14 +94,16 @@ class Releases:
         return found.text
 
     def recoveries(self, lines: Sequence[LogLine]) -> list[tuple[bytes, Release]]:
-        """Return (id, releases) for the reports that match no access in `lines`: these are recoveries of
-        old box keys.
+        """Return (id, key releases) for each wallet recovery, in which the validators released a patient's old box
+        keys.
+
+        A report counts as a recovery if it matches none of the access log entries in `lines`.
         """
         accesses = {line.access_id for line in lines}
         return [(name, self.about(name)) for name in self.reports if name not in accesses]
 
 
 NOT_YET = "not yet proven"
-"""Shown for a line that is newer than the last checkpoint."""
+"""The text shown instead of the key releases for an access log entry that is newer than the last checkpoint."""
 NOTHING_RELEASED = Releases(0, 0)
-"""The releases of a log that has no reports."""
+"""The summary for an access log that has no key release reports."""

@@ -62,6 +62,7 @@ class NodeErrors:
         return None
 
     def is_refused_by(self, node: Node) -> bool:
+        """Return whether this node's latest error is a rejection."""
         return isinstance(self._said.get(node), Rejected)
 
     @property
@@ -120,8 +121,9 @@ class Asker:
             return await self.ask_with_retry(node, request, kind)
 
     async def checked(self, node: Node, check: Callable[[], A]) -> A:
-        """Run `check` on a node's reply and return its result, fetching newer epochs from that node if it
-        needs them.
+        """Verify a node's reply with `check`, and return the result of `check`.
+
+        If the reply's proof is from an unknown epoch, the newer epochs are first fetched from the same node.
         """
         return await self.epochs.believed(check, partial(self._passages, node))
 
@@ -129,9 +131,7 @@ class Asker:
         return await self.ask_one(node, question, PassagesReply)
 
     async def update_epochs(self) -> None:
-        """Fetch any newer epoch configurations from f + 1 nodes, including those that only change the
-        protocol version.
-        """
+        """Fetch any newer epoch configurations from f + 1 nodes, even if they change only the protocol version."""
         for node in self.nodes[: self.epochs.faulty_max + 1]:
             await self.epochs.update(partial(self._passages, node))
 

@@ -132,7 +132,9 @@ class Sessions:
             return
         resting = next((place for place in others if not any(lane.calls for lane in self._lanes[place])), None)
         if resting is None:
-            raise Unavailable(f"{node} needs a session for each account, and {len(others)} are in use")
+            raise Unavailable(
+                f"{node} needs a session for each account, and all {len(others)} sessions are in use; try again later"
+            )
         for lane in self._lanes.pop(resting):
             lane.scope.cancel()
 

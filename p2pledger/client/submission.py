@@ -133,8 +133,9 @@ class Submitter(Asker):
         return await self._numbers.take()
 
     def collided(self) -> None:
-        """Report that a nonce from `sign` or `next_nonce` was rejected, so that the nodes are queried for
-        the next one.
+        """Report that a nonce from `sign` or `next_nonce` was rejected.
+
+        The client then asks the nodes for the account's next nonce before it signs again.
         """
         self._numbers.collided()
 
@@ -392,7 +393,7 @@ class Submitter(Asker):
 
     def _verified(self, reply: ReceiptReply, transaction: Transaction) -> Receipt:
         if reply.evidence is None:
-            raise ProofError(f"receipt of transaction {transaction.id.hex()} without its proof")
+            raise ProofError(f"the node sent the receipt of transaction {transaction.id.hex()} without its proof")
         anchor = reply.evidence.anchor
         is_anchored = anchor in self._anchors
         executed = check_receipt(reply.evidence, self.epochs.charters, is_anchored)

@@ -21,7 +21,7 @@ class ThresholdKeyStatus:
     """The state of the consortium's threshold keys."""
 
     height: int
-    """The height of the checkpoint."""
+    """The height of the checkpoint at which this status is proven."""
     active: ActiveKey | None
     """The newest threshold key, with its latest shares."""
     ceremony: Ceremony | None
@@ -47,7 +47,7 @@ async def of_epoch(ledger: LedgerClient, key_epoch: int) -> ActiveKey | None:
 
 
 async def standing(ledger: LedgerClient) -> ThresholdKeyStatus:
-    """Fetch the state of the threshold keys. Members only. Raises the errors of `LedgerClient.state`."""
+    """Fetch the status of the threshold keys. Only members may ask. Raises the errors of `LedgerClient.state`."""
     height, epoch, active = await newest(ledger)
     table = await newest_table(ledger)
     candidates = [CeremonyId(epoch + 1, 0, 0)]
@@ -62,14 +62,14 @@ async def standing(ledger: LedgerClient) -> ThresholdKeyStatus:
 
 @dataclass(frozen=True, slots=True)
 class AuditedRelease:
-    """One access in a validator's local release log, compared with the chain."""
+    """One access for which a validator's own log shows released key shares, compared with the chain's records."""
 
     access_id: bytes
     entries: int
     reported: int
-    """How many records the validator had reported to the chain by the checkpoint."""
+    """For how many records the validator had reported a key release on the chain, as of the checkpoint."""
     is_allowed: bool
-    """Whether the chain allowed this access or, for a recovery, finalised it."""
+    """Whether the chain allowed this access or, for a wallet recovery, finalised the recovery."""
 
     @property
     def verdict(self) -> str:
@@ -81,9 +81,9 @@ class AuditedRelease:
 
 
 async def audit_releases(ledger: LedgerClient, entries: Mapping[bytes, int], validator: bytes) -> list[AuditedRelease]:
-    """Compare a validator's local release counts with the chain's decisions and reports (records.md, I-1 and I-9).
+    """Compare the key releases in a validator's own log with the chain's access decisions and key release reports.
 
-    Raises the errors of `LedgerClient.state`.
+    This checks invariants I-1 and I-9 of records.md. Raises the errors of `LedgerClient.state`.
     """
     audited = []
     for access_id, count in sorted(entries.items()):

@@ -19,7 +19,7 @@ class Readiness:
     member: str
     is_ready: bool
     missing: str
-    """What that member still has to do. Empty if it is ready."""
+    """What the member still has to do to be ready for the protocol version. Empty if the member is ready."""
 
 
 def readiness(seen: ValidatorHealth, rules: int, has_begun: bool) -> Readiness:
@@ -40,7 +40,7 @@ def _state(seen: ValidatorHealth, rules: int, has_begun: bool) -> tuple[bool, st
 
 @dataclass(frozen=True, slots=True)
 class Signers:
-    """The cosigners of one adoption transaction, besides the organisation that drafts it."""
+    """The cosigners of one transaction that adopts a protocol version, besides the organisation that drafts it."""
 
     organisations: tuple[Card, ...]
     nodes: tuple[NodeId, ...]
@@ -54,7 +54,7 @@ def signers(cards: Sequence[Card], own: Card, ready: Sequence[Card], quorum: int
     """
     if len(ready) < quorum or own not in ready:
         raise Unavailable(
-            f"only {len(ready)} of {quorum} needed nodes are ready, yours must be among them: "
+            f"only {len(ready)} of {quorum} needed nodes are ready for the upgrade, and yours must be among them: "
             "see 'chain upgrade status'"
         )
     others = [card for card in ready if card != own]
