@@ -59,7 +59,7 @@ class RegisterApplication(Application):
         return state.freeze()
 
     def opening_writes(self, state: StateView) -> Writes:
-        """Record which protocol version starts here."""
+        """Return the state writes that record the start of a protocol version."""
         return {_RULES: encode(self._rules)}
 
     def decode(self, operations: bytes) -> Sequence[Record]:

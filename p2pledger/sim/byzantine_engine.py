@@ -13,10 +13,10 @@ from p2pledger.consensus.replica import Replica
 
 
 class RollbackBlindRecovery(Recovery):
-    """A `Recovery` that ignores the validator's own votes in certificates."""
+    """A variant of a replica's rollback detection (`Recovery`) that ignores its own votes in certificates."""
 
     def weigh(self, certificate: Certificate, replica: Replica) -> Iterator[Effect]:
-        """Let a certificate end a signing pause, but never start one."""
+        """Resume signing if this certificate allows it, but never stop signing because of a certificate."""
         self.lift(certificate.height, certificate.view)
         return iter(())
 

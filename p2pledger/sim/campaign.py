@@ -16,16 +16,17 @@ from p2pledger.sim.workload import Workload
 from p2pledger.sim.world import World
 
 CHANGE_ROUNDS = 10
-"""While faults are active, the next validator set is proposed once in this many rounds."""
+"""While faults are active, the next validator set is proposed once in this many rounds of submissions."""
 LEFTOVERS_MS = 2_500
-"""How long to wait after healing before checking progress, so that most delayed messages have arrived."""
+"""How long to wait after all faults have ended before checking progress, so that most delayed messages have arrived."""
 
 
 def healed_bound_ms(world: World) -> int:
-    """Return how long a new transaction may take after healing, if every timeout has reached its cap (I9).
+    """Return how long a new transaction may take once all faults have ended (I9).
 
-    The slack is two capped retransmission intervals: one for nodes to exchange their status, and one for nodes that
-    started at the moment of healing and must wait for their peers' replies before they sign (P20).
+    The bound assumes that every timeout has reached its cap. The slack is two capped retransmission intervals: one for
+    nodes to exchange their status, and one for nodes that started just as the faults ended and must wait for their
+    peers' replies before they sign (P20).
     """
     cap_ms = world.parameters.timeout_cap_ms
     return liveness_bound_ms(world.observer.terms.newest.f, cap_ms, HEALED_DELAY_MS[1], 2 * cap_ms)
@@ -114,9 +115,9 @@ def _end_epoch(world: World) -> None:
 
 
 def demand_progress(world: World, heights: int = 0) -> None:
-    """Check that a healed world executes a new transaction from every honest node in time, and then reaches `heights`.
+    """Check that, once all faults have ended, the chain executes new transactions in time and reaches `heights`.
 
-    This is invariant 7 (liveness). Raises InvariantBroken.
+    A new transaction is submitted at every honest node. This is invariant 7 (liveness). Raises InvariantBroken.
     """
     world.run_until(world.now + LEFTOVERS_MS)
     _end_epoch(world)

@@ -29,13 +29,17 @@ class Faults:
     one_way: float = 0.0
     """The probability that a partition lets messages through in one direction."""
     isolate_at: str = ""
-    """A kind of write (see AIMS), after which the node is cut off with probability `isolate`, for `isolate_ms`."""
+    """A kind of write (see AIMS). After such a write, the node is cut off from the network for `isolate_ms`, with
+    probability `isolate`.
+    """
     isolate: float = 0.0
     isolate_ms: int = 1_000
     crash: float = 0.0
     """The probability of a crash between any two effects."""
     crash_at: str = ""
-    """A kind of write (see AIMS). In turns that make one, the probability of a crash rises to `crash_aimed`."""
+    """A kind of write (see AIMS). While a node handles events that make such a write, the probability of a crash rises
+    to `crash_aimed`.
+    """
     crash_aimed: float = 0.0
     disk: float = 0.0
     """The probability that a write fails, which stops the node. The data may or may not have reached the disk."""
@@ -55,7 +59,7 @@ class Faults:
     retries: float = 0.0
     """The fraction of transactions that a client submits to a second node too."""
     flood: float = 0.0
-    """The probability that a submission is followed by fifty more at once."""
+    """The probability that a submitted transaction is followed by fifty more at once."""
 
 
 class Chance:

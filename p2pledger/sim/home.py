@@ -21,24 +21,33 @@ FLOOR_EVERY_HEIGHTS = 64
 
 @dataclass(frozen=True, slots=True)
 class SignFloorState:
-    """What is stored beside the consensus key: the sign floor, and any first start that peers have not yet answered."""
+    """The simulated files beside the consensus key.
+
+    They hold the sign floor and, until the peers have replied to it, the marker of the key's first start.
+    """
 
     floor: Floor
     first_start: FirstStart | None = None
 
     @classmethod
     def of(cls, ledger: MemoryLedgerStore) -> "SignFloorState":
-        """Return the initial state, for a key that has never signed."""
+        """Return the initial sign floor state, for a key that has never signed."""
         nothing = HighWaterMark(Height(0), Epoch(0), View(0))
         return cls(Floor(Bytes16(ledger.identity), nothing, nothing))
 
     def adopting(self, ledger: MemoryLedgerStore) -> "SignFloorState":
-        """Bind the floor to an empty journal, as when an operator accepts the risk. The key's high-water mark stays."""
+        """Return the sign floor bound to a new, empty vote journal, as after `--accept-resign-risk`.
+
+        The record of how far the key has signed is kept.
+        """
         nothing = HighWaterMark(Height(0), Epoch(0), View(0))
         return SignFloorState(self.floor.adopting(ledger.identity, nothing), self.first_start)
 
     def noting(self, replica: Replica) -> "SignFloorState":
-        """Return the state updated with the replica's recovery status, as the driver does before each write."""
+        """Return the sign floor updated with any rollback that the replica has found, and its first-start marker.
+
+        The real driver does the same before each write.
+        """
         recovery, floor = replica.recovery, self.floor
         if recovery.found is not None:
             height, view = recovery.found
@@ -46,19 +55,19 @@ class SignFloorState:
         return SignFloorState(floor, recovery.first_start)
 
     def raised(self, height: Height, replica: Replica) -> "SignFloorState":
-        """Return the state with the floor raised to this height and the replica's view."""
+        """Return a copy with the sign floor raised to this height and to the replica's view."""
         return SignFloorState(self.floor.raised(HighWaterMark(height, replica.epoch, replica.view)), self.first_start)
 
 
 @dataclass(frozen=True, slots=True)
 class Copy:
-    """A backup of a node's home, taken between two turns."""
+    """A backup of a simulated node's stores and sign floor, taken while the node is between events."""
 
     ledger: MemoryLedgerStore
     state: MemoryStateStore
     memory: SignFloorState
     life: CheckedNode | None
-    """What the checker knew about the node at that time, or None for a Byzantine node."""
+    """What the checker knew about the node when the backup was taken, or None for a Byzantine node."""
 
 
 def make_archive(

@@ -35,28 +35,36 @@ FAMILIES = {
 }
 """The kinds of machine fault in each specialised profile."""
 ALL = "mishaps"
-"""The profile that mixes all of these kinds."""
+"""The name of the simulation profile that mixes the kinds of machine fault in `FAMILIES`."""
 GAPS = "gaps"
-"""The profile in which ledgers lack certificates. It is not part of the mix, because it needs long chains."""
+"""The name of the simulation profile in which ledgers lack certificates. It is not part of the mixed profile, because
+it needs long chains.
+"""
 LIVES = (*FAMILIES, GAPS, ALL)
 """All profiles with machine faults."""
 RELAYS_REMEMBERED = 16
-"""Relayed messages remembered per origin. The limit is low, so that short runs overflow it as long ones do."""
+"""How many relayed messages a node remembers per origin. The limit is low, so that short runs exceed it just as long
+runs exceed the production limit.
+"""
 WORK_MS = (20, 80)
-"""The initial time between two transactions. It grows as a wait drags on."""
+"""The range of the initial time between two submitted transactions. The time grows during a long wait."""
 HOUR_MS, DAY_MS = 3_600_000, 86_400_000
 QUIET_MS = 1_000
 """The time that a reliable network needs to decide all submitted transactions."""
 FIRST_HEIGHTS = 12
-"""Heights to commit before the first fault: more than the number of trailing headers that a sync range may have."""
+"""The number of blocks to commit before the first fault. It exceeds the number of trailing headers that a block sync
+reply may have.
+"""
 LONG_HEIGHTS = 70
-"""The length of a long absence: more than a validator looks ahead (P21), and more than a sync range's minimum size."""
+"""The length of a node's long absence, in blocks. It exceeds both how far a validator looks ahead (P21) and the minimum
+size of a block sync reply.
+"""
 STEPS_MS = (4_000, 9_000, -9_000, 60_000, HOUR_MS, -HOUR_MS, DAY_MS, -DAY_MS)
 """The clock errors to draw from, both within the drift that a chain tolerates and far beyond it."""
 HEALING_MS = 30_000
 """The time allowed for a node to fetch missing certificates from its peers."""
 STARTS = 8
-"""The number of starting heights at which each node is checked for being able to serve a sync range."""
+"""The number of different starting heights from which each node must be able to serve a block sync."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,19 +86,27 @@ class Mishap:
     - `change`: the nodes become the next validator set.
     """
     nodes: tuple[int, ...]
-    """The affected nodes. For `torn` only the count matters: that many non-primaries are down until the crash."""
+    """The affected nodes. For the kind `torn`, only the count matters: that many nodes other than the primary are down
+    until the crash.
+    """
     ms: int = 0
     """The clock error, or the duration of the pause, of the downtime, or of the wait for missing certificates."""
     heights: int = 0
-    """The number of heights committed in the meantime. With 0, no transactions are submitted."""
+    """The number of blocks that are committed while the fault lasts. With 0, no transactions are submitted."""
     back: int = 0
-    """For `copy`: the backup's age, in faults. With 0, it was taken just before this fault."""
+    """For a restore from a backup (`copy`): how many faults ago the backup was taken. With 0, it was taken just before
+    this fault.
+    """
     strikes_primary: bool = False
-    """For `copy`: whether the current primary, if honest, replaces the first of `nodes`."""
+    """For a restore from a backup (`copy`): whether the current primary, if honest, is restored instead of the first of
+    `nodes`.
+    """
     starts_in_vain: bool = False
-    """For `copy`: whether the node first syncs from a single reachable peer, and crashes before the others reply."""
+    """For a restore from a backup (`copy`): whether the node first syncs from a single reachable peer, and crashes
+    before its other peers reply.
+    """
     away: tuple[int, ...] = ()
-    """Nodes that stay down during the fault, and until the others have made progress again."""
+    """Nodes that stay down during the fault, and until the remaining nodes have made progress again."""
 
 
 def draw_mishaps(chance: Random, n: int, profile: str, liars: Collection[int]) -> tuple[Mishap, ...]:

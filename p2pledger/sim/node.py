@@ -71,9 +71,9 @@ BOUNDARIES: dict[type, str] = {
     Archive: "before an archive",
     Stop: "before a stop",
 }
-"""The names under which crashes are counted, by the effect that was about to be performed."""
+"""The labels under which the statistics count crashes, by the effect that the node was about to perform."""
 ACCUSATIONS = ("sync_refused", "state_refused", "message_rejected")
-"""The engine's reports that blame a peer and give a reason."""
+"""The names of the events in which the engine blames a peer and gives a reason."""
 
 
 class _Crash(Exception):
@@ -212,12 +212,12 @@ class SimNode:
         return [encode(record.header) for record in records if record is not None]
 
     def flush(self, flush: StateFlush) -> None:
-        """Write a state flush to the store."""
+        """Write a checkpoint's state changes to the state store, and report them to the checker."""
         self.state.flush(flush)
         self.flushed(flush)
 
     def flushed(self, flush: StateFlush) -> None:
-        """Report a durable state flush to the checker."""
+        """Report to the checker that a checkpoint's state changes are durable."""
         root = flush.tree.get(b"r" + flush.height.to_bytes(8, "big"))
         self._observer.flushed(self.index, flush.height, root, flush.writes, flush.effects)
 
@@ -262,8 +262,9 @@ class SimNode:
         self._observer.put_back(self.index, copy.life)
 
     def renew_disk(self) -> None:
-        """Empty the stores but keep the keys and sign floor, with the operator accepting the risk. The node must be
-        down.
+        """Empty the node's stores but keep its keys and sign floor, as if restarted with `--accept-resign-risk`.
+
+        The node must be down.
         """
         assert self.engine is None
         self._empty()
@@ -276,8 +277,7 @@ class SimNode:
         self.ledger = self.ledger.without_certificates(heights)
 
     def take_in(self, source: MemoryLedgerStore, last: Height) -> None:
-        """Append blocks up to `last` without a certificate, as if the node had crashed in the middle of block sync
-        (P21).
+        """Append blocks up to `last` without a certificate, as if the node had crashed during block sync (P21).
 
         The node must be down.
         """
@@ -315,7 +315,7 @@ class SimNode:
             self._world.at(self.stalled_until - self._world.now, self._catch_up)
 
     def handle(self, event: EngineEvent) -> None:
-        """Run one turn of the engine, and every turn that follows from it immediately."""
+        """Pass an event to the engine and perform its effects, then do the same for any events that result at once."""
         if isinstance(event, Woke):
             self.wake_at = None
         engine = self.engine
@@ -477,7 +477,7 @@ class SimNode:
             case Stop():
                 self._observer.stopped(self.index, effect.reason)
             case Write():
-                raise AssertionError("writes are performed before everything else")
+                raise AssertionError("the engine returned a write after another effect, but writes must come first")
         return None
 
     def _archive(self, asked: Archive) -> None:

@@ -28,12 +28,12 @@ PROFILES = ("calm", "lossy", "crashing", "byzantine", "swarm", "nasty", *LIVES, 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """Everything that determines a run. Equal plans give equal traces."""
+    """Everything that determines a simulation run. Equal plans give identical event logs."""
 
     seed: int
     nodes: int = 4
     heights: int = 20
-    """The height that the chain must reach, at the latest after healing."""
+    """The height that the chain must reach, at the latest after all faults have ended."""
     rounds: int = 400
     """The maximum number of submissions while faults are active."""
     faults: Faults = field(default_factory=Faults)
@@ -41,7 +41,7 @@ class Plan:
     """The faulty nodes, at most f: each index maps to an adversary's name or to `Amnesiac`."""
     parameters: Parameters = field(default_factory=lambda: Parameters(timeout_ms=300, timeout_cap_ms=2_400))
     cut: tuple[tuple[int, int], ...] = ()
-    """Pairs of nodes that never have a link. All other pairs do."""
+    """The pairs of nodes that never have a link. All other pairs are linked."""
     mishaps: tuple[Mishap, ...] = ()
     """Machine faults, injected one at a time before the main phase of the run."""
     candidates: int = 0

@@ -34,7 +34,7 @@ class Kind:
 
     @property
     def name(self) -> str:
-        """The name that identifies this kind in the journal of finished chunks."""
+        """The name that identifies this kind of run in the file that records finished chunks of seeds."""
         if self.layer != "engine":
             return f"{self.layer}, {self.nodes} nodes"
         liars = "up to f" if self.byzantine is None else self.byzantine
@@ -43,7 +43,7 @@ class Kind:
 
 @dataclass(slots=True)
 class Tally:
-    """The totals over a set of seeds."""
+    """The statistics of the simulation runs for a set of seeds, added up."""
 
     seeds: int = 0
     messages: int = 0
@@ -57,7 +57,7 @@ class Tally:
     """The shortened digests of the event logs, one for each distinct schedule."""
 
     def add(self, other: "Tally") -> None:
-        """Add another tally to this one."""
+        """Add the statistics of other runs to these."""
         self.seeds += other.seeds
         self.messages += other.messages
         self.simulated_ms += other.simulated_ms

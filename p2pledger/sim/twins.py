@@ -38,22 +38,26 @@ from p2pledger.sim.core.host import CachingVerifier, Host, HostInquiry, Wire, bl
 from p2pledger.sim.core.signatures import Oracle
 
 SETS_MAX = 3
-"""The maximum number of sets in a partition."""
+"""The maximum number of groups into which a network partition splits the replicas."""
 VIEWS_MAX = 8
 Partition = tuple[int, ...]
-"""The number of each copy's set; sets are numbered in the order of their first copy."""
+"""A network partition, given as the number of each replica's group. Groups are numbered in the order of their first
+replica.
+"""
 
 
 @dataclass(frozen=True, slots=True)
 class Round:
-    """One view of a scenario."""
+    """The primary and the network partitions for one view of a Twins scenario."""
 
     primary: int
     """The primary's index in the validator set."""
     prepares: Partition
-    """The partition for PRE-PREPARE, PREPARE and NEW-VIEW. It also delays VIEW-CHANGE."""
+    """The network partition that applies to PRE-PREPARE, PREPARE and NEW-VIEW messages. It also delays VIEW-CHANGE
+    messages.
+    """
     commits: Partition
-    """The partition for COMMIT."""
+    """The network partition that applies to COMMIT messages."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,7 +86,7 @@ class TwinsOutcome:
 
 
 def partitions(copies: int, sets_max: int = SETS_MAX) -> list[Partition]:
-    """Return all partitions of `copies` copies into at most `sets_max` sets. There are 41 for 5 copies and 3 sets."""
+    """Return all ways to split `copies` replicas into at most `sets_max` groups: 41 for 5 replicas and 3 groups."""
     found_: list[Partition] = [()]
     for _ in range(copies):
         found_ = [(*part, i) for part in found_ for i in range(min(sets_max, max(part, default=-1) + 2))]
@@ -153,9 +157,10 @@ def enumerate_scenarios(n: int, twins: int, views: int, phases: int = 1) -> Iter
 
 
 def draw(seed: int, n: int = 4, twins: int | None = None) -> Scenario:
-    """Draw the scenario for a seed, with 2 to 8 views and by default f twins.
+    """Draw the Twins scenario for a seed, with 2 to 8 views and by default f twins.
 
-    Half of the partitions are biased towards having a quorum on one side, because the others just time out.
+    Half of the partitions are biased towards having a quorum on one side, because a view without a quorum just times
+    out.
     """
     chance = random.Random(f"twins {seed} {n}")
     twins = (n - 1) // 3 if twins is None else twins

@@ -122,7 +122,7 @@ class World:
         return [node.index for node in self.nodes if node.validator in keys]
 
     def is_observer(self, index: int) -> bool:
-        """Return whether a node is a non-voting observer. None is, unless a subclass overrides this."""
+        """Return whether a node is a non-voting observer. Always False, unless a subclass overrides this method."""
         return False
 
     # Time
@@ -133,7 +133,7 @@ class World:
         return WALL_START_MS + self.now + self.ahead_ms
 
     def at(self, delay: int, what: Callable[[], object]) -> None:
-        """Call `what` after `delay` ms."""
+        """Schedule a call of the function `what` after `delay` ms of virtual time."""
         self._push(delay, None, 0, what)
 
     def deliver(self, delay: int, node: SimNode, event: EngineEvent) -> None:

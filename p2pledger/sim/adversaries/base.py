@@ -39,7 +39,7 @@ class Adversary:
         return [body]
 
     def hearer(self, source: int, body: bytes) -> "SimNode | None":
-        """Return the node that receives an incoming message, or None to drop it.
+        """Return the simulated node that should receive an incoming message, or None to drop the message.
 
         By default, the validator's own messages are dropped when peers pass them back.
         """
@@ -50,15 +50,15 @@ class Adversary:
         return None if is_echo else self.node
 
     def begin(self) -> None:
-        """Act once, after the node has started."""
+        """Take any initial Byzantine action. Called once, after the node has started."""
 
     def idle(self) -> None:
-        """Act unprompted. Called periodically."""
+        """Take any Byzantine action that is not a reaction to a message. Called periodically."""
 
     # Helpers for subclasses
 
     def acts(self) -> None:
-        """Count one Byzantine action by this kind of adversary."""
+        """Count one Byzantine action by this kind of adversary, for the coverage statistics."""
         self.world.observer.reached[f"lie of {type(self).__name__}"] += 1
 
     def own(self, body: bytes) -> Message | None:
@@ -74,13 +74,14 @@ class Adversary:
         return encode(Agreement(Signed(message, self.node.consensus.sign(statement(chain, message)))))
 
     def others(self) -> list[int]:
-        """Return the indices of the other founding nodes."""
+        """Return the indices of all founding nodes except the node that this adversary controls."""
         return [index for index in range(self.world.n) if index != self.node.index]
 
 
 class Rewriter(Adversary):
-    """A primary that replaces the blocks its engine builds, shows everybody the same replacement, and
-    builds on that.
+    """A Byzantine primary that replaces each block that its engine builds.
+
+    It proposes the same replacement to every validator, and builds its later blocks on top of the replacement.
     """
 
     def __init__(self) -> None:
@@ -88,7 +89,7 @@ class Rewriter(Adversary):
         self._shown: dict[BlockHash, Header] = {}
 
     def spoil(self, header: Header) -> Header:
-        """Return the header to propose instead. By default it is unchanged."""
+        """Return the header to propose instead of the honest header. By default the header is unchanged."""
         return header
 
     def outgoing(self, target: int, body: bytes) -> list[bytes]:

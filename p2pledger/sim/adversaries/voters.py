@@ -152,7 +152,7 @@ class Twin(Adversary):
         """The nodes that are connected to the second copy."""
 
     def begin(self) -> None:
-        """Start the second copy, with its own disk."""
+        """Start the second copy of the validator, with its own disk."""
         self.copy = SimNode(self.world, self.node.index, _Copy(self), is_amnesiac=False)
         self.copy.start()
         self.idle()

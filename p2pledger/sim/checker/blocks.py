@@ -1,5 +1,6 @@
-"""The checker's own parsers for a genesis, a header, a transaction and a receipt. reader.py explains why it
-has them.
+"""The invariant checker's own parsers for a genesis, a header, a transaction and a receipt.
+
+They share no code with the node, so that a mistake in the node's parsers cannot hide a violation.
 """
 
 from dataclasses import dataclass
@@ -52,7 +53,7 @@ class Founding:
     validators_hash: bytes
     parameters_hash: bytes
     block: bytes
-    """The hash of block 0."""
+    """The hash of block 0, the genesis block."""
     time_ms: int
 
     @property
@@ -75,7 +76,7 @@ def read_founding(data: bytes) -> Founding:
     cards = [array(card, 8) for card in listed(cards)]
     chain = tagged_hash(b"p2pl/genesis/1", pack(genesis))
     if len(listed(signatures)) != len(cards):
-        raise Unreadable(f"{len(signatures)} signatures for {len(cards)} members")
+        raise Unreadable(f"the genesis has {len(signatures)} signatures for {len(cards)} members; each must sign once")
     for card, signature in zip(cards, signatures, strict=True):
         if not holds(sized(card[3]), chain, sized(signature, 64)):
             raise Unreadable(f"the genesis is not signed by {card[1]}")
@@ -204,7 +205,7 @@ def read_transaction(data: bytes) -> Transaction:
 
 
 def read_batch(data: bytes) -> list[Transaction]:
-    """Parse a batch and return its transactions."""
+    """Parse a transaction batch and return its transactions."""
     origin, sequence, transactions, signature = array(unpack(data), 4)
     sized(origin), number(sequence), sized(signature, 64)
     return [read_transaction(each) for each in listed(transactions)]
@@ -219,9 +220,9 @@ class Receipt:
     transaction: bytes
     code: int
     leaf: bytes
-    """Its leaf in the effects tree of its height."""
+    """The receipt's leaf in the Merkle tree of its height's receipts and writes (the effects tree)."""
     events: tuple[bytes, ...]
-    """Its events, each still encoded."""
+    """The transaction's events, each still encoded."""
 
 
 def read_receipt(data: bytes) -> Receipt:

@@ -36,7 +36,9 @@ from p2pledger.sim.checker.signed_messages import SignedMessageChecker, named
 from p2pledger.sim.checker.violations import InvariantBroken
 
 EVIDENCE_GRACE_MS = 1_000
-"""The time that a node has to verify and journal an equivocation that it has received."""
+"""The time that a node has to verify an equivocation that it has received, and to write the evidence to its vote
+journal.
+"""
 MESSAGES_REMEMBERED = 20_000
 """The size of the cache of parsed messages."""
 
@@ -132,7 +134,11 @@ class Observer:
             raise InvariantBroken(f"an honest node stopped itself: node {node}, {reason}")
 
     def noted(self, node: int, name: str) -> None:
-        """Count a node's report. An honest node must not see a rollback unless it was restored (invariant 4)."""
+        """Count an event that a node has reported, for the coverage statistics.
+
+        Raises InvariantBroken if an honest node reports a rollback although it was not restored from a backup
+        (invariant 4).
+        """
         self.reached[name] += 1
         if name == "rollback_seen" and node in self._nodes and not self._nodes[node].was_put_back:
             raise InvariantBroken(
@@ -145,13 +151,17 @@ class Observer:
             raise InvariantBroken(f"P21: node {node} blamed honest node {other} for invalid data: {reason}")
 
     def copied(self, node: int) -> CheckedNode | None:
-        """Return what is known about a node when its home is backed up, to be passed to `put_back` later."""
+        """Return a copy of what the checker knows about a node, at the moment when the node is backed up.
+
+        Pass the copy to `put_back` when that backup is restored.
+        """
         life = self._nodes.get(node)
         return None if life is None else life.copied()
 
     def put_back(self, node: int, copy: CheckedNode | None = None) -> None:
-        """Record that a stopped node was restored from a backup or given an empty disk. Its old signatures
-        still count.
+        """Record that a stopped node was restored from a backup or given an empty disk.
+
+        Everything that the node signed before still counts in the checks for equivocation.
         """
         life = self._nodes.get(node)
         if life is not None:
@@ -284,7 +294,7 @@ class Observer:
     # Disks
 
     def wrote(self, node: int, record: bytes) -> None:
-        """Check a journal record that has become durable."""
+        """Check a vote journal record that has become durable on a node."""
         life = self._nodes.get(node)
         if life is not None:
             read = self._record(life, record)
@@ -336,7 +346,9 @@ class Observer:
             self._outcomes.store(body)
 
     def appended(self, node: int, blocks: Sequence[tuple[bytes, bytes | None]]) -> None:
-        """Check the blocks that one write has made durable. Each is a header and an optional certificate."""
+        """Check the blocks that one write has made durable. Each block is given as a header and an optional
+        certificate.
+        """
         life = self._nodes.get(node)
         if life is None:
             return
@@ -354,7 +366,10 @@ class Observer:
             self._outcomes.list_roots(header, 0 if before is None else before.executed_height)
 
     def entered(self, node: int, charter: bytes) -> None:
-        """Record the next epoch's configuration, now durable. In the new epoch the node must again wait for replies."""
+        """Record that a node has durably stored the next epoch's configuration.
+
+        In the new epoch, the node must again wait for its peers' replies before it signs anything (P20).
+        """
         life = self._nodes.get(node)
         if life is None:
             return
@@ -458,7 +473,7 @@ class Observer:
         return not any(self._outcomes.missing_at(life) for life in self._nodes.values())
 
     def concluded(self, at_ms: int) -> None:
-        """Make the final checks, once the world has healed and had time to settle (7, I7, I11, I13)."""
+        """Make the final checks, once all faults have ended and the nodes have had time to settle (7, I7, I11, I13)."""
         for life in self._nodes.values():
             missing = self._outcomes.missing_at(life)
             if missing:
@@ -486,7 +501,8 @@ class Observer:
         return transaction in self._outcomes.executed
 
     def has_spoken(self, validator: bytes) -> bool:
-        """Return whether a consensus message by this validator has been sent, other than inside a
-        certificate or reply.
+        """Return whether any consensus message by this validator has been sent as a message of its own.
+
+        A message that is only quoted inside a certificate or a reply does not count.
         """
         return validator in self._spoke

@@ -24,7 +24,9 @@ ORDER = 2**252 + 27742317777372353535851937790883648493
 """The order of the group that the base point B generates."""
 NOTHING = bytes([1]) + bytes(31)
 Label = tuple[str, bytes, bytes, bytes, bytes, int, int]
-"""(purpose, chain, custodian, pid, batch, index, key epoch)."""
+"""The values that bind an encrypted key to its record: (purpose, chain, custodian, patient id, record batch, index, key
+epoch).
+"""
 
 
 def _wide(purpose: bytes, data: bytes, key: bytes) -> bytes:
@@ -50,39 +52,45 @@ def unseal(secret: bytes, sealed: bytes, context: bytes) -> bytes | None:
 
 
 def share_context(label: Label, capsule: bytes, access: tuple[bytes, bytes], index: int, share_epoch: int) -> bytes:
-    """Return the context to which holder `index` binds its share. `access` is (access id, the reader's key)."""
+    """Return the context bytes with which validator `index` encrypts its decryption share to a reader.
+
+    `access` is (access id, the reader's key).
+    """
     return pack((label, sha256(capsule).digest(), access, index, share_epoch))
 
 
 def image_in(share: bytes) -> bytes:
-    """Return the point D_j in a decrypted share. Raises Unreadable."""
+    """Return the curve point D_j, a validator's partial decryption, from a decrypted share. Raises Unreadable."""
     image, proof = array(unpack(share), 2)
     array(proof, 2)
     return sized(image)
 
 
 def parts_of(capsule: bytes) -> tuple[Any, ...]:
-    """Return a capsule's fields: (U, Ū, e, z, wrapped key). Raises Unreadable."""
+    """Parse a capsule (a record key encrypted to the validators) into (U, Ū, e, z, wrapped key).
+
+    Raises Unreadable.
+    """
     return array(unpack(capsule), 5)
 
 
 def times(scalar: int, point: bytes) -> bytes:
-    """Return scalar · point."""
+    """Multiply a curve point by a scalar."""
     return bytes(crypto_scalarmult_ed25519_noclamp((scalar % ORDER).to_bytes(32, "little"), point))
 
 
 def plus(point: bytes, other: bytes) -> bytes:
-    """Return point + other."""
+    """Add two curve points."""
     return bytes(crypto_core_ed25519_add(point, other))
 
 
 def base_times(scalar: int) -> bytes:
-    """Return scalar · B."""
+    """Multiply the curve's base point B by a scalar."""
     return bytes(crypto_scalarmult_ed25519_base_noclamp((scalar % ORDER).to_bytes(32, "little")))
 
 
 def eightfold(point: bytes) -> bytes:
-    """Return 8 · point."""
+    """Multiply a curve point by the cofactor, 8."""
     for _ in range(3):
         point = plus(point, point)
     return point
@@ -106,7 +114,7 @@ def holds_eightfold(key: bytes, message: bytes, signature: bytes) -> bool:
 
 
 def coefficients(indices: tuple[int, ...]) -> dict[int, int]:
-    """Return the Lagrange coefficients λ_i at 0."""
+    """Return the Lagrange coefficients λ_i for interpolating a polynomial at 0 from these share indices."""
     found = {}
     for index in indices:
         top = bottom = 1
@@ -124,7 +132,7 @@ def interpolated(shares: Mapping[int, bytes]) -> int:
 
 
 def combined(images: Mapping[int, bytes]) -> bytes:
-    """Return Σ λ_j · D_j."""
+    """Combine the validators' partial decryptions D_j into Σ λ_j · D_j, using the Lagrange coefficients λ_j."""
     weights = coefficients(tuple(images))
     first, *rest = (times(weights[index], image) for index, image in images.items())
     for point in rest:
@@ -133,7 +141,7 @@ def combined(images: Mapping[int, bytes]) -> bytes:
 
 
 def content_of(capsule: bytes, label: Label, secret: bytes) -> bytes | None:
-    """Decrypt a capsule's content key with the point x·U. Return None if that fails."""
+    """Decrypt the record key in a capsule, given the combined partial decryptions x·U. Return None if that fails."""
     try:
         wrapped = parts_of(capsule)[4]
     except Unreadable:

@@ -20,11 +20,13 @@ KEY, SAID = 46, 47
 """The tags of the operations that announce a deposit key and confirm shares."""
 
 Place = tuple[int, int]
-"""(height, index in the block)."""
+"""A transaction's position in the chain: (height, index in the block)."""
 
 
 class DepositChecker:
-    """The tables of deposit keys in one run, and the validators' confirmations."""
+    """The checker for one-time secrets in one run. It tracks the tables of deposit keys and which shares the validators
+    have confirmed.
+    """
 
     def __init__(self, seats: Mapping[bytes, bytes], threshold: int) -> None:
         """Create an empty book. `seats` maps node keys to validator keys."""
@@ -50,7 +52,7 @@ class DepositChecker:
                 pass
 
     def table_made(self, number: int, receipt: Receipt) -> None:
-        """Record that the chain has created a table."""
+        """Record that the chain has created a table of the validators' deposit keys."""
         self._tables[number] = (receipt.height, receipt.index)
 
     def knows_spoiled(self, ref: tuple[bytes, int], victims: frozenset[bytes]) -> None:
@@ -58,14 +60,17 @@ class DepositChecker:
         self._spoiled[ref] = victims
 
     def members(self, table: int) -> list[bytes]:
-        """Return the validators in a table, in the order of their shares."""
+        """Return the validators in a table of deposit keys, in the order of their shares."""
         made = self._tables.get(table)
         if made is None:
             return []
         return sorted({validator for place, validator in self._announced if place <= made})
 
     def judge(self, who: str, ref: tuple[bytes, int], table: int, height: int) -> None:
-        """Check that t validators had confirmed their shares when one was released. Raises InvariantBroken (I-1)."""
+        """Check that t validators had confirmed their shares of a record before any share of it was released.
+
+        Raises InvariantBroken (I-1).
+        """
         good = [
             validator
             for validator in self.members(table)
@@ -87,14 +92,20 @@ class DepositChecker:
                     raise InvariantBroken(f"I-1: validator {validator.hex()[:8]} confirmed an invalid share")
 
     def index_of(self, validator: bytes, table: int) -> int:
-        """Return the index of a validator's share in a table. Raises Unreadable if it is not in the table."""
+        """Return the index of a validator's share in a table of deposit keys.
+
+        Raises Unreadable if the validator is not in the table.
+        """
         members = self.members(table)
         if validator not in members:
             raise Unreadable(f"the share is from a validator that is not in table {table}")
         return members.index(validator) + 1
 
     def share_in(self, opened: bytes | None, capsule: bytes, index: int) -> bytes:
-        """Return the decrypted share p(index). Raises Unreadable unless it lies on the capsule's polynomial."""
+        """Decrypt and return a validator's share p(index) of a one-time secret.
+
+        Raises Unreadable unless the share lies on the polynomial p to which the capsule commits.
+        """
         _, commitments, _, _ = array(unpack(capsule), 4)
         value, power = bytes(listed(commitments)[0]), 1
         for commitment in listed(commitments)[1:]:

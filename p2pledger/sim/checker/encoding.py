@@ -13,7 +13,7 @@ NOTHING = sha256(b"").digest()
 
 
 class Unreadable(ValueError):
-    """The bytes do not have the documented format."""
+    """The checker's error for bytes that do not have the documented format."""
 
 
 _packer = msgpack.Packer()
@@ -111,7 +111,7 @@ def merkle_root(leaves: Sequence[bytes]) -> bytes:
 
 
 def leaf(entry: bytes) -> bytes:
-    """Return the leaf hash SHA-256(0x00 ‖ entry)."""
+    """Return the Merkle leaf hash of an entry: SHA-256(0x00 ‖ entry)."""
     return sha256(b"\x00" + entry).digest()
 
 
@@ -143,10 +143,10 @@ def state_root(state: dict[bytes, bytes]) -> bytes:
 
 
 def faults(n: int) -> int:
-    """Return f, the largest number below a third of n."""
+    """Return f, the number of faulty validators that n validators tolerate: the largest number below n / 3."""
     return max(0, -(-n // 3) - 1)
 
 
 def quorum(n: int) -> int:
-    """Return the smallest q such that any two sets of q out of n validators have more than f in common."""
+    """Return the quorum size: the smallest q such that any two sets of q out of n validators share more than f."""
     return next(q for q in range(1, n + 1) if 2 * q - n > faults(n))

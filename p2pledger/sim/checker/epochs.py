@@ -44,7 +44,7 @@ class KnownEpochs:
         return self._known[epoch].founding if 0 <= epoch < len(self._known) else None
 
     def known(self, epoch: int) -> Founding:
-        """Return the configuration of an epoch that must be known."""
+        """Return the configuration of an epoch that the caller is sure has been recorded already."""
         return self._known[epoch].founding
 
     def epoch_at(self, height: int) -> int:
@@ -52,7 +52,10 @@ class KnownEpochs:
         return next(term.epoch for term in reversed(self._known) if term.first <= height)
 
     def learn(self, data: bytes, last: Header) -> Charter:
-        """Parse and record an epoch configuration. Raises Unreadable unless the block `last` commits to it."""
+        """Parse and record an epoch configuration.
+
+        Raises Unreadable unless `last`, the previous epoch's last header, contains the configuration's hash.
+        """
         rules, number_, first, validators, parameters = array(unpack(data), 5)
         epoch = number(number_)
         if tagged_hash(b"p2pl/charter/1", data) != last.next_charter or number(first) != last.height + 1:

@@ -19,43 +19,49 @@ class CheckedNode:
 
     index: int
     key: bytes
-    """Its validator's consensus key."""
+    """The consensus key of the node's validator."""
     node: bytes
     tip: int = 0
     tip_hash: bytes = b""
     time_ms: int = 0
     view: tuple[int, int] = (0, 0)
-    """(epoch, view) of its newest ViewRecord."""
+    """The (epoch, view) in the newest ViewRecord of the node's vote journal."""
     entered_by: bytes = b""
-    """The signature of the NEW-VIEW in that record, which even its author may send again."""
+    """The signature of the NEW-VIEW with which the node entered its current view. The node may send this NEW-VIEW
+    again, even if the node is its author.
+    """
     told: tuple[int, int, int] = (0, 0, 0)
-    """(epoch, view, committed height) of its last Status."""
+    """The (epoch, view, committed height) in the last Status message that the node sent."""
     executed: int = 0
     evidence: set[bytes] = field(default_factory=set)
-    """The validators against which it holds evidence of equivocation."""
+    """The validators against which the node holds evidence of equivocation."""
     state: dict[bytes, bytes] = field(default_factory=dict)
-    """Its state store, rebuilt from what was flushed."""
+    """The node's state store, rebuilt from the writes that the node has flushed to disk."""
     was_put_back: bool = False
-    """Whether its disk has ever been emptied or restored from a backup."""
+    """Whether the node's disk has ever been emptied or restored from a backup."""
     forgotten: set[_Place] | None = field(default_factory=set)
-    """The steps that it journalled but the backup lacks. None until the backup's journal has been seen."""
+    """The consensus steps for which the node had journalled a message that its restored backup lacks. None until the
+    checker has seen the backup's vote journal.
+    """
     quiet_up_to: tuple[int, int] = (-1, -1)
-    """The latest (epoch, view) among the forgotten steps that are still undecided. It must not vote up to there."""
+    """The latest (epoch, view) in which the node signed an undecided step that it then lost in a restore from a backup.
+    The node must not vote in that view or an earlier one.
+    """
 
     # Since its last start
     is_up: bool = False
     is_waiting: bool = False
-    """Whether it is still waiting for q - 1 peers to reply, and so may not sign (P20)."""
+    """Whether the node has just started and is still waiting for q - 1 peers to reply, and so may not sign (P20)."""
     serial: int | None = None
-    """The serial number of its Inquiry."""
+    """The serial number of the Inquiry message that the node sent to its peers on starting."""
     answered: set[bytes] = field(default_factory=set)
     shown: dict[tuple[bytes, _Place], bytes] = field(default_factory=dict)
-    """The signed bytes that it has received from Byzantine validators, by author and step."""
+    """The signed bytes that the node has received from Byzantine validators, by author and consensus step."""
     owes_evidence: dict[bytes, int] = field(default_factory=dict)
     """For each equivocating validator, the deadline by which this node must have journalled the evidence."""
 
     def copied(self) -> "CheckedNode":
-        """Return an independent copy, without the state that a restart resets."""
+        """Return an independent copy of this node's record, without the fields that a restart resets."""
         kept = replace(self, evidence=set(self.evidence), state=dict(self.state), is_up=False, is_waiting=False)
         return replace(kept, forgotten=set(), serial=None, answered=set(), shown={}, owes_evidence={})
 
@@ -181,9 +187,10 @@ class Chain:
 
 
 def lost_votes(life: CheckedNode, before: Mapping[_Place, bytes], now: Mapping[_Place, bytes]) -> list[_Place]:
-    """Return the steps missing from a journal that neither the tip nor a later view has made obsolete (P19).
+    """Return the consensus steps whose messages a node has lost from its vote journal but still needs (P19).
 
-    Steps that were lost by restoring a backup are excused, but later losses are not.
+    A message is no longer needed once the node's tip or a later view has made it obsolete. Messages that were lost by
+    restoring a backup are excused, but later losses are not.
     """
     lost = [
         place

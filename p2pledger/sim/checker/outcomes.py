@@ -29,7 +29,7 @@ class _Outcome:
     """The hash of the next epoch configuration, if this is an epoch's last block under protocol version 1."""
 
     def has_leaves(self, hashes: Sequence[bytes]) -> bool:
-        """Return whether the root matches these leaf hashes, combined with `named` if that is set (A3)."""
+        """Return whether this height's effects root and receipts match these Merkle leaf hashes (A3)."""
         root = merkle_root(hashes)
         whole = root if self.named is None else tagged_hash(b"p2pl/last-block/1", root + self.named)
         return whole == self.root and list(hashes[: len(self.receipts)]) == [receipt.leaf for receipt in self.receipts]
@@ -91,13 +91,13 @@ class Outcomes:
         self._submitted.add(transaction.id)
 
     def store(self, body: bytes) -> None:
-        """Record a batch that an honest node has made durable."""
+        """Record a transaction batch that an honest node has made durable."""
         batch = sha256(body).digest()
         if batch not in self._ordered:
             self._bodies.setdefault(batch, body)
 
     def list_roots(self, header: Header, executed_before: int) -> None:
-        """Check the roots of earlier heights that a committed header lists (6, I8)."""
+        """Check the effects and state roots that a committed header lists against the results of execution (6, I8)."""
         for height, root in enumerate(header.effects_roots, executed_before + 1):
             self._listed[height] = root
             known = self._by_height.get(height)

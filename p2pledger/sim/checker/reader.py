@@ -48,8 +48,9 @@ class Statement:
     """The bytes that the signature covers."""
     signature: bytes
     block: tuple[int, int, bytes] | None
-    """The (view, height, hash) of the block that a proposal or vote is for, that a VIEW-CHANGE claims, or that is the
-    highest claim in a NEW-VIEW.
+    """The (view, height, hash) of the block that this message refers to.
+
+    That is the block of a proposal or vote, the block that a VIEW-CHANGE claims, or the highest claim in a NEW-VIEW.
     """
 
     @property
@@ -78,10 +79,10 @@ class ParsedWireMessage:
     statements: tuple[Statement, ...] = ()
     """All signed statements in the message, including those in certificates and quoted claims."""
     own: Statement | None = None
-    """The main statement of an Agreement message, which the sender wrote or is repeating."""
+    """The top-level consensus message in an Agreement message, which the sender either signed or is passing on."""
     headers: tuple[Header, ...] = ()
     standing: tuple[int, int, int] | None = None
-    """The (epoch, view, committed height) of a Status. During a view change, this is the view being left."""
+    """The (epoch, view, committed height) in a Status message. During a view change, the view is the one being left."""
     serial: int | None = None
     """The serial number of an Inquiry or its answer."""
     origin: bytes | None = None
@@ -92,13 +93,13 @@ class ParsedWireMessage:
 
 @dataclass(frozen=True, slots=True)
 class Record:
-    """The contents of a journal record."""
+    """The contents of a record in a node's vote journal."""
 
     kind: int
     statements: tuple[Statement, ...] = ()
     """The NEW-VIEW of a ViewRecord, the unsigned vote of a VoteRecord, or the two messages of an EvidenceRecord."""
     view: tuple[int, int] | None = None
-    """(epoch, view) of a ViewRecord."""
+    """The (epoch, view), if this is a ViewRecord."""
 
 
 def _kind(value: Any) -> int:
@@ -269,9 +270,9 @@ class Reader:
         )
 
     def read_evidence(self, operations: bytes) -> list[tuple[Statement, Statement]]:
-        """Return the pairs of conflicting statements in a validator node's operations (P14).
+        """Return the pairs of conflicting signed messages that a validator's node submits as evidence (P14).
 
-        The node's other duties have nothing to do with consensus, and are skipped.
+        The node's other operations have nothing to do with consensus, and are skipped.
         """
         pairs = []
         for operation in listed(unpack(operations)):

@@ -24,7 +24,7 @@ APPROVAL = b"\x18p2pl/guardian-approval/1"
 """The length-prefixed purpose tag of a guardian's approval."""
 
 Place = tuple[int, int]
-"""(height, index in the block)."""
+"""A transaction's position in the chain: (height, index in the block)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,12 +118,14 @@ class Recoveries:
     # The state at a height
 
     def began(self, recovery: bytes) -> int | None:
-        """Return the height at which a recovery started, or None if it is unknown."""
+        """Return the height at which a wallet recovery started, or None if the recovery is unknown."""
         found = self._recoveries.get(recovery)
         return None if found is None else found.place[0]
 
     def is_known(self, pid: bytes, key: bytes) -> bool:
-        """Return whether this key is, was or was proposed as the patient's."""
+        """Return whether this is the patient's current key, a former key, or a key that a wallet recovery
+        has proposed.
+        """
         return any(key == other for _, other in self._patients[pid].keys) or any(
             each.pid == pid and each.key == key for each in self._recoveries.values()
         )
@@ -154,7 +156,10 @@ class Recoveries:
             raise InvariantBroken(f"F-25: {who}, but the patient's key was frozen")
 
     def judge_recovered(self, who: str, recovery: bytes, height: int, times: Mapping[int, int]) -> tuple[bytes, bytes]:
-        """Check a share released for a recovery, and return (box key, capsule hash). Raises InvariantBroken."""
+        """Check a key share released for a wallet recovery. Raises InvariantBroken.
+
+        Return the patient's new box key, and the hash of the capsule that holds their old keys.
+        """
         found, final = self._recoveries[recovery], self._finals.get(recovery)
         if final is None or final[0] > height:
             raise InvariantBroken(f"F-24: {who}, but the recovery was not final")

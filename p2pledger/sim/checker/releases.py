@@ -26,14 +26,22 @@ DECIDED, ACTIVATED, REPORTED, TABLE_MADE = 30, 44, 45, 46
 POP = b"\x11p2pl/access-pop/1"
 """The length-prefixed purpose tag of a reader's proof of possession."""
 HEARTBEATS_MAX = 2
-"""A node whose last block is older than this many heartbeats may be out of date, and must not release shares."""
+"""A node whose last block is older than this many heartbeat intervals may be out of date, and must not release key
+shares.
+"""
 CAPSULES_TRIED = 6
-"""The number of capsules per run for which every subset of the released shares is tried."""
+"""The number of encrypted record keys per run that the checker tries to decrypt with every subset of the released
+shares.
+"""
 
 Ref = tuple[bytes, int]
-"""(batch, index) for a record, or (capsule hash, 0) for the keys that are escrowed for a recovery."""
+"""What a key share decrypts: (record batch, index) for a record, or (capsule hash, 0) for the keys that are escrowed
+for a wallet recovery.
+"""
 Sharing = tuple[int, int]
-"""(key epoch, share epoch) for a threshold key, or (0, table number) for one-time secrets."""
+"""The identifier of one set of key shares: (key epoch, share epoch) for a threshold key, or (0, deposit table number)
+for one-time secrets.
+"""
 
 
 @dataclass(slots=True)
@@ -127,14 +135,14 @@ class Releases:
         """By node, the accesses for which a reader holds a valid share from it."""
 
     def watch(self, liars: Collection[int]) -> None:
-        """Start checking. Call this at the start of a run whose chain has the health contracts."""
+        """Start checking key releases. Call this at the start of a run whose chain has the health contracts."""
         self._is_watching = True
         self.liars |= set(liars)
 
     # From the chain
 
     def take(self, header: Header, done: Sequence[tuple[Transaction, Receipt]]) -> None:
-        """Record the results of a height. Heights may arrive out of order."""
+        """Record the transactions and receipts of one height. Heights may arrive out of order."""
         if not self._is_watching:
             return
         self._times[header.height] = header.time_ms
@@ -228,15 +236,15 @@ class Releases:
         self._disks[node][sharing] = secret
 
     def deleted(self, node: int, sharing: Sharing) -> None:
-        """Record that a node has deleted a share."""
+        """Record that a node has deleted its share of a threshold key."""
         self._disks[node].pop(sharing, None)
 
     def entered(self, node: int, access_id: bytes, ref: Ref) -> None:
-        """Record that an entry in a node's release log has become durable."""
+        """Record that a node has durably logged a key release for this access and record."""
         self._entries[node].add((access_id, ref))
 
     def released(self, share: Share) -> None:
-        """Check a share that a node has released. Raises InvariantBroken (I-1, I-2, I-4, I-5, I-9)."""
+        """Check that a node was allowed to release this key share. Raises InvariantBroken (I-1, I-2, I-4, I-5, I-9)."""
         if share.node not in self.liars:
             if (share.access_id, share.ref) not in self._entries[share.node]:
                 raise InvariantBroken(f"I-9: node {share.node} released a share before its log entry was durable")
@@ -415,7 +423,7 @@ class Releases:
         }
 
     def is_settled(self) -> bool:
-        """Return whether the honest nodes have reported all their log entries on the chain."""
+        """Return whether the honest nodes have reported all of their logged key releases on the chain."""
         return not any(self._missing(node) for node in self._entries if node not in self.liars)
 
     def _missing(self, node: int) -> dict[bytes, tuple[int, int]]:

@@ -24,7 +24,10 @@ def named(said: Statement) -> str:
 
 
 class SignedMessageChecker:
-    """All statements seen on the wire, and all that honest validators have made durable."""
+    """The checker for signed consensus messages.
+
+    It tracks all messages seen on the wire, and all that honest validators have written to their vote journals.
+    """
 
     def __init__(self, terms: KnownEpochs, liars: frozenset[bytes]) -> None:
         self._terms = terms
@@ -109,7 +112,9 @@ class SignedMessageChecker:
             self._commits.setdefault(said.block[2], {})[key] = None
 
     def votes_for(self, said: Statement) -> int:
-        """Return how many validators appear to have cast this vote, which bounds what any node can hold."""
+        """Return how many validators appear to have cast this vote. No node can hold more copies of the
+        vote than that.
+        """
         assert said.block is not None
         return len(self._votes.get((said.kind, said.epoch, said.view, *said.block[1:]), ()))
 
@@ -120,7 +125,10 @@ class SignedMessageChecker:
         return self._durable[said.author].get(said.place) == said.signed
 
     def record(self, said: Statement) -> None:
-        """Check a statement that an honest validator has journalled. It may send no other for that step."""
+        """Check a consensus message that an honest validator has written to its vote journal.
+
+        From then on, the validator may send no different message for the same step.
+        """
         durable, moment = self._durable[said.author], (said.epoch, said.view)
         left = self._left.get(said.author, (0, 0))
         if said.kind <= COMMIT and said.place not in durable and moment < left:

@@ -21,10 +21,10 @@ def liveness_bound_ms(f: int, timeout_ms: int, delay_max_ms: int, slack_ms: int 
 
 
 def statements_kept_max(n: int, window: int) -> int:
-    """Return the maximum number of peers' statements that a replica may hold (I10, P23).
+    """Return the maximum number of its peers' consensus messages that a replica may hold in memory (I10, P23).
 
-    That is two PREPAREs and two COMMITs per author, height in the window and view kept; one PRE-PREPARE per height and
-    view from the current one on; and one VIEW-CHANGE per author.
+    That is two PREPAREs and two COMMITs for each author, each height that is open for voting and each view that is
+    kept; one PRE-PREPARE per height and view from the current view on; and one VIEW-CHANGE per author.
     """
     views = 2 * VIEWS_KEPT + 1
     return 2 * 2 * n * window * views + window * (VIEWS_KEPT + 1) + n

@@ -20,13 +20,13 @@ from p2pledger.sim.core.world import Core, CoreFaults
 from p2pledger.sim.faults import AIMS
 
 HEIGHTS = 30
-"""The world heals when it reaches this height, or after FAULTY_MS if that comes first."""
+"""All faults end when the chain reaches this height, or after FAULTY_MS if that comes first."""
 FAULTY_MS = 20_000
 
 
 @dataclass(slots=True)
 class CoreResult:
-    """The outcome of one seed."""
+    """The outcome of running the core simulation with one seed."""
 
     seed: int
     heights: list[int]
@@ -37,7 +37,7 @@ class CoreResult:
     delivered: int
     """The number of messages that arrived."""
     recovery_ms: int
-    """The virtual time from healing until every honest validator had committed two new heights."""
+    """The virtual time from the end of all faults until every honest validator had committed two new heights."""
     trace: str
     """A digest of all deliveries, in order, and of the chain. A seed gives the same digest on every machine."""
     reached: Counter[str] = field(default_factory=Counter)
@@ -79,7 +79,7 @@ def draw_faults(chance: random.Random) -> CoreFaults:
 
 
 def draw(seed: int, n: int, is_really_signed: bool = False) -> Core:
-    """Create the world for a seed."""
+    """Create the simulated cluster and its faults for a seed."""
     chance = random.Random(f"draw core {seed} {n}")
     faults = draw_faults(chance)
     liars: dict[int, str] = {}
@@ -96,12 +96,18 @@ def draw(seed: int, n: int, is_really_signed: bool = False) -> Core:
 
 
 def run_seed(seed: int, n: int, heights: int = HEIGHTS, is_really_signed: bool = False) -> CoreResult:
-    """Run one seed through faults and healing. Raises InvariantBroken, with the command that replays the failure."""
+    """Simulate one seed: inject its faults, end them, and check that consensus makes progress.
+
+    Raises InvariantBroken, with the command that replays the failure.
+    """
     return run_world("core", lambda: draw(seed, n, is_really_signed), seed, n, heights)
 
 
 def run_world(layer: str, make: Callable[[], Core], seed: int, n: int, heights: int = HEIGHTS) -> CoreResult:
-    """Run the world that `make` creates, like `run_seed`. This serves every layer that consists of replicas only."""
+    """Run the simulated cluster that `make` creates, like `run_seed`.
+
+    Every simulation layer that consists of consensus replicas only uses this function.
+    """
     try:
         core = make()
         recovery_ms = _run(core, heights)

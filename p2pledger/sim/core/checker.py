@@ -14,7 +14,7 @@ from p2pledger.primitives.ids import BlockHash, Height, ValidatorId
 from p2pledger.sim.checker import InvariantBroken
 
 Place = tuple[int, int, BlockHash]
-"""(view, height, hash)."""
+"""A block as votes identify it: (view, height, hash)."""
 
 
 class CoreChecker:

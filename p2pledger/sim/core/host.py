@@ -33,14 +33,19 @@ from p2pledger.sim.core.signatures import Signatures
 from p2pledger.storage.memory import MemoryLedgerStore
 
 TURN_EVENTS_MAX = 1_000
-"""The maximum number of events in one turn. More than this indicates an endless loop."""
+"""The maximum number of events that one incoming event may cause at a host. More than this indicates an
+endless loop.
+"""
 STATUS_MS = 20
 """The minimum interval between replies to one validator's Status messages, as in the engine (P23)."""
 
 
 @dataclass(frozen=True, slots=True)
 class HostInquiry:
-    """A starting host's request for the messages of its own that its peers hold (P20). Replies repeat the serial."""
+    """A starting host's request to its peers for any consensus messages that it signed earlier (P20).
+
+    Replies repeat the request's serial number.
+    """
 
     serial: int
 
@@ -144,7 +149,10 @@ class HostSurroundings(Protocol):
 
 
 class Host:
-    """One validator, or one copy of a twinned validator. Its store survives a crash; its replica does not."""
+    """One simulated validator, or one of the two copies of a validator that runs twice.
+
+    Its store survives a crash; its replica does not.
+    """
 
     def __init__(self, index: int, seat: int, founding: VerifiedGenesis, surroundings: HostSurroundings) -> None:
         self.index = index
@@ -195,7 +203,7 @@ class Host:
         self.perform([], self.replica.start())
 
     def kept(self, journalled: list[BlockHash]) -> set[BlockHash]:
-        """Return the uncommitted blocks whose bodies the store has, which is all journalled ones (P16b)."""
+        """Return the uncommitted blocks whose bodies this host has: every block in its vote journal (P16b)."""
         return {*journalled}
 
     def stop(self) -> None:
@@ -339,7 +347,10 @@ class Host:
             self._around.judge.committed(record.header, record.certificate is not None)
 
     def say(self, message: Message) -> list[on.Event]:
-        """Sign a journalled message, report it to the checker, broadcast it, and return it as the host's own event."""
+        """Sign a message that is in the vote journal, report it to the checker, and broadcast it.
+
+        Return the event that delivers the message to this host's own replica.
+        """
         self._around.signing(self)
         said = statement(self.founding.chain, message)
         if self.is_honest:

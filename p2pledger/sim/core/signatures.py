@@ -24,7 +24,7 @@ class Signatures(Protocol):
 
 
 class Ed25519:
-    """Real Ed25519 signatures, which cost about 20 times as much as the table."""
+    """Real Ed25519 signatures, which cost about 20 times as much as the simulated ones of `Oracle`."""
 
     def __init__(self, keys: Sequence[SigningKey]) -> None:
         """Use these keys, given in validator order."""
@@ -40,7 +40,10 @@ class Ed25519:
 
 
 class Oracle:
-    """A table of everything that was signed. It cannot be forged, because only its entries are accepted."""
+    """A fast simulated signature scheme: a table of everything that was signed.
+
+    Signatures cannot be forged, because only the table's entries are accepted.
+    """
 
     def __init__(self, keys: Sequence[SigningKey]) -> None:
         """Use these keys, given in validator order. Only their public halves are needed."""
@@ -56,5 +59,7 @@ class Oracle:
         return signature
 
     def verify(self, public: bytes, message: bytes, signature: bytes) -> bool:
-        """Return whether the signature is in the table. Computing the right digest is not enough."""
+        """Return whether the signature is in the table of issued signatures. Computing the right digest is
+        not enough.
+        """
         return self._signed.get((public, message)) == signature

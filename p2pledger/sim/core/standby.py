@@ -63,7 +63,9 @@ class StandbyHost(Host):
         return self.notary.speaker != self.life
 
     def speak(self, life: Bytes16) -> None:
-        """Become the active copy, and start with the guard's journal of everything that either copy has signed."""
+        """Become the validator's active copy, starting from the double-sign guard's journal of all that it
+        has signed.
+        """
         self._news = JournalUpdates(life, self.store)
         journal = self.notary.entrust(life)
         if journal is not None:
@@ -162,7 +164,7 @@ class StandbyWorld(Core):
 
 
 def draw(seed: int, n: int) -> StandbyWorld:
-    """Create the world for a seed."""
+    """Create the simulated cluster, with its standby nodes and faults, for a seed."""
     chance = random.Random(f"draw spares {seed} {n}")
     faults: CoreFaults = draw_faults(chance)
     seats, f = chance.sample(range(n), n), (n - 1) // 3
@@ -180,5 +182,8 @@ def draw(seed: int, n: int) -> StandbyWorld:
 
 
 def run_seed(seed: int, n: int, heights: int = HEIGHTS) -> CoreResult:
-    """Run one seed through faults and healing. Raises InvariantBroken, with the command that replays the failure."""
+    """Simulate one seed with standby nodes: inject its faults, end them, and check the invariants.
+
+    Raises InvariantBroken, with the command that replays the failure.
+    """
     return run_world("spares", lambda: draw(seed, n), seed, n, heights)

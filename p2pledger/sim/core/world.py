@@ -51,7 +51,9 @@ class CoreFaults:
     crash: float = 0.0
     """The probability of a crash between any two effects."""
     crash_at: str = ""
-    """A kind of write (`Prepare`, `LockRecord`, …) in whose turns the probability of a crash is `crash_aimed`."""
+    """A kind of write (`Prepare`, `LockRecord`, …). While a node handles an event that makes such a write, the
+    probability of a crash is `crash_aimed`.
+    """
     crash_aimed: float = 0.0
     disk: float = 0.0
     """The probability that a write fails, after which the node restarts from its durable data."""
@@ -63,7 +65,7 @@ class CoreFaults:
     isolate: float = 0.0
     isolate_ms: int = 1_000
     idle: float = 0.0
-    """The probability, every 500 ms, that work runs out or resumes."""
+    """The probability, every 500 ms, that the validators run out of transactions to propose, or get new ones."""
     unfair: float = 0.0
     """The probability, every 500 ms, that a validator suspects its primary of censorship (P24)."""
 

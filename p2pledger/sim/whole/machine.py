@@ -40,7 +40,9 @@ class Hazards:
     """The faults that can hit a machine until the world heals. Probabilities are per durable write."""
 
     aim: str = ""
-    """A kind of journal record. Writes that contain one, and the sends after them, are the targets of `kill_aimed`."""
+    """A kind of vote journal record. During a write that contains such a record, and during the sends that follow, the
+    node is killed with probability `kill_aimed`.
+    """
     kill_aimed: float = 0.0
     disk_fails: float = 0.0
     disk_s: float = 0.004
@@ -131,7 +133,10 @@ class Machine:
         raise StoreError(f"a write of {self.name} failed: {how}")
 
     def about_to_say(self) -> None:
-        """Perhaps kill the node between two sends, if the turn is a target. Called after each message to a peer."""
+        """Randomly kill the node between two sends, if they follow the kind of write in `Hazards.aim`.
+
+        Called after each message to a peer.
+        """
         if self._aimed_at and self._chance.random() < self.hazards.kill_aimed:
             self.kill("between sends")
 
@@ -205,7 +210,7 @@ class Machine:
         self._testimony.observer.delivered(now_ms, self._seats[event.node], self.index, event.body)
 
     def flushed(self, flush: StateFlush) -> None:
-        """Report a durable state flush to the checker."""
+        """Report to the checker that a checkpoint's state changes are durable."""
         if not self.is_dead:
             self._testimony.flushed(self.index, flush)
 

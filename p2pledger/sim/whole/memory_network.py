@@ -174,7 +174,7 @@ class Pipe:
         self._network.arrives(at, self)
 
     def listen_in(self, data: bytes) -> None:
-        """Show the tap every frame that `data` completes."""
+        """Pass every frame that `data` completes to the network's `tap` callback, which observes all traffic."""
         if self._skip:
             skipped = min(self._skip, len(data))
             self._skip -= skipped

@@ -77,7 +77,7 @@ class Trouble:
 
 @dataclass(slots=True)
 class WholeResult:
-    """The outcome of one seed."""
+    """The outcome of running the whole-node simulation with one seed."""
 
     seed: int
     heights: list[int]
@@ -86,7 +86,7 @@ class WholeResult:
     virtual_s: float
     receipts: int
     trace: str
-    """Digest of every event in order."""
+    """A digest of all of the run's events, in order."""
     reached: Counter[str] = field(default_factory=Counter)
     events: list[str] | None = None
 
@@ -126,7 +126,10 @@ def draw(seed: int, n: int) -> tuple[Trouble, Parameters]:
 
 
 def healed_bound_s(f: int, parameters: Parameters) -> float:
-    """Return how long a new transaction may take after healing: the engine bound plus the time to reconnect (I9)."""
+    """Return how long a new transaction may take once all faults have ended (I9).
+
+    This is the bound for the engine simulation, plus the time that the nodes need to reconnect.
+    """
     cap_ms = parameters.timeout_cap_ms
     return liveness_bound_ms(f, cap_ms, round(HEALED_DELAY_S[1] * 1000), 2 * cap_ms) / 1000 + LINKS_S
 

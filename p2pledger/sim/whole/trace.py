@@ -73,7 +73,7 @@ class RunRecorder:
         self.observer.appended(node, blocks)
 
     def flushed(self, node: int, flush: StateFlush) -> None:
-        """Report a durable state flush."""
+        """Report to the checker that a checkpoint's state changes are durable."""
         root = flush.tree.get(b"r" + flush.height.to_bytes(8, "big"))
         self.observer.flushed(node, flush.height, root, flush.writes, flush.effects)
 
@@ -102,7 +102,7 @@ class RunRecorder:
 
 
 def kind_of(write: LedgerWrite) -> str:
-    """Return the kind of a write, as kills target it: the vote's or record's type, AppendBlock or PutBody."""
+    """Return the name by which `Hazards.aim` selects a write: its vote or record type, AppendBlock or PutBody."""
     match write:
         case PutJournal(VoteRecord(message)):
             return type(message).__name__
