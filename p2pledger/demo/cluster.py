@@ -39,7 +39,7 @@ STOP_S_MAX = 30.0
 ANSWER_BYTES_MAX = 4 * 1024 * 1024
 
 Links = Iterable[tuple[str, str]]
-"""Pairs of member names."""
+"""The pairs of members, by name, whose nodes are linked directly."""
 
 
 @dataclass
@@ -139,7 +139,7 @@ class Cluster:
 
     @property
     def names(self) -> tuple[str, ...]:
-        """All members, in the order they were given."""
+        """The names of all members, in the order in which they were given."""
         return tuple(self.members)
 
     @property
@@ -186,7 +186,7 @@ class Cluster:
             member.layout.config.write_text(render_config((own.p2p, own.client, own.ops), others))
 
     def line(self) -> list[tuple[str, str]]:
-        """Return links that connect the members in a line."""
+        """Return peer links that connect each member only to its neighbours in a line."""
         return list(zip(self.names, self.names[1:], strict=False))
 
     def mesh(self, without: Links = ()) -> list[tuple[str, str]]:

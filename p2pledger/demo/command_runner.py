@@ -22,7 +22,7 @@ RULES = {"heartbeat_ms": 1_000, "checkpoint_interval": 2}
 
 @dataclass(frozen=True, slots=True)
 class CommandRunner:
-    """A running consortium, with a private folder for each person who runs commands."""
+    """A helper that runs commands against a running consortium, with a private folder for each person."""
 
     narrator: Narrator
     cluster: Cluster
@@ -42,7 +42,7 @@ class CommandRunner:
         return await self._run(who, [*words], self.as_person(who, at), fails_with)
 
     def as_person(self, who: str, at: str) -> list[str]:
-        """Return the options that would come from the environment on a person's own machine."""
+        """Return the command-line options that a person would set as environment variables on their own machine."""
         nodes = [f"{one.host}:{one.port}={one.key.hex()}" for one in self.cluster.addresses()]
         genesis = self.cluster.member(at).layout.genesis
         found = ["--genesis", str(genesis), "--wallet", str(self.desk(who) / "wallet"), "--at", at]

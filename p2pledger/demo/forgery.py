@@ -16,7 +16,10 @@ from p2pledger.primitives.crypto import SigningKey
 
 
 def forgeries(export: bytes, lookalike: VerifiedGenesis, consensus_keys: Sequence[SigningKey]) -> dict[str, bytes]:
-    """Return the forged files by description. `lookalike` is another chain, whose validators' keys the forger has."""
+    """Return forged versions of an exported access log, keyed by a description of the forgery.
+
+    `lookalike` is another chain, whose validators' keys the forger has.
+    """
     document = json.loads(export)
     anchor = read_export(export).anchor
     votes = anchor.certificate.votes

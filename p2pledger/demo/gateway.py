@@ -98,7 +98,7 @@ async def _show(say: Say, folder: Path, url: str, examples: list[Example]) -> No
 
 @asynccontextmanager
 async def hospital(cluster: Cluster, folder: Path, *, vault: bool) -> AsyncIterator[tuple[str, list[Example]]]:
-    """Start the first member's systems, and yield the gateway's URL and the sample requests."""
+    """Start the demo hospital's systems and FHIR gateway, and yield the gateway's URL and the sample requests."""
     behind, wallets = R4Server(), {name: Wallet(secrets.token_bytes(32)) for name in (OPEN, CLOSED)}
     patients = {str(behind.load(sample(name))): wallet for name, wallet in wallets.items()}
     async with trio.open_nursery() as nursery:

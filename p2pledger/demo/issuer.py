@@ -33,7 +33,7 @@ class Issuer:
         return jwt.encode({"alg": "ES256", "kid": self._key.kid}, said, self._key)
 
     def description(self) -> dict[str, object]:
-        """Return the discovery document."""
+        """Return the identity provider's discovery document."""
         return {"issuer": self.url, "jwks_uri": f"{self.url}/keys", **self.described}
 
     def keys(self) -> object:

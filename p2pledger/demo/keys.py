@@ -22,7 +22,7 @@ from p2pledger.threshold.group import Scalar, as_scalar, base_times, times
 from p2pledger.threshold.shamir import combine, combine_points
 
 NEEDED = 3
-"""The number of shares needed: t = n − f, with four validators."""
+"""The number of key shares needed to decrypt a record: t = n − f, with four validators."""
 
 
 async def generate_threshold_key(stage: DemoStage) -> None:

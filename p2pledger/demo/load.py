@@ -41,11 +41,11 @@ class Load:
     latencies_s: list[float] = field(default_factory=list)
     in_flight: int = 0
     enough: trio.Event = field(default_factory=trio.Event)
-    """Set once `wanted` transactions are in flight."""
+    """An event that is set once `wanted` transactions are in flight."""
     is_done: bool = False
 
     async def run(self) -> None:
-        """Submit everything, and return when every transaction has a verified receipt."""
+        """Submit all the record batches, and return when every transaction has a verified receipt."""
         async with trio.open_nursery() as nursery:
             for client, pid, organisation in self.clients:
                 nursery.start_soon(self._all_of, client, pid, organisation)

@@ -36,7 +36,7 @@ class Narrator:
         self._console.print(text, highlight=False)
 
     def check(self, promise: str, holds: bool, found: str = "") -> None:
-        """Print a claim with a tick, or raise DemoFailed if it does not hold."""
+        """Print one of the demo's claims with a tick mark, or raise DemoFailed if the claim is false."""
         shown = f" — {found}" if found else ""
         if not holds:
             raise DemoFailed(f"the demo could not confirm this claim: {promise}{shown}")

@@ -84,7 +84,7 @@ async def client_of(stack: AsyncExitStack, stage: DemoStage, account: SigningKey
 
 
 async def enter(stage: DemoStage, persona: Persona, kind: str, organisation: str) -> None:
-    """Register a persona: signed by its own key, cosigned by the organisation."""
+    """Register a person's identity at an organisation. The person signs, and the organisation cosigns."""
     sponsor = stage.organisations[organisation].account
     async with AsyncExitStack() as stack:
         client = await client_of(stack, stage, persona.signing, organisation)

@@ -73,8 +73,9 @@ def _directions(wallet: Wallet, addresses: Mapping[str, str]) -> str:
 
 
 async def live_story(stage: DemoStage) -> Wallet:
-    """Create a patient whose log has a read, a refusal, an emergency access and an erasure request. Return
-    the wallet.
+    """Create a demo patient with some history, and return the patient's wallet.
+
+    The history has an allowed read, a denied request, an emergency access and an erasure request.
     """
     await stage.cluster.wait_ready()
     async with all_clients(stage):

@@ -28,7 +28,7 @@ from p2pledger.storage.release_entries import ReleaseLog
 UNPROVEN = 5
 """The exit status for a proof that does not verify."""
 EXPECTED = (Code.OK, Code.E_SCOPE, Code.E_NO_CONSENT, Code.E_REVOKED, Code.OK, Code.E_EXPIRED)
-"""The decisions on the access requests of the earlier steps, in order."""
+"""The decisions that the patient's access log must show for the demo's earlier access requests, in order."""
 
 
 async def read_log(stage: DemoStage) -> bytes:

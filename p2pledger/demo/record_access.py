@@ -26,7 +26,7 @@ HOUR_MS = 3_600_000
 
 @dataclass(frozen=True, slots=True)
 class Read:
-    """A completed read, under a consent that expires soon."""
+    """The result of the doctor's read of the patient's records, under a consent that expires soon."""
 
     ticket: Ticket
     index: ChartIndex
@@ -35,7 +35,7 @@ class Read:
 
 
 async def read_allergies(stage: DemoStage, manifest: Manifest, served: DemoVaultService) -> Read:
-    """Have the doctor read the seven allergies, and check that an eighth record is refused."""
+    """Have the doctor read the seven allergy records, and check that a record outside the consent is refused."""
     narrator, doctor, patient = stage.narrator, stage.doctor, stage.patient[A]
     narrator.step(6, "The doctor reads records: the ledger logs the request, then three nodes release their key shares")
     assert doctor is not None

@@ -12,7 +12,7 @@ _OVERLAP_BYTES = 4096
 
 
 def files_with(folders: Iterable[Path], needles: Collection[bytes]) -> set[Path]:
-    """Return the files in or below these folders that contain any of the needles."""
+    """Return the files in or below these folders that contain any of the given byte strings."""
     return {path for folder in folders for path in folder.rglob("*") if path.is_file() and _contains(path, needles)}
 
 
@@ -24,9 +24,10 @@ def _contains(path: Path, needles: Collection[bytes]) -> bool:
 
 
 def memory_has(pid: int, needles: Collection[bytes]) -> list[bool]:
-    """Return, for each needle, whether a process's writable memory contains it.
+    """Return, for each of the given byte strings, whether a process's writable memory contains it.
 
-    Memory-mapped LMDB files are skipped, because they count as files. Raises OSError if the memory may not be read.
+    Memory-mapped LMDB files are skipped, because the file search covers them. Raises OSError if the memory may not be
+    read.
     """
     found = [False] * len(needles)
     for chunk in _memory(pid):

@@ -42,7 +42,7 @@ async def open_consoles(stage: DemoStage, *options: str) -> AsyncIterator[dict[s
 
 
 async def allow_allergies(stage: DemoStage, member: str) -> ConsentCard:
-    """Have the demo's patient consent to an organisation's staff reading the allergies."""
+    """Have the demo's patient grant a consent that lets an organisation's staff read the allergy records."""
     patient, (manifest, *_) = stage.patient[A], stage.vault(A).chart(stage.patient[A].did)
     reader, parts = stage.organisations[member].organisation, compartments_of(manifest, "allergy")
     grant, card = grant_consent(
@@ -56,7 +56,7 @@ async def allow_allergies(stage: DemoStage, member: str) -> ConsentCard:
 
 
 def tables_of(stage: DemoStage, member: str) -> Tables:
-    """Return the tables of an organisation's custodian service."""
+    """Open the database of an organisation's custodian service."""
     return Tables(stage.cluster.member(member).layout.office_tables, stage.organisations[member].custodian)
 
 

@@ -38,7 +38,7 @@ class StoppedNodeStores:
         self._executor = executor
 
     def execute_rest(self) -> None:
-        """Execute the blocks above the flushed state, as a restart would, but without flushing."""
+        """Execute the blocks that the state store does not reflect yet, as a restart would, but only in memory."""
         for height in range(self._state.height() + 1, self.tip + 1):
             _execute(self._executor, self._ledger, Height(height))
             if self._executor.checkpoint == height:
