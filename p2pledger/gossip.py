@@ -25,13 +25,15 @@ from p2pledger.primitives.ids import BatchId, ChainId, Height, NodeId
 SEEN_PER_ORIGIN = 8192
 """The number of relay serials remembered for each origin, to stop relays from looping."""
 SERIALS_EACH = 1 << 16
-"""Serials reserved per write, enough for minutes of votes. A node shown a forgotten relay skips this far past it."""
+"""How many relay serial numbers one write reserves, enough for minutes of votes. If a peer shows a node a relayed
+message that the node has forgotten sending, the node skips this far past that message's serial.
+"""
 KEPT_BYTES_MAX = 4 * 1024
-"""The largest relay kept to remind its origin. Votes are smaller, so fewer than SERIALS_EACH follow the
-last one kept.
+"""The largest relayed message that we keep in order to show its origin which serial it had reached. Votes are smaller,
+so an origin sends fewer than SERIALS_EACH messages after the last one that we kept.
 """
 REMINDED_EACH = 16
-"""A node that reuses serials is reminded once for each run of this many."""
+"""If a node reuses relay serial numbers, we send it its highest relayed message once per this many reused serials."""
 
 
 class Transmission(Value, frozen=True):
@@ -73,7 +75,10 @@ class Router:
         self.members, self._is_carried = nodes - {self.me}, self.me in nodes
 
     def link_up(self, node: NodeId) -> list[Transmission]:
-        """Add a link, tell all peers our links, and send the new peer its own highest relay."""
+        """Add a link, and announce our links to all peers.
+
+        Also send the new peer its own relayed message with the highest serial, in case it was restored from a backup.
+        """
         self.links.add(node)
         return [*self._tell_links(), *self._remind(node)]
 
@@ -93,7 +98,10 @@ class Router:
 
     @property
     def reaches_all(self) -> bool:
-        """Whether we have a link to every member. A broadcast then needs no relay, and so no durable serial."""
+        """Whether we have a link to every member.
+
+        A broadcast then needs no relaying, and so no serial number reserved on disk.
+        """
         return bool(self.links) and self.members <= self.links
 
     def broadcast(self, message: PeerMessage) -> list[Transmission]:
@@ -115,7 +123,9 @@ class Router:
         return [Transmission(tuple(sorted(self.links)), encode(self._relay(node, body)))]
 
     def reserve(self) -> int | None:
-        """Return the serial to reserve durably before the pending relays are sent, or None if enough are reserved."""
+        """Return the serial number to reserve on disk before pending relayed messages are sent, or None if
+        not needed.
+        """
         if self._serial <= self._reserved:
             return None
         self._reserved = self._serial + SERIALS_EACH
@@ -127,9 +137,10 @@ class Router:
         return Relay(self.me, destination, self._serial, body, signature)
 
     def on_relay(self, sender: NodeId, relay: Relay) -> tuple[bytes | None, list[Transmission]]:
-        """Handle a relay. Return its message, if that is new and for us, and the transmissions that forward it.
+        """Handle a relayed message.
 
-        Raise InvalidInput if the relay is forged.
+        Return its content, if that is new and meant for us, and the transmissions that forward it. Raise InvalidInput
+        if the origin's signature is invalid.
         """
         if relay.origin == self.me:
             self._recall(relay)
@@ -226,32 +237,35 @@ class BatchPool:
     transactions: int = 0
     bytes_of: dict[NodeId, int] = field(default_factory=dict)
     halvings: dict[NodeId, int] = field(default_factory=dict)
-    """How many times each origin's share has been halved as a penalty for junk (P23)."""
+    """How many times each origin's share of the pool has been halved as a penalty for sending junk batches (P23)."""
     changes: int = 0
     """A counter of additions and removals. If it is unchanged, so is the pool."""
 
     def is_full(self, origin: NodeId, coming: int = 0) -> bool:
-        """Tell whether an origin's share lacks room for a maximum-size batch, counting `coming` bytes on their way."""
+        """Tell whether an origin's share of the pool lacks room for a maximum-size batch, after `coming` more bytes."""
         return self.bytes_of.get(origin, 0) + coming + limits.BATCH_BYTES_MAX > self.share(origin)
 
     def share(self, origin: NodeId) -> int:
-        """Return the bytes that an origin may fill: an equal share, halved for junk, but at least one batch."""
+        """Return the pool bytes that an origin may fill: an equal share, halved per penalty, but at least one batch."""
         equal = max(self.bytes_max // self.origins, 2 * limits.BATCH_BYTES_MAX)
         return max(equal >> self.halvings.get(origin, 0), limits.BATCH_BYTES_MAX)
 
     def halve(self, origin: NodeId) -> None:
-        """Halve an origin's share, unless it is already down to one batch."""
+        """Halve an origin's share of the pool as a penalty, unless the share is already down to one batch."""
         if self.share(origin) > limits.BATCH_BYTES_MAX:
             self.halvings[origin] = self.halvings.get(origin, 0) + 1
 
     def double(self, origin: NodeId) -> None:
-        """Undo one halving of an origin's share."""
+        """Undo one halving of an origin's share of the pool."""
         left = self.halvings.pop(origin, 0) - 1
         if left > 0:
             self.halvings[origin] = left
 
     def add(self, pooled: PooledBatch, is_wanted: bool = False) -> bool:
-        """Add a batch. Return False if it is already here, or if there is no room and no pending block needs it."""
+        """Add a batch.
+
+        Return False if it is already in the pool, or if there is no room and no pending block needs it.
+        """
         if pooled.id in self.batches or (self.is_full(pooled.batch.origin) and not is_wanted):
             return False
         self.batches[pooled.id] = pooled

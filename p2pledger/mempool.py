@@ -8,7 +8,9 @@ from p2pledger.primitives.errors import Code, Rejected
 from p2pledger.primitives.ids import AccountKey, Nonce, TransactionId
 
 UNDECIDED_S = 2
-"""How many seconds of the chain's throughput are accepted in advance. Accepting more would only lengthen the queue."""
+"""The mempool accepts as many transactions as the chain commits in this many seconds. More would only lengthen the
+queue.
+"""
 UNDECIDED_LEAST = 1_000
 """The number of pending transactions that is always allowed, however slow or idle the chain has been."""
 _RATE_MS = 500
@@ -104,7 +106,7 @@ class Mempool:
         return taken
 
     def decided(self, sender: AccountKey, nonce: Nonce) -> None:
-        """Stop tracking a nonce that the chain has committed."""
+        """Stop tracking a sender's nonce, because the chain has committed a transaction with it."""
         if self._taken.pop((sender, nonce), None) is not None:
             self._decided += 1
 
@@ -123,7 +125,7 @@ class Mempool:
         self._bytes = 0
 
     def put_back(self, transactions: list[Transaction]) -> None:
-        """Return a dead batch's transactions to the front of the queue, except those committed in the meantime."""
+        """Requeue first the transactions of a batch that can no longer be ordered, except any committed since."""
         for transaction in reversed(transactions):
             if self._taken.get((transaction.body.sender, transaction.body.nonce)) == transaction.id:
                 self._waiting.appendleft(transaction)

@@ -71,13 +71,15 @@ class BatchAnnounce(Record, frozen=True, tag=7):
 
 
 class BatchRequest(Record, frozen=True, tag=8):
-    """A request to push these batches."""
+    """A request to send the transaction batches with these ids."""
 
     ids: BatchIds
 
 
 CLOCK = BlockHash(sha256(b"p2pledger/clock/1"))
-"""A HeaderRequest with this hash carries the sender's clock as its height. Older nodes find no block and ignore it."""
+"""A special hash: a HeaderRequest with it carries the sender's time in the height field. Older nodes ignore the
+request.
+"""
 AWAITED = BlockHash(sha256(b"p2pledger/awaited/1"))
 """A HeaderRequest with this hash says that the sender cannot vote until the chain reaches its height (P15, P20)."""
 
@@ -104,7 +106,7 @@ class HeaderRequest(Record, frozen=True, tag=9):
 
 
 class HeaderReply(Record, frozen=True, tag=10):
-    """The reply to a `HeaderRequest`."""
+    """The header that a `HeaderRequest` asked for."""
 
     header: Header
 
@@ -116,7 +118,7 @@ class RangeRequest(Record, frozen=True, tag=11):
 
 
 class SyncBlock(Record, frozen=True):
-    """One committed block with its bodies."""
+    """One committed block with its batch bodies, as sent in block sync."""
 
     header: Header
     bodies: tuple[bytes, ...]
@@ -131,7 +133,7 @@ class RangeReply(Record, frozen=True, tag=12):
 
     blocks: Annotated[tuple[SyncBlock, ...], Meta(min_length=1, max_length=limits.SYNC_RANGE_BLOCKS_MAX)]
     tail: Annotated[tuple[Header, ...], Meta(max_length=limits.SYNC_TAIL_HEADERS_MAX)]
-    """The headers from after the last block up to the certified one. Their bodies are requested next."""
+    """The headers after the reply's last block, up to the certified header. Their batch bodies are requested next."""
     certificate: Certificate
 
 
@@ -172,7 +174,9 @@ class StateShown(Record, frozen=True, tag=1):
 
     checkpoint: Height
     parts: Annotated[bytes, Meta(min_length=32 * PARTS, max_length=32 * PARTS)]
-    """The hashes of all parts of the state tree. They hash to the state root that a header lists."""
+    """The hashes of all parts (subtrees) of the state tree. Together they hash to the state root that a
+    header lists.
+    """
     gone: Height = Height(0)
     """The height up to which the sender may have only headers."""
 

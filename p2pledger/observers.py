@@ -22,23 +22,29 @@ from p2pledger.primitives.crypto import Domain, SigningKey, signed_bytes, verify
 from p2pledger.primitives.ids import ChainId, Height, Millis, NodeId, Signature
 
 PASS_MS = 7 * 24 * 3600 * 1000
-"""The lifetime of a pass. An observer that a member delists can get blocks from other nodes for this long."""
+"""The lifetime of an observer's pass. An observer that its member delists can get blocks from other nodes for this
+long.
+"""
 HOSTS_MAX = 6
 """The number of other sources suggested to a connecting observer, few enough to fit in a handshake."""
 WANTED = 3
-"""The number of sources followed at once. One honest source is enough to see the whole chain."""
+"""The number of nodes (sources) that an observer follows at once. One honest source is enough to see the
+whole chain.
+"""
 KNOWN_MAX = 64
-"""The number of sources remembered. Configured sources are always remembered."""
+"""How many possible sources of blocks an observer remembers. Sources in its settings are always remembered."""
 LOOK_MS = 10_000
-"""The interval between reviews of the sources. Each source reports its height more often than this."""
+"""How often an observer reviews the nodes that it follows. Each of them reports its height more often than this."""
 STRIKES_MAX = 3
-"""A source is dropped after lagging in this many consecutive reviews."""
+"""An observer stops following a node that has lagged in this many consecutive reviews."""
 STALE_MS = 30_000
 """The last block is stale once it is this much older than two heartbeats."""
 STALE_PATIENCE_MS = 30_000
-"""While the chain seems to have stalled, a source is replaced after this time."""
+"""While the chain seems to have stalled, an observer replaces one of the nodes that it follows after this time."""
 CHANGE_MS = 3600 * 1000
-"""The oldest source is replaced after this time in any case, so that an eclipse attack must be won repeatedly."""
+"""An observer replaces the node that it has followed longest after this time, so that an eclipse attack must succeed
+repeatedly.
+"""
 PAUSE_MS = 1_000
 PAUSE_MS_MAX = 60_000
 """The longest backoff for a source that could not be followed. The backoff starts at `PAUSE_MS` and doubles."""
@@ -74,7 +80,7 @@ class Reception(Record, frozen=True):
     refusal: str
     """Why the observer is not served, or an empty string if it is."""
     observer_pass: ObserverPass | None
-    """A new pass, if this member lists the observer."""
+    """A renewed permission to follow the chain, if the serving member's settings list the observer."""
     hosts: Annotated[tuple[ServingNode, ...], Meta(max_length=HOSTS_MAX)]
     """Other nodes that the observer can follow."""
 
@@ -84,7 +90,7 @@ def _pass_bytes(chain: ChainId, observer: NodeId, member: NodeId, until_ms: Mill
 
 
 def issue_pass(chain: ChainId, member: SigningKey, observer: NodeId, now_ms: int) -> ObserverPass:
-    """Create a pass for an observer, signed with the member's node key."""
+    """Create an observer's pass (its permission to follow the chain), signed with the member's node key."""
     issuer, until_ms = NodeId(member.public), Millis(now_ms + PASS_MS)
     return ObserverPass(observer, issuer, until_ms, member.sign(_pass_bytes(chain, observer, issuer, until_ms)))
 
@@ -204,7 +210,7 @@ class ObserverSources:
 
     me: NodeId
     draw: Callable[[int], int]
-    """Returns a random number below its argument."""
+    """A function that returns a random number below its argument."""
     own_pass: ObserverPass | None = None
     _known: dict[NodeId, _Known] = field(default_factory=dict)
     _tried: set[NodeId] = field(default_factory=set)
@@ -218,16 +224,19 @@ class ObserverSources:
         return self._followed.keys()
 
     def needs(self, node: NodeId) -> bool:
-        """Tell whether we follow a node, and so must not serve it. If two try each other, the smaller id serves."""
+        """Tell whether this observer follows a node, and so must not serve blocks to that node.
+
+        If two observers try to follow each other, the one with the smaller id serves.
+        """
         return node in self._followed or (node in self._tried and self.me > node)
 
     @property
     def failures(self) -> dict[NodeId, str]:
-        """Why each configured source that was tried could not be followed."""
+        """For each node in the settings that this observer tried and failed to follow, the reason."""
         return {node: one.failure for node, one in self._known.items() if one.is_own and one.failure}
 
     def settle(self, own: Mapping[NodeId, str]) -> None:
-        """Set the configured sources and their addresses."""
+        """Set the nodes that the settings tell this observer to follow, with their addresses."""
         for node, known in self._known.items():
             known.is_own = node in own
         for node, address in own.items():
@@ -290,7 +299,10 @@ class ObserverSources:
             known.address = host.address
 
     def failed(self, node: NodeId, reason: str, now_ms: int) -> None:
-        """Back off from a source that cannot be followed. One that is not configured is eventually forgotten."""
+        """Back off from a node that this observer could not follow.
+
+        A node that is not in the settings is eventually forgotten.
+        """
         self._tried.discard(node)
         known = self._known[node]
         known.failure, known.free_ms = reason, now_ms + known.pause_ms

@@ -23,9 +23,11 @@ from p2pledger.primitives.ids import BlockHash, Height, NodeId
 RETRY_MS = 1_000
 """If a peer has not answered within this time, the next peer is asked."""
 PAUSE_MS_MAX = 60_000
-"""The longest backoff for a peer whose ranges keep being rejected."""
+"""The longest backoff for a peer whose block sync replies keep being rejected."""
 DESCENT_HEIGHTS_MAX = 100_000
-"""The longest walk back from a certificate. It takes 20 MB of hashes, and far exceeds any real gap."""
+"""The most headers fetched backwards from a distant certificate. Their hashes take 20 MB, and no real gap
+is this long.
+"""
 
 
 class PrunedRange(InvalidInput):
@@ -33,7 +35,10 @@ class PrunedRange(InvalidInput):
 
 
 class Unproven(Exception):
-    """A range has a valid certificate of a later block, but not the headers between. The sender has no nearer one."""
+    """A block sync reply has a valid certificate of a later block, but not the headers that lead up to that block.
+
+    The sender has no nearer certificate.
+    """
 
     def __init__(self, certificate: Certificate) -> None:
         super().__init__(f"the nearest certificate is that of block {certificate.height}")
@@ -105,7 +110,7 @@ def _why_not(block: SyncBlock) -> InvalidInput:
 
 @dataclass(slots=True)
 class HeaderBackfill:
-    """A walk back from a distant certificate along parent hashes, used when no peer has a nearer certificate."""
+    """Proves blocks by fetching headers backwards from a distant certificate, when no peer has a nearer certificate."""
 
     hashes: dict[Height, BlockHash] = field(default_factory=dict)
     """The hashes of committed blocks, each proven by the header above it."""
@@ -113,7 +118,10 @@ class HeaderBackfill:
     _lowest: int = 0
 
     def begin(self, certificate: Certificate, tip: Height) -> None:
-        """Start from a verified certificate. A walk in progress is replaced only by one that starts further down."""
+        """Start fetching headers backwards from a verified certificate.
+
+        A backfill that is in progress is replaced only if the new one starts at a lower height.
+        """
         is_used_up = self._top <= tip
         if not tip < certificate.height <= tip + DESCENT_HEIGHTS_MAX or not (
             is_used_up or certificate.height < self._lowest
@@ -128,7 +136,10 @@ class HeaderBackfill:
         return (lowest, self.hashes[lowest]) if lowest > tip + 1 else None
 
     def take(self, header: Header, tip: Height) -> bool:
-        """Accept a header if it is the wanted one, which proves its parent's hash. Return whether it was."""
+        """Accept a header if it is the next one needed, which proves its parent's hash.
+
+        Return whether it was accepted.
+        """
         if self.wanted(tip) != (header.height, header.hash):
             return False
         self._lowest = header.height - 1
@@ -144,7 +155,7 @@ class Syncer:
     asked_at_ms: int = 0
     asked: NodeId | None = None
     refusal: str = ""
-    """Why the last range was rejected. It is cleared when a valid range arrives."""
+    """Why the last range of blocks from a peer was rejected. It is cleared when a valid range arrives."""
     follows: bool = False
     """True for an observer, which receives no votes and so asks for the next blocks before they exist."""
     shown: dict[NodeId, Height] = field(default_factory=dict)
@@ -205,7 +216,10 @@ class Syncer:
         return self.asked
 
     def is_answered_by(self, node: NodeId) -> bool:
-        """Match a peer's range to an open request, and return whether there was one. Unsolicited ranges are ignored."""
+        """Tell whether a peer's range of blocks answers an open request, and close that request.
+
+        Unsolicited ranges are ignored.
+        """
         if not self._owed[node]:
             return False
         self._owed[node] -= 1

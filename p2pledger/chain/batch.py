@@ -23,7 +23,7 @@ class JunkBatch(InvalidInput):
 
 
 class Batch(Record, frozen=True):
-    """Between 1 and 500 transactions from one origin node."""
+    """A transaction batch: between 1 and 500 transactions, grouped and signed by one node, the batch's origin."""
 
     origin: NodeId
     sequence: U64
@@ -47,12 +47,12 @@ def _statement(chain: ChainId, origin: NodeId, sequence: int, hashed: bytes) -> 
 
 
 def is_by_origin(chain: ChainId, origin: NodeId, sequence: int, hashed: bytes, signature: Signature) -> bool:
-    """Tell whether the origin signed a batch with this sequence number and transactions hash."""
+    """Tell whether the origin node signed a transaction batch with this sequence number and transactions hash."""
     return verify(origin, _statement(chain, origin, sequence, hashed), signature)
 
 
 def seal(chain: ChainId, origin: SigningKey, sequence: int, transactions: Sequence[bytes]) -> bytes:
-    """Sign a new batch and return its wire bytes."""
+    """Build and sign a new transaction batch, and return its wire bytes."""
     assert 0 < len(transactions) <= limits.BATCH_TRANSACTIONS_MAX
     node = NodeId(origin.public)
     signature = origin.sign(_statement(chain, node, sequence, transactions_hash(transactions)))

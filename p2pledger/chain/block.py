@@ -56,14 +56,14 @@ class Header(Record, frozen=True, dict=True, gc=True):
     transaction_root: Bytes32
     """RFC 9162 root over the transaction ids of all batches in order."""
     unsettled: U64
-    """The number of transactions since the last checkpoint, including this block's. It lets headers locate
-    checkpoints.
+    """The number of transactions since the last checkpoint, including this block's. With it, the headers alone show
+    which blocks are checkpoints.
     """
     executed_height: Height
     effects_roots: Annotated[tuple[Bytes32, ...], Meta(max_length=limits.WINDOW_MAX)]
     """The effects root of each height above the parent's executed height, up to `executed_height`."""
     state_roots: Annotated[tuple[StateRoot, ...], Meta(max_length=limits.WINDOW_MAX)]
-    """The state roots of the checkpoints among those heights."""
+    """The state roots of the checkpoints among the heights that `effects_roots` covers."""
 
     @cached_property
     def hash(self) -> BlockHash:
@@ -103,7 +103,7 @@ def _is_full(header: Header, interval: int) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Block:
-    """A header with the bytes of its batches, in the header's order."""
+    """A block: its header, and the bytes of its transaction batches in the order in which the header lists them."""
 
     header: Header
     bodies: tuple[bytes, ...]

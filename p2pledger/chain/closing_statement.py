@@ -13,17 +13,20 @@ from p2pledger.primitives.ids import ChainId, Epoch, Signature, ValidatorId
 
 
 class ClosingStatement(Record, frozen=True):
-    """A closing statement. It is journalled first, and then signed with the consensus key."""
+    """A validator's promise never to vote on this chain again, which names the highest certified block that it knows.
+
+    The statement is written to the vote journal first, and then signed with the consensus key.
+    """
 
     validator: ValidatorId
     epoch: Epoch
-    """The epoch of the claim."""
+    """The epoch of the certified block that the statement names."""
     claim: Claim
     signature: Signature
 
     @property
     def rank(self) -> tuple[int, int, int]:
-        """The key that orders claims across epochs: (epoch, view, height), as in P12."""
+        """The sort key of the certified blocks named by closing statements: (epoch, view, height), as in P12."""
         return (self.epoch, *self.claim.rank)
 
 

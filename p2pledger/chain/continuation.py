@@ -23,7 +23,7 @@ from p2pledger.primitives.errors import InvalidInput
 from p2pledger.primitives.ids import BlockHash, Bytes16, Bytes32, ChainId, Height, Signature, View
 
 RULES_FIRST = 2
-"""The first protocol version that supports such a genesis."""
+"""The first protocol version whose genesis can continue another chain."""
 
 Validators = Annotated[tuple[Validator, ...], Meta(max_length=limits.VALIDATORS_MAX)]
 
@@ -51,21 +51,21 @@ class Continuation(Record, frozen=True):
     """The old chain's last block, which is the parent of the new chain's first."""
     proof: TipProof
     voters: Validators
-    """The validators of the last block's epoch."""
+    """The validators of the epoch that contains the old chain's last block."""
     history: bytes
-    """The epoch change proofs that lead from the old genesis to that epoch (`consensus/chain_recovery.py`)."""
+    """The epoch change proofs from the old chain's genesis to its last epoch (`consensus/chain_recovery.py`)."""
     following: NextEpochConfig | None
     """The next epoch's configuration, if the last block ends its epoch."""
     members: Annotated[tuple[FormerMember, ...], Meta(max_length=limits.VALIDATORS_MAX)]
-    """The members of the last epoch, sorted by organisation."""
+    """The members of the old chain's last epoch, sorted by organisation."""
     state_root: Bytes32
-    """The root of the whole state after the last block."""
+    """The root of the old chain's whole state after its last block."""
     closings: Annotated[tuple[ClosingStatement, ...], Meta(max_length=2 * limits.VALIDATORS_MAX)]
     """The closing statements, sorted by validator."""
 
     @property
     def last_set(self) -> ValidatorSet:
-        """The validators that would have voted on the next block."""
+        """The validators that would have voted on the old chain's next block."""
         return ValidatorSet.of(self.voters if self.following is None else self.following.validators)
 
     @property
@@ -77,7 +77,7 @@ class Continuation(Record, frozen=True):
 
     @property
     def missing(self) -> tuple[FormerMember, ...]:
-        """The members without a closing statement, which are either lost or do not agree."""
+        """The members that have not signed a closing statement, because they are gone or oppose the chain recovery."""
         closed = self.closed
         return tuple(member for member in self.members if member not in closed)
 
@@ -109,7 +109,7 @@ class SignedNextGenesis(SignedGenesis, frozen=True):
 
 
 def closings_needed(validators: ValidatorSet) -> int:
-    """Return how many validators must close so that every quorum includes one of them: n − q + 1."""
+    """Return how many validators must sign a closing statement so that every quorum includes a signer: n − q + 1."""
     return validators.n - validators.q + 1
 
 
@@ -117,7 +117,9 @@ def check_continuation(continued: Continuation) -> None:
     """Raise InvalidInput unless the old chain's validators attest that it ended with this block."""
     tip, voters = continued.tip, ValidatorSet.of(continued.voters)
     if (tip.chain, tip.validators_hash) != (continued.chain, voters.hash):
-        raise InvalidInput(f"block {tip.height} belongs to another chain, or has different validators")
+        raise InvalidInput(
+            f"block {tip.height} belongs to another chain, or has different validators than the new genesis lists"
+        )
     if (tip.next_validators_hash is None) != (continued.following is None):
         raise InvalidInput(f"block {tip.height} and the genesis disagree on whether that block ends its epoch")
     if continued.following is not None:
@@ -158,7 +160,7 @@ def _check_closings(continued: Continuation, voters: ValidatorSet) -> None:
 
 
 def check_enough(validators: ValidatorSet, closings: Sequence[ClosingStatement]) -> None:
-    """Raise InvalidInput if the validators that have not closed could still form a quorum."""
+    """Raise InvalidInput if the validators without a closing statement could still form a quorum on the old chain."""
     closed = sum(closing.validator in validators for closing in closings)
     if closed < closings_needed(validators):
         raise InvalidInput(

@@ -49,7 +49,10 @@ class NextEpochConfig(Record, frozen=True):
         return tagged_hash(Domain.CHARTER, encode(self))
 
     def after(self, last: Header) -> EpochConfig:
-        """Complete the configuration with the previous epoch's last block. Raise InvalidInput if they do not match."""
+        """Return the full `EpochConfig`, given the previous epoch's last block.
+
+        Raise InvalidInput if that block does not commit to this configuration, or does not directly precede it.
+        """
         if last.next_validators_hash != self.hash:
             raise InvalidInput(f"block {last.height} does not name this epoch configuration")
         if (self.epoch, self.first) != (last.epoch + 1, last.height + 1):
@@ -142,5 +145,5 @@ class EpochConfigs:
         return EpochStart(charter, charter.rules != self.of(Epoch(charter.epoch - 1)).rules)
 
     def upto(self, epoch: Epoch) -> EpochConfig:
-        """Return an epoch's configuration, or the newest known one if that epoch is not known yet."""
+        """Return an epoch's configuration, or the newest known configuration if that epoch is not known yet."""
         return self._known[min(epoch, len(self._known) - 1)]

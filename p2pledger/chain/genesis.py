@@ -34,7 +34,7 @@ from p2pledger.primitives.ids import (
 )
 
 PublicName = Annotated[str, Meta(min_length=1, max_length=80)]
-"""Public names of organisations are the only free text on the chain."""
+"""An organisation's public name. These names are the only free text on the chain."""
 OrganisationKind = Literal["hospital", "insurer", "agency", "manufacturer", "pharmacy", "research"]
 
 GENESIS_BYTES_MAX = 256 * 1024
@@ -142,7 +142,7 @@ class Genesis(Record, frozen=True):
 
 
 class SignedGenesis(Record, frozen=True):
-    """The genesis with the signature of every card's account key, in the order of the cards."""
+    """The genesis with a signature by each founder's account key, in the order of the member cards."""
 
     genesis: Genesis
     signatures: tuple[Signature, ...]
@@ -159,7 +159,10 @@ def check_card(signed: SignedCard) -> Card:
     card = signed.card
     keys = (card.account, card.validator, card.node)
     if len(set(keys)) != 3:
-        raise InvalidInput(f"card of {card.name!r} uses one key for two purposes")
+        raise InvalidInput(
+            f"the member card of {card.name!r} uses one key for two purposes; its account, consensus and node keys "
+            "must differ"
+        )
     for key in keys:
         if not is_public_key(key):
             raise InvalidInput(f"card of {card.name!r}: {key.hex()} is not an Ed25519 public key")
@@ -230,7 +233,10 @@ def check_genesis(signed: SignedGenesis) -> None:
         )
     genesis.check()
     if len(signed.signatures) != len(genesis.cards):
-        raise InvalidInput(f"{len(signed.signatures)} signatures for {len(genesis.cards)} members")
+        raise InvalidInput(
+            f"the genesis has {len(signed.signatures)} signatures for {len(genesis.cards)} members, but needs exactly "
+            "one from each member"
+        )
     message = genesis_signing_bytes(genesis)
     for card, signature in zip(genesis.cards, signed.signatures, strict=True):
         if not verify(card.account, message, signature):

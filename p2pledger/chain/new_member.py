@@ -37,7 +37,7 @@ class CandidateValidator(Record, frozen=True):
     validator: ValidatorId
     node: NodeId
     certified: Signature
-    """The node's signature in its own certificate."""
+    """The signature in the node's self-signed TLS certificate."""
     signature: Signature
     """The account key's signature of the member card."""
 
@@ -63,7 +63,7 @@ class CandidateValidator(Record, frozen=True):
 
     @property
     def card(self) -> Card:
-        """The card as its owner signed it."""
+        """The member card, rebuilt exactly as its owner signed it."""
         certificate = _certificate(self.node, self.certified)
         return Card(
             self.organisation, self.name, self.kind, self.account, self.box, self.validator, self.node, certificate
@@ -71,7 +71,7 @@ class CandidateValidator(Record, frozen=True):
 
     @property
     def pass_(self) -> NodeCredentials:
-        """The record that the state keeps about the candidate's node."""
+        """What the state stores about the candidate's node: its owner, and the signature in its TLS certificate."""
         return NodeCredentials(self.organisation, self.name, self.certified)
 
     @property

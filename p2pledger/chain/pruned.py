@@ -30,7 +30,7 @@ class PrunedTransaction(Record, frozen=True):
 
     @property
     def id(self) -> TransactionId:
-        """The hash of the body, which pruning does not change."""
+        """The transaction id: the hash of the signed body, which pruning does not change."""
         return TransactionId(sha256(self.body))
 
 
@@ -45,7 +45,7 @@ class PrunedBatch(Record, frozen=True):
     transactions: tuple[PrunedTransaction, ...]
 
     def without(self, gone: AbstractSet[int]) -> "PrunedBatch":
-        """Return a copy in which the transactions at these indexes have also lost their operations."""
+        """Return a copy of the batch with the operations also removed from the transactions at these indexes."""
         kept = tuple(
             PrunedTransaction(one.signatures, one.body, None) if index in gone else one
             for index, one in enumerate(self.transactions)
@@ -80,7 +80,10 @@ def check_batches(chain: ChainId, header: Header, batches: Sequence[AnyBatch]) -
     the header's transaction root.
     """
     if len(batches) != len(header.batches):
-        raise InvalidInput(f"{len(batches)} batches for block {header.height}, which names {len(header.batches)}")
+        raise InvalidInput(
+            f"received {len(batches)} batches for block {header.height}, which names {len(header.batches)} in its "
+            "header"
+        )
     found: list[PrunedTransaction] = []
     for named, batch in zip(header.batches, batches, strict=True):
         if isinstance(batch, bytes) and sha256(batch) != named:
@@ -107,7 +110,11 @@ def _check(transaction: PrunedTransaction, judge: SignatureRule) -> None:
         )
     signers = (body.sender, *body.cosigners)
     if len(signers) != len(transaction.signatures):
-        raise Rejected(Code.E_COSIGNERS, f"{len(transaction.signatures)} signatures for {len(signers)} signers")
+        raise Rejected(
+            Code.E_COSIGNERS,
+            f"the transaction has {len(transaction.signatures)} signatures for {len(signers)} signers, but needs "
+            "exactly one from each",
+        )
     checks = [
         (signer, transaction.body, signature) for signer, signature in zip(signers, transaction.signatures, strict=True)
     ]

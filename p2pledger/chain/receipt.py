@@ -40,7 +40,7 @@ class Executed(Record, frozen=True):
 
     @property
     def known(self) -> tuple[bytes, ...]:
-        """The events, or an empty tuple if they were pruned."""
+        """The receipt's events, or an empty tuple if they were pruned."""
         return self.events or ()
 
     def pruned(self) -> "Executed":
@@ -102,6 +102,8 @@ class ReceiptProof(Record, frozen=True):
 def effects_root_of(receipt: ChainReceipt, proof: ReceiptProof) -> bytes:
     """Compute the effects root from a receipt and its proof. Raise ProofError if the proof has the wrong shape."""
     if receipt.index >= proof.size:
-        raise ProofError(f"receipt {receipt.index} of an effects tree with {proof.size} leaves")
+        raise ProofError(
+            f"the proof places receipt {receipt.index} beyond the end of an effects tree with {proof.size} leaves"
+        )
     leaf = merkle.leaf_hash(b"r" + encode(receipt))
     return merkle.root_from_path(leaf, receipt.index, proof.size, proof.path)

@@ -14,7 +14,9 @@ from p2pledger.primitives.ids import BlockHash, Bytes32, ChainId, Epoch, Height,
 BlockKind = Literal["pre-prepare", "prepare", "commit"]
 StatementKind = Literal["pre-prepare", "prepare", "commit", "view-change", "new-view"]
 Place: TypeAlias = tuple[StatementKind, int, int, int]
-"""(kind, epoch, view, height). An honest validator signs at most one statement for each. View messages use height 0."""
+"""The slot of a statement: (kind, epoch, view, height). An honest validator signs at most one statement per slot.
+VIEW-CHANGE and NEW-VIEW use height 0.
+"""
 
 
 class Claim(Record, frozen=True):
@@ -48,7 +50,7 @@ class ViewChangeStatement(Record, frozen=True, tag=2):
 
 
 class NewViewStatement(Record, frozen=True, tag=3):
-    """The signed content of a NEW-VIEW: the view and the SHA-256 of the claims that it quotes."""
+    """The signed content of a NEW-VIEW: the view, and the SHA-256 of the signed VIEW-CHANGE claims that it includes."""
 
     epoch: Epoch
     view: View
@@ -78,7 +80,10 @@ def place_of(statement: Statement) -> Place:
 
 
 def contradict(first: Statement, second: Statement) -> bool:
-    """Tell whether two statements have the same place but differ, so that no honest validator signs both."""
+    """Tell whether two statements differ although they have the same kind, epoch, view and height.
+
+    Signing both is equivocation.
+    """
     return place_of(first) == place_of(second) and first != second
 
 

@@ -74,8 +74,9 @@ class Transaction(Value, frozen=True, eq=False):
         return known
 
     def proofs_by(self, judge: SignatureRule) -> AbstractSet[Check]:
-        """Return the inner signatures known to be valid under a rule. A signature valid under `exact` is
-        always valid.
+        """Return the signatures inside the operations that are known to be valid under a signature verification rule.
+
+        A signature that is valid under the `exact` rule is valid under every rule.
         """
         return self.proofs if self.judged_by in (judge, exact) else frozenset()
 
@@ -139,7 +140,10 @@ ProofsIn: TypeAlias = Callable[[Transaction], Sequence[Check]]
 
 
 def no_proofs(transaction: Transaction) -> Sequence[Check]:
-    """Return no inner signatures. This is the default for callers that do not decode operations."""
+    """Return an empty list of signatures inside operations.
+
+    This is the default for callers that do not decode operations.
+    """
     return ()
 
 

@@ -15,14 +15,19 @@ Place: TypeAlias = tuple[Height, BlockHash]
 
 @dataclass(slots=True)
 class AcceptedBlocks:
-    """At most one accepted block per height. No height below the base is ever prepared in this view."""
+    """The proposed blocks accepted in the current view, at most one per height.
+
+    No height below `base` is prepared in this view.
+    """
 
     base: Place
-    """The tip of the NEW-VIEW or, in view 0, the block before the epoch's first."""
+    """The block on which this view builds: the one chosen by the NEW-VIEW or, in view 0, the one before the epoch's
+    first.
+    """
     view: View = _FIRST
     blocks: dict[Height, Header] = field(default_factory=dict)
     checking: set[BlockHash] = field(default_factory=set)
-    """The blocks that the engine has been asked to check."""
+    """The proposed blocks that the engine has been asked to validate."""
 
     def reset(self, view: View, base: Place) -> None:
         """Start a new view, discarding what was accepted or being checked in the previous one."""
@@ -97,5 +102,5 @@ class AcceptedBlocks:
                 yield header, parent
 
     def check_again(self, window: Window) -> None:
-        """Allow the checks that have not succeeded yet to be requested again."""
+        """Allow validation to be requested again for the blocks that have not passed it yet."""
         self.checking &= window.held

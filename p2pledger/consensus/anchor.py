@@ -29,7 +29,7 @@ ANCHOR_BYTES_MAX = 3 * 1024 * 1024
 
 
 class Anchor(Record, frozen=True):
-    """Headers linked by hash, the last one committed by `certificate`."""
+    """A finality proof: headers linked by hash, and a commit certificate for the last of them."""
 
     headers: Annotated[tuple[Header, ...], Meta(min_length=1, max_length=ANCHOR_HEADERS_MAX)]
     certificate: Certificate
@@ -44,21 +44,22 @@ class UnknownValidators(ProofError):
 
 
 def check_anchor(anchor: Anchor, charters: EpochConfigs) -> Header:
-    """Verify an anchor and return its first header, which is then known to be final. Raise ProofError otherwise.
+    """Verify a finality proof (anchor) and return its first header, which is then known to be final.
 
-    Headers of a later epoch are accepted too, if its validators are those of the newest known epoch. The validators of
-    an earlier epoch cannot prove anything past its end, because they may have left and lost control of their keys.
+    Raise ProofError if the proof is invalid. Headers of a later epoch are accepted too, if that epoch has the same
+    validators as the newest known epoch. The validators of an earlier epoch cannot prove anything past its end, because
+    they may have left and lost control of their keys.
     """
     first, last = check_signed(anchor, charters), anchor.headers[-1]
     end = charters.end_of(last.epoch)
     if end is not None and last.height >= end.height and last != end:
         there, here = (f"{header.height} {header.hash[:4].hex()}" for header in (end, last))
-        raise ProofError(f"epoch {last.epoch} ended with block {there}, the proof's last header is {here}")
+        raise ProofError(f"epoch {last.epoch} ended with block {there}, but the proof's last header is {here}")
     return first
 
 
 def check_signed(anchor: Anchor, charters: EpochConfigs) -> Header:
-    """Verify an anchor like `check_anchor`, but without checking where its epoch ended."""
+    """Verify a finality proof like `check_anchor`, but without checking that it stays within its epoch's last block."""
     headers, chain = anchor.headers, charters.chain
     for parent, child in pairwise(headers):
         if child.parent != parent.hash or child.height != parent.height + 1:
@@ -97,13 +98,13 @@ class ReceiptEvidence(Record, frozen=True):
     executed: Executed
     proof: ReceiptProof
     anchor: Anchor
-    """The anchor whose first header lists the effects root of the receipt's height."""
+    """The finality proof of the header that lists the effects root of the receipt's height."""
 
 
 def check_receipt(evidence: ReceiptEvidence, charters: EpochConfigs, is_anchored: bool = False) -> Executed:
-    """Verify that a receipt is final and return it with its events. Raise ProofError otherwise.
+    """Verify that a receipt is final, and return it with its events. Raise ProofError otherwise.
 
-    Pass `is_anchored` to skip verifying an anchor that the caller has already verified.
+    Pass `is_anchored` if the caller has already verified the finality proof of the header, to skip that step.
     """
     header = evidence.anchor.headers[0] if is_anchored else check_anchor(evidence.anchor, charters)
     executed = evidence.executed

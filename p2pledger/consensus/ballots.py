@@ -13,7 +13,7 @@ NO_END = Height(2**63 - 1)
 
 
 class Ballots:
-    """The messages for the W heights above the committed one, in views near the replica's own."""
+    """The proposals and votes received for the heights that are open for voting, in views near the replica's own."""
 
     def __init__(self, epoch: Epoch, validators: ValidatorSet, window: int, committed: Height = _GENESIS) -> None:
         self._epoch = epoch
@@ -30,7 +30,7 @@ class Ballots:
 
     @property
     def ceiling(self) -> int:
-        """The highest open height: W above the committed height, but never past the end of the epoch."""
+        """The highest height open for voting: `window` blocks above the committed height, within the epoch."""
         return min(self._committed + self._window, self.last)
 
     def has_room_for(self, message: PrePrepare | Ballot) -> bool:
@@ -54,8 +54,9 @@ class Ballots:
         return len(tally.signatures(message.view, message.height, message.block_hash)) < self._validators.q
 
     def count(self, signed: Signed, vote: Ballot) -> tuple[Signed | None, Certificate | None]:
-        """Count a vote. Return its author's conflicting earlier vote, if any, and a certificate if there is
-        a quorum.
+        """Count a vote.
+
+        Return the voter's conflicting earlier vote, if any, and a certificate if there is now a quorum.
         """
         tally = self.prepares if isinstance(vote, Prepare) else self.commits
         conflicting = tally.add(signed, vote)

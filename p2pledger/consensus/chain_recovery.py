@@ -20,11 +20,14 @@ from p2pledger.primitives.ids import Epoch, Height, ValidatorId
 
 @dataclass(frozen=True, slots=True)
 class RivalTip:
-    """A committed block that the new chain omits. The new genesis is void and must be made again from this block."""
+    """A committed block of the old chain that the recovered chain omits.
+
+    The new genesis must be remade from this block.
+    """
 
     height: Height
     liars: tuple[ValidatorId, ...]
-    """The validators that voted for this block but signed a closing statement that does not admit it."""
+    """The validators that voted for this block, but concealed it in their closing statements."""
 
 
 def check_history(continued: Continuation, old: EpochConfigs) -> None:
@@ -48,16 +51,16 @@ def check_history(continued: Continuation, old: EpochConfigs) -> None:
 
 
 def history_of(passages: Iterable[EpochChangeProof]) -> bytes:
-    """Encode epoch change proofs for `check_history`.
+    """Encode the old chain's epoch change proofs for a new genesis, where `check_history` verifies them.
 
-    If they would not fit in a genesis, encode none. Anybody who kept the old chain does not need them.
+    If the proofs would not fit in a genesis, encode none. Anybody who kept the old chain does not need them.
     """
     found = encode(tuple(passages))
     return found if len(found) < GENESIS_BYTES_MAX // 2 else encode(())
 
 
 def rival_tip(continued: Continuation, certificate: Certificate, voters: ValidatorSet) -> RivalTip | None:
-    """Return what a commit certificate of the old chain proves against the new genesis, or None if they agree.
+    """Return a `RivalTip` if a commit certificate of the old chain contradicts the new genesis, or else None.
 
     Raise InvalidInput if `voters` did not sign the certificate.
     """

@@ -45,7 +45,7 @@ class SendStatus(Value, frozen=True):
 
 
 class SendInquiry(Value, frozen=True):
-    """Ask all validators for the newest messages that this replica has signed (P20)."""
+    """After a restart, ask all validators for the newest messages that this replica has signed (P20)."""
 
 
 class SetTimer(Value, frozen=True):
@@ -87,7 +87,7 @@ class FetchHeader(Value, frozen=True):
 
 
 class FetchBodies(Value, frozen=True):
-    """Fetch a block's bodies, and reply with `BlockHeld` once all of them are here."""
+    """Fetch a block's batch bodies, and reply with `BlockHeld` once all of them have arrived."""
 
     header: Header
 
@@ -99,7 +99,7 @@ class CommitBlock(Value, frozen=True):
 
 
 class SyncBlocks(Value, frozen=True):
-    """Fetch the blocks up to a certificate that is beyond the window, and reply with `CaughtUp` (P21)."""
+    """Start block sync up to a certified block beyond the heights open for voting, and reply with `CaughtUp` (P21)."""
 
     certificate: Certificate
 
@@ -118,14 +118,14 @@ class ViewLeft(Value, frozen=True):
 
 
 class ReportEquivocation(Value, frozen=True):
-    """Report two different messages that one author signed for the same slot (P14)."""
+    """Report two different messages that one validator signed for the same kind, view and height (P14)."""
 
     first: Signed
     second: Signed
 
 
 class ReportRollback(Value, frozen=True):
-    """Report that a peer holds a message of ours that is not in our journal, so we have stopped signing (P20)."""
+    """Report that a peer holds a message signed by us that our vote journal lacks, so we have stopped signing (P20)."""
 
     forgotten: Message
 

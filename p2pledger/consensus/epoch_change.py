@@ -18,12 +18,12 @@ class EpochChangeProof(Record, frozen=True):
 
     last: Header
     certificate: Certificate
-    """The certificate of the last block itself. No later block is ever certified in its epoch."""
+    """The commit certificate of the epoch's last block. No later block is ever certified in that epoch."""
     charter: NextEpochConfig
 
 
 class RivalPassage(ProofError):
-    """One epoch has two proven ends. More than f of its validators were Byzantine, or their old keys were stolen."""
+    """Two blocks are proven to end one epoch: more than f validators were Byzantine, or their old keys were stolen."""
 
 
 def check_epoch_change(passage: EpochChangeProof, charters: EpochConfigs) -> EpochConfig:

@@ -27,7 +27,7 @@ class CertificateReceived(Value, frozen=True):
 
 
 class ProposalBuilt(Value, frozen=True):
-    """The reply to `BuildProposal`."""
+    """The reply to `BuildProposal`: the engine has built a block for the primary to propose."""
 
     epoch: Epoch
     view: View
@@ -44,13 +44,13 @@ class ProposalChecked(Value, frozen=True):
 
 
 class BlockHeld(Value, frozen=True):
-    """The reply to `FetchBodies`: we now hold all of the block's bodies."""
+    """The reply to `FetchBodies`: we now hold all of the block's batch bodies."""
 
     header: Header
 
 
 class HeaderLearned(Value, frozen=True):
-    """The reply to `FetchHeader`. The block's bodies may still be missing."""
+    """The reply to `FetchHeader`: the header has arrived. The block's batch bodies may still be missing."""
 
     header: Header
 
@@ -76,19 +76,19 @@ class LastHeightKnown(Value, frozen=True):
 
 
 class WorkChanged(Value, frozen=True):
-    """A change in whether a block is needed: for transactions, roots not yet in a header, or a heartbeat (P8)."""
+    """A new block is now needed, or is no longer needed: for transactions, unpublished roots or a heartbeat (P8)."""
 
     has_work: bool
 
 
 class PrimaryUnfair(Value, frozen=True):
-    """The primary has left a batch unordered for four timeouts without a backlog to excuse it (P24)."""
+    """The primary has left a batch out of its blocks for four timeouts, and no backlog explains that (P24)."""
 
     view: View
 
 
 class ValidatorWaits(Value, frozen=True):
-    """An up-to-date validator has waited in the next view for long enough that we should join it (P10b)."""
+    """An up-to-date validator has waited alone in the next view for so long that we should change views too (P10b)."""
 
     view: View
     author: ValidatorId
@@ -105,7 +105,7 @@ class PeerStatus(Value, frozen=True):
 
 
 class InquiryAnswered(Value, frozen=True):
-    """A validator's answer to our inquiry: the newest messages of ours that it holds, verified (P20)."""
+    """A validator's answer to our inquiry after a restart: our newest signed messages that it holds, verified (P20)."""
 
     author: ValidatorId
     own: tuple[Verified, ...]

@@ -39,13 +39,13 @@ class ViewRecord(Record, frozen=True, tag=1):
 
 
 class VoteRecord(Record, frozen=True, tag=2):
-    """A message that we signed or are about to sign. A different message never replaces it in its slot."""
+    """A consensus message that we signed or are about to sign. It is never replaced by a conflicting message."""
 
     message: PrePrepare | Prepare | Commit | ViewChange | NewView
 
 
 class LockRecord(Record, frozen=True, tag=3):
-    """The highest certificate on which the replica has acted."""
+    """The replica's lock: the highest certificate on which it has acted."""
 
     certificate: Certificate
 
@@ -61,11 +61,14 @@ class HaltRecord(Record, frozen=True, tag=5):
 
     reason: str
     disputed: Header | None = None
-    """The committed header that lists a root different from ours, or None if the cause was a fork."""
+    """The committed header that lists a root different from the one we computed, or None if the cause was a fork."""
 
 
 class EvidenceRecord(Record, frozen=True, tag=6):
-    """Two different messages that one author signed for one slot (P14). One pair per author is kept for ever."""
+    """Evidence of equivocation: two conflicting messages signed by one validator (P14).
+
+    One pair per validator is kept for ever.
+    """
 
     first: Signed
     second: Signed
@@ -80,14 +83,16 @@ class ForkRecord(Record, frozen=True, tag=7):
     headers: tuple[Header, ...]
     """The hash-linked headers from above `first` up to the block of `second`. They do not extend `first`."""
     new_view: NewView | None
-    """The NEW-VIEW that made `second` a tip. If `second` has a lower view than `first`, so has every claim here."""
+    """The NEW-VIEW that chose the block of `second` to build on. If `second` has a lower view than `first`, so has
+    every claim in this NEW-VIEW.
+    """
 
 
 class ClosedRecord(Record, frozen=True, tag=8):
     """The validator will never vote on this chain again, because the chain has lost its quorum. This is final."""
 
     certificate: Certificate
-    """The highest certificate that the validator has held, which its closing statement claims."""
+    """The highest certificate that the validator has held. Its closing statement names this certificate's block."""
 
 
 JournalRecord: TypeAlias = (
@@ -99,9 +104,11 @@ class KeyJournal(Record, frozen=True):
     """The journal that a remote signer keeps for a consensus key shared by several copies of a node (P25)."""
 
     settled: Height
-    """The height at and below which the key signs nothing more."""
+    """The settled height: the key signs nothing more at or below it."""
     certificate: Certificate | None
-    """The certificate of that height, if available. It lets a copy get there even if no other node has it."""
+    """The commit certificate of the settled height, if available. It lets a copy of the node reach that height even if
+    no other node has the certificate.
+    """
     records: tuple[JournalRecord, ...]
     """The view, lock, votes and uncommitted blocks."""
 

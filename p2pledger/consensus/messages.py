@@ -47,7 +47,7 @@ class Certificate(Record, frozen=True):
 
     @property
     def rank(self) -> tuple[int, int]:
-        """The key by which locks are ordered: view first, then height, never the other way round."""
+        """The sort key of certificates when choosing a lock: view first, then height, never the other way round."""
         return (self.view, self.height)
 
 
@@ -94,16 +94,20 @@ class ViewChange(Record, frozen=True, tag=4):
     epoch: Epoch
     view: View
     claim: Claim | None
-    """The sender's lock, or None if it has seen nothing prepared in this epoch."""
+    """The view, height and hash of the block on which the sender is locked, or None if it has seen nothing prepared in
+    this epoch.
+    """
     author: ValidatorId
     lock: Certificate | None
-    """The certificate that proves the claim. It is attached, not signed."""
+    """The certificate that proves the sender's claimed lock. It is attached to the message, not covered by its
+    signature.
+    """
     committed: Certificate | None
     """The sender's highest commit certificate. It is attached, not signed."""
 
 
 class SignedClaim(Record, frozen=True):
-    """The signed part of a VIEW-CHANGE, as a NEW-VIEW quotes it."""
+    """The signed part of a VIEW-CHANGE, with the sender's claimed lock, in the form that a NEW-VIEW includes."""
 
     author: ValidatorId
     claim: Claim | None
@@ -111,20 +115,20 @@ class SignedClaim(Record, frozen=True):
 
 
 class NewView(Record, frozen=True, tag=5):
-    """A new primary's proof that a quorum wants its view, with the tip on which the view must build."""
+    """A new primary's proof that a quorum wants its view, with the block on which the view must build (the tip)."""
 
     epoch: Epoch
     view: View
     claims: Annotated[tuple[SignedClaim, ...], Meta(max_length=limits.VALIDATORS_MAX)]
     certificate: Certificate | None
-    """The certificate of the highest claim, or None if no validator claims a lock."""
+    """The certificate of the highest lock claimed in the VIEW-CHANGEs, or None if no validator claims a lock."""
     headers: Annotated[tuple[Header, ...], Meta(max_length=limits.WINDOW_MAX)]
     """The headers from the primary's committed height up to the tip. They are attached, not signed."""
     author: ValidatorId
 
     @property
     def tip(self) -> Claim | None:
-        """The highest claim by (view, height), as P12 requires."""
+        """The block on which the view must build: the highest claimed lock by (view, height), as P12 requires."""
         claims = [signed.claim for signed in self.claims if signed.claim is not None]
         return max(claims, key=lambda claim: claim.rank, default=None)
 
@@ -134,7 +138,10 @@ Message: TypeAlias = PrePrepare | Prepare | Commit | ViewChange | NewView
 
 
 class Signed(Record, frozen=True):
-    """A message with its author's signature. This is what is sent, and what evidence consists of."""
+    """A consensus message with its author's signature.
+
+    Validators send these, and evidence of equivocation consists of them.
+    """
 
     message: Message
     signature: Signature
@@ -161,7 +168,7 @@ def statement(chain: ChainId, message: Message) -> bytes:
 
 
 def view_change_statement(chain: ChainId, epoch: Epoch, view: View, claim: Claim | None, author: ValidatorId) -> bytes:
-    """Return the bytes that were signed for a claim that a NEW-VIEW quotes."""
+    """Return the bytes that a validator signed for one of the VIEW-CHANGE claims in a NEW-VIEW."""
     return statement(chain, ViewChange(epoch, view, claim, author, None, None))
 
 

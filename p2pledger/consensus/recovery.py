@@ -35,46 +35,56 @@ class HighWaterMark(Record, frozen=True):
     view: View
 
     def raised(self, other: "HighWaterMark") -> "HighWaterMark":
-        """Return the mark with the higher height and the higher (epoch, view) of the two."""
+        """Combine two high-water marks, taking the higher height and the higher (epoch, view)."""
         epoch, view = max((self.epoch, self.view), (other.epoch, other.view))
         return HighWaterMark(max(self.height, other.height), epoch, view)
 
 
 class FirstStart(Record, frozen=True):
-    """The journal's contents at the earliest start whose inquiry is still unanswered.
+    """A summary of the vote journal at the earliest restart after which peers have not yet told us what our key signed.
 
-    Answers are compared with this record, because blocks synced since then say nothing about what our key has signed.
+    The peers' answers are compared with this record, because blocks synced since then say nothing about what our key
+    has signed.
     """
 
     epoch: Epoch
     height: Height
     view: View
     said: tuple[Slot, ...]
-    """The slots of our own messages that the journal held."""
+    """The (kind, epoch, view, height) of each of our own messages that the vote journal held."""
 
 
 @dataclass(slots=True)
 class Recovery:
-    """The answers to our inquiry, and how far we may have signed beyond our journal."""
+    """The state of a restarted validator's check that its vote journal has everything that its key has signed.
+
+    It holds the peers' answers, and how far the key may have signed beyond the journal.
+    """
 
     answers_needed: int
     is_waiting: bool = True
     answered: set[ValidatorId] = field(default_factory=set)
     goal: Height | None = None
-    """The chain's height when enough peers had answered. Below it, they may have forgotten our votes."""
+    """The chain's height when enough peers had answered. Below that height, peers may have forgotten our votes."""
     first_start: FirstStart | None = None
-    """Kept across restarts until the wait is over."""
+    """The vote journal's summary from the earliest unanswered start. It is kept across restarts until enough peers
+    answer.
+    """
     _journal: tuple[Height, View, Mapping[Slot, Message | None]] | None = None
     """The journal's height, view and messages at the first start. None stands for a message since pruned."""
     _resumed_at: tuple[Height, View] = Height(0), View(0)
     """Our height and view when the wait ended. Anything below was signed before the restart."""
     _lost: HighWaterMark | None = None
     found: tuple[Height, View] | None = None
-    """The highest height and view of the forgotten messages, for as long as they keep us silent."""
+    """The highest height and view of our signed messages that the vote journal lacks, for as long as they stop us
+    signing.
+    """
     silent_height: int = 0
     silent_view: int = 0
     left_view: int = -1
-    """After a silence, the last view in which we never sign: we may have left it and forgotten that (P9)."""
+    """The last view in which we never sign after a journal rollback: we may have left that view and
+    forgotten it (P9).
+    """
     settled: Height = field(default=Height(0))
     """The height reached by another copy of this node that shares our key and journal (P25)."""
     is_silent: bool = False
@@ -86,7 +96,11 @@ class Recovery:
         return max(self.left_view, self.silent_view if self.is_silent else -1)
 
     def allows(self, view: View) -> bool:
-        """Tell whether we may sign in a view: not while waiting or silent, and never in a silenced view (P20)."""
+        """Tell whether we may sign in a view (P20).
+
+        We may not while waiting for the peers' answers, while paused after a journal rollback, or in a view that we may
+        have left before the rollback.
+        """
         return view > self.left_view and not self.is_waiting and not self.is_silent
 
     def recall(self, charter: EpochConfig, lost: HighWaterMark | None, first_start: FirstStart | None) -> None:
@@ -101,7 +115,10 @@ class Recovery:
             self.stay_silent(height, self._view_lost_in(charter.epoch))
 
     def follow(self, before: "Recovery", epoch: Epoch) -> None:
-        """Carry a silence over from the previous epoch. Locks and votes do not carry over (P18)."""
+        """Carry a pause in signing over from the previous epoch's recovery state.
+
+        Locks and votes do not carry over (P18).
+        """
         self._lost, self.settled = before._lost, before.settled
         if before.is_silent:
             self.stay_silent(before.silent_height, self._view_lost_in(epoch))
@@ -112,7 +129,7 @@ class Recovery:
         return self._lost.view if self._lost is not None and self._lost.epoch == epoch else View(0)
 
     def begin(self, charter: EpochConfig, committed: Height, view: View, cast: Mapping[Slot, Message]) -> None:
-        """Start waiting for answers, and note what the journal holds so that they can be compared with it.
+        """Start waiting for peers to report what we signed, and note what the vote journal holds for the comparison.
 
         If an earlier start was never answered, its record is kept, because it is closer to what we last signed.
         """
@@ -133,7 +150,10 @@ class Recovery:
             self.goal = decided
 
     def ends_waiting(self, committed: Height, view: View) -> bool:
-        """End the wait if enough peers have answered and we have caught up with them. Return whether it ended now."""
+        """Stop waiting if enough peers have reported what we signed and we have caught up.
+
+        Return whether the wait ended now.
+        """
         if not self.is_waiting or self.goal is None or committed < max(self.goal, self.settled):
             return False
         self.is_waiting, self.first_start = False, None
@@ -143,10 +163,10 @@ class Recovery:
     def compare(
         self, message: Message, committed: Height, view: View, cast: Mapping[Slot, Message]
     ) -> Iterator[Effect]:
-        """Go silent if a message signed with our key is missing from the journal.
+        """Stop signing if a message signed with our key is missing from the vote journal.
 
         Either the journal was rolled back or somebody else has our key. A message from before the restart is compared
-        with the journal as it was at the start, because blocks synced since then say nothing about it.
+        with the journal as it was at the start, because blocks synced since then say nothing about that message.
         """
         then = self._journal if self._is_from_before_restart(message) else None
         if not is_forgotten(message, *(then or (committed, view, cast))):
@@ -165,17 +185,20 @@ class Recovery:
         return self.is_waiting or message.height <= height
 
     def stay_silent(self, height: int, view: int) -> None:
-        """Go silent, because anything up to this height and view may have been signed with a journal now lost."""
+        """Stop signing, as our key may have signed up to this height and view with a vote journal that is now lost."""
         self.is_silent = True
         self.silent_height = max(self.silent_height, height)
         self.silent_view = max(self.silent_view, view)
 
     def is_complete(self) -> bool:
-        """Tell whether enough peers have answered."""
+        """Tell whether enough peers have reported what we signed before the restart."""
         return len(self.answered) >= self.answers_needed
 
     def lift(self, height: Height, view: View) -> bool:
-        """End the silence if a commit certificate with this height and view is beyond it. Return whether it ended."""
+        """Resume signing if a commit certificate with this height and view is beyond all that we may have signed.
+
+        Return whether signing has resumed.
+        """
         if self.is_silent and height > self.silent_height and view > self.silent_view:
             self.is_silent, self.found = False, None
             self.left_view = self.silent_view
@@ -184,7 +207,7 @@ class Recovery:
 
 
 def is_forgotten(message: Message, committed: Height, view: View, cast: Mapping[Slot, Message | None]) -> bool:
-    """Tell whether a message of ours is newer than the journal, or differs from the journal's for its slot."""
+    """Tell whether a message signed by us is newer than the vote journal, or conflicts with a message in it."""
     if slot(message) in cast:
         known = cast[slot(message)]
         return known is not None and not same_statement(known, message)

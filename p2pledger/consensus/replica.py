@@ -118,7 +118,9 @@ class Replica:
 
     @property
     def may_sign(self) -> bool:
-        """Whether we are a validator, the epoch is not over (P17), and recovery allows signing (P20)."""
+        """Whether we may sign: we are a validator, the epoch is not over (P17), and restart recovery allows
+        it (P20).
+        """
         return self.me is not None and self.recovery.allows(self.view) and not self._is_epoch_over()
 
     # Queries from the engine
@@ -162,10 +164,10 @@ class Replica:
         return self.view, self.is_active, self.proven
 
     def awaited_height(self) -> Height | None:
-        """Return the height at which a silenced replica will vote again, or None if it is not silenced (P20).
+        """Return the height at which a replica paused by a journal rollback will vote again, or None (P20).
 
-        The commit certificate of the height below ends the silence, provided that its view is later than the silenced
-        one.
+        Signing resumes with the commit certificate of the height below, provided that its view is later than the last
+        view in which we may have signed.
         """
         recovery = self.recovery
         if not recovery.is_silent:
@@ -246,7 +248,7 @@ class Replica:
                     header = self.window.headers.get(header.parent)
 
     def recall(self, lost: HighWaterMark | None, first_start: FirstStart | None) -> None:
-        """Load what is stored beside the consensus key into the recovery state. See `Recovery.recall`."""
+        """Load the sign floor and the record of an unanswered earlier start. See `Recovery.recall`."""
         self.recovery.recall(self.charter, lost, first_start)
 
     def begin_recovery(self) -> None:

@@ -11,7 +11,7 @@ from p2pledger.consensus.messages import Message, Signed, slot
 from p2pledger.primitives.ids import Height, View
 
 Slot: TypeAlias = tuple[int, int, int, int]
-"""(kind, epoch, view, height)."""
+"""The (kind, epoch, view, height) of a message. An honest validator signs at most one message per slot."""
 PRE_PREPARE, PREPARE, COMMIT, VIEW_CHANGE, NEW_VIEW = 1, 2, 3, 4, 5
 """The kinds of a slot."""
 
@@ -36,14 +36,17 @@ class OwnStatements:
         return place in self.cast
 
     def journal_blocks(self, headers: Iterable[Header]) -> Iterator[Effect]:
-        """Journal the blocks that are not journalled yet, before we vote for them or a descendant (P16b)."""
+        """Write blocks to the vote journal, if they are not there, before we vote for them or a descendant (P16b)."""
         for header in headers:
             if header.hash not in self._blocks:
                 self._blocks[header.hash] = header.height
                 yield do.Persist(BlockRecord(header))
 
     def say(self, message: Message) -> Iterator[Effect]:
-        """Journal a message and then broadcast it, unless we already have a message for its slot (P4, P6, P19)."""
+        """Write our message to the vote journal and then broadcast it (P4, P6, P19).
+
+        Do nothing if we already have a message of the same kind, view and height.
+        """
         place = slot(message)
         if place not in self.cast:
             self.cast[place] = message

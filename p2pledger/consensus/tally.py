@@ -51,7 +51,7 @@ class VoteTally:
         return ballot.author in self.signatures(ballot.view, ballot.height, ballot.block_hash)
 
     def knows_equivocation(self, ballot: Ballot) -> bool:
-        """Tell whether we hold two differing votes by this author for this slot, so a third is useless (P23)."""
+        """Tell whether we hold two conflicting votes by a validator at this view and height, so need no third (P23)."""
         slot = self._slots.get((ballot.view, ballot.height))
         return slot is not None and len(slot.seen.get(ballot.author, ())) >= 2
 

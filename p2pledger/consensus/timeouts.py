@@ -19,7 +19,7 @@ class Timer:
     is_running: bool = False
 
     def start(self) -> int:
-        """Start a new run and return its generation."""
+        """Start the timer, and return a generation number that tells this run from earlier ones."""
         self.generation += 1
         self.is_running = True
         return self.generation
@@ -30,7 +30,7 @@ class Timer:
         self.is_running = False
 
     def fires(self, generation: int) -> bool:
-        """End the current run if this firing belongs to it, and return whether it did."""
+        """Tell whether a firing belongs to the timer's current run, and end that run if it does."""
         if not self.is_running or generation != self.generation:
             return False
         self.is_running = False
@@ -59,7 +59,7 @@ class ViewTimers:
     repeats: int = 0
 
     def demand_progress(self, is_wanted: bool) -> Iterator[Effect]:
-        """Start or stop the progress timer, so that it runs exactly while it is wanted (P8)."""
+        """Start or stop the view change timer, so that it runs exactly while the replica expects progress (P8)."""
         if is_wanted and not self.progress.is_running:
             base_ms, cap_ms = self.parameters.timeout_ms, self.parameters.timeout_cap_ms
             yield do.SetTimer("progress", self.progress.start(), progress_delay_ms(base_ms, cap_ms, self.failures))

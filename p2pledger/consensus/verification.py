@@ -60,15 +60,17 @@ def _check_primary(message: PrePrepare | NewView, validators: ValidatorSet) -> N
 
 def _check_header(header: Header, chain: ChainId, epoch: Epoch) -> None:
     if header.chain != chain:
-        raise InvalidInput(f"header of chain {header.chain.hex()}, this is {chain.hex()}")
+        raise InvalidInput(f"the message has a header of chain {header.chain.hex()}, but this chain is {chain.hex()}")
     if header.epoch != epoch or header.height == 0:
-        raise InvalidInput(f"header of epoch {header.epoch} at height {header.height} in epoch {epoch}")
+        raise InvalidInput(
+            f"a header of epoch {header.epoch} at height {header.height} is not valid in a message of epoch {epoch}"
+        )
 
 
 def _check_claim(claim: Claim | None, certificate: Certificate | None) -> None:
     if claim is None or certificate is None:
         if claim is not None or certificate is not None:
-            raise InvalidInput("a claim and its certificate come together or not at all")
+            raise InvalidInput("a claimed lock and its certificate must come together or not at all")
         return
     if (claim.view, claim.height, claim.block_hash) != (
         certificate.view,
@@ -88,7 +90,10 @@ def _check_view_change(message: ViewChange, chain: ChainId, validators: Validato
     for certificate in (message.lock, message.committed):
         if certificate is not None:
             if certificate.epoch != message.epoch:
-                raise InvalidInput(f"certificate of epoch {certificate.epoch} in epoch {message.epoch}")
+                raise InvalidInput(
+                    f"a certificate of epoch {certificate.epoch} in epoch {message.epoch} is not valid: a message must "
+                    "carry certificates of its own epoch"
+                )
             check_certificate(certificate, chain, validators, is_signed)
     if message.committed is not None and message.committed.kind != "commit":
         raise InvalidInput("the committed certificate of a VIEW-CHANGE is not a commit certificate")
@@ -116,7 +121,10 @@ def _check_new_view(message: NewView, chain: ChainId, validators: ValidatorSet, 
             raise InvalidInput(f"two blocks are claimed as prepared at (view {tip.view}, height {tip.height})")
     if message.certificate is not None:
         if message.certificate.epoch != message.epoch:
-            raise InvalidInput(f"certificate of epoch {message.certificate.epoch} in epoch {message.epoch}")
+            raise InvalidInput(
+                f"a certificate of epoch {message.certificate.epoch} in epoch {message.epoch} is not valid: a message "
+                "must carry certificates of its own epoch"
+            )
         check_certificate(message.certificate, chain, validators, is_signed)
     _check_headers(message, tip)
 

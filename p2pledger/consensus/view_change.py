@@ -49,8 +49,9 @@ class ViewChanges:
         return sum(1 for message, _ in self._newest.values() if message.view >= view)
 
     def quorum_for(self, view: View) -> list[tuple[ViewChange, Signed]] | None:
-        """Return the q VIEW-CHANGEs for `view` with the highest claims, sorted by author, or None if there
-        are too few.
+        """Return a quorum of VIEW-CHANGEs for `view`, those with the highest locks, sorted by author.
+
+        Return None if there are too few.
         """
         exact = [pair for pair in self._newest.values() if pair[0].view == view]
         if len(exact) < self._validators.q:
@@ -77,9 +78,9 @@ def entered_by(new_view: Signed | None) -> NewView | None:
 
 
 def select_tip(quorum: list[tuple[ViewChange, Signed]]) -> tuple[Claim | None, Certificate | None]:
-    """Return the highest claim, by view and then height, and its certificate (P12).
+    """Return the highest lock claimed in the VIEW-CHANGEs, by view and then height, and its certificate (P12).
 
-    Raise RivalClaims if two different blocks share that rank.
+    Raise RivalClaims if two different blocks are claimed at that view and height.
     """
     best = max(quorum, key=lambda pair: _rank(pair[0].claim))[0]
     highest = [change.lock for change, _ in quorum if change.lock and change.lock.rank == _rank(best.claim)]

@@ -11,7 +11,7 @@ from p2pledger.primitives.ids import BlockHash, Height
 
 @dataclass(frozen=True, slots=True)
 class Missing:
-    """The next thing to fetch to complete a chain: a header, or the bodies of a known header."""
+    """The next thing to fetch to complete a chain of blocks: a header, or the batch bodies of a known header."""
 
     height: Height
     block_hash: BlockHash
@@ -43,7 +43,7 @@ class Window:
     committed: Header
     headers: dict[BlockHash, Header] = field(default_factory=dict)
     held: set[BlockHash] = field(default_factory=set)
-    """The blocks that were checked here or are certified, and whose bodies we hold."""
+    """The blocks whose batch bodies we hold, and that this node has validated or a quorum has certified."""
     _asked: set[tuple[bool, BlockHash]] = field(default_factory=set)
 
     def add(self, header: Header) -> None:
@@ -52,17 +52,21 @@ class Window:
             self.headers[header.hash] = header
 
     def hold(self, header: Header) -> None:
-        """Remember a header that was checked or is certified, and whose bodies we hold."""
+        """Remember that we hold a block's batch bodies, and that the block has been validated or certified."""
         if header.height > self.committed.height:
             self.headers[header.hash] = header
             self.held.add(header.hash)
 
     def vouches_for(self, header: Header) -> bool:
-        """Tell whether a block is committed or held, so that its children may be checked (P3)."""
+        """Tell whether a block is committed, or is valid and complete, so that its children may be validated (P3)."""
         return header.hash == self.committed.hash or header.hash in self.held
 
     def chain_to(self, block_hash: BlockHash, height: Height) -> list[Header] | Missing | Conflict:
-        """Return the uncommitted headers up to a block, oldest first, or else what is missing or in conflict."""
+        """Return the uncommitted headers up to a block, oldest first.
+
+        Return `Missing` if something must be fetched first, or `Conflict` if the block does not extend the committed
+        chain.
+        """
         chain: list[Header] = []
         while height > self.committed.height:
             header = self.headers.get(block_hash)
@@ -79,7 +83,7 @@ class Window:
         return chain
 
     def ask(self, missing: Missing) -> Iterator[Effect]:
-        """Request a missing header or missing bodies, unless they have been requested already."""
+        """Request a missing header or missing batch bodies, unless they have been requested already."""
         key = (missing.header is None, missing.block_hash)
         if key in self._asked:
             return
@@ -90,7 +94,7 @@ class Window:
             yield do.FetchBodies(missing.header)
 
     def ask_again(self) -> None:
-        """Allow requests to be repeated, because their replies may have been lost."""
+        """Allow the requests for headers and batch bodies to be repeated, because their replies may have been lost."""
         self._asked.clear()
 
     def advance(self, committed: Header) -> None:

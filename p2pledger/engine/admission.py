@@ -21,7 +21,7 @@ from p2pledger.primitives.ids import AccountKey, Height, Millis, TransactionId
 from p2pledger.state.view import StateView
 
 PREVIEWED_MAX = 2 * limits.MEMPOOL_TRANSACTIONS_MAX
-"""The number of previewed transactions that are remembered. A forgotten one is simply checked twice."""
+"""How many transactions that passed `preview` are remembered. A forgotten transaction is simply checked twice."""
 SENDERS_MAX = 10_000
 """The number of senders that are cached until the next block."""
 
@@ -48,9 +48,9 @@ class Admission:
         self._senders_at = Height(0)
 
     def preview(self, transaction: Transaction, now: Now) -> None:
-        """Run `precheck` before the signatures are verified, so that `admit` only has to recheck the nonce.
+        """Run the cheap checks on a transaction before signature verification, so that `admit` only rechecks the nonce.
 
-        Raise Rejected, with E_BUSY if the mempool has no room.
+        Raise Rejected if a check fails, with E_BUSY if the mempool has no room.
         """
         self.mempool.demand_room()
         self.precheck(transaction, now)
@@ -59,7 +59,10 @@ class Admission:
         self._previewed.add(transaction.id)
 
     def precheck(self, transaction: Transaction, now: Now) -> None:
-        """Check everything except the signatures and the room in the mempool. Raise Rejected if a check fails."""
+        """Check a transaction, except for its signatures and the room in the mempool.
+
+        Raise Rejected if a check fails.
+        """
         body = transaction.body
         if body.chain != self._chain:
             raise Rejected(

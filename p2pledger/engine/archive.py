@@ -24,7 +24,7 @@ from p2pledger.state.view import StateView
 
 FORMAT = 1
 STEP_BYTES = 16 * 1024 * 1024
-"""The size at which an archive ends, because each store drops an archive's contents in a single write."""
+"""The size at which an archive file is closed, because each store drops an archive's blocks in a single write."""
 
 
 class ArchiveHead(Record, frozen=True, tag=1):
@@ -122,7 +122,7 @@ class ArchiveReader:
         self._before = head.before
 
     def replies(self) -> Iterator[PastReply]:
-        """Verify and yield each part."""
+        """Verify and yield each part of the archive, as a state sync reply with blocks and receipts."""
         for part in self._parts:
             if not isinstance(part, PastReply):
                 raise ProofError("the archive is invalid: it has a second head")

@@ -28,7 +28,7 @@ from p2pledger.primitives.ids import BatchId, BlockHash, Height, NodeId
 from p2pledger.sync import RETRY_MS, HeaderBackfill, PrunedRange, Syncer, Unproven, check_range
 
 Synced = tuple[CommittedRecord, Bodies, tuple[bytes, ...]]
-"""A block to apply, with its bodies both parsed and as bytes."""
+"""A block received through block sync, with its batch bodies both parsed and as bytes."""
 
 
 def range_reply(ledger: LedgerStore, start: Height, bare: UncertifiedRanges | None = None) -> RangeReply | None:
@@ -132,7 +132,10 @@ class Catchup:
         return record.header if record is not None and record.header.hash == block_hash else None
 
     def answer_header(self, node: NodeId, request: HeaderRequest) -> Iterator[EngineEffect]:
-        """Send the requested header if we have it, or pass a state sync request on."""
+        """Send a peer the header that it requested, if we have it.
+
+        Pass a request for state sync on to the state sync code.
+        """
         if request.block_hash == STATE_WANTED:
             yield from self._transfers.hear(node, request)
             return
@@ -151,7 +154,7 @@ class Catchup:
         yield from transmit(self._router.send(node, reply))
 
     def range_from(self, start: Height) -> RangeReply | None:
-        """Call `range_reply`, using the cache of ranges that have no certificates."""
+        """Build a block sync reply like `range_reply`, using the cache of height ranges that have no certificates."""
         return range_reply(self._ledger, start, self.certificates.bare)
 
     # Our own requests
@@ -181,7 +184,8 @@ class Catchup:
     def learn(self, header: Header) -> bool:
         """Process a received header, and return whether the replica is waiting for it.
 
-        It may instead be one of the headers that we are walking back through from a distant certificate.
+        The header may instead be one that block sync requested while following parent hashes back from a distant
+        certificate.
         """
         self._descend(header)
         return self._headers.pop(header.hash, None) is not None

@@ -24,13 +24,13 @@ from p2pledger.primitives.ids import Height, NodeId
 
 DEADLINE = "certificates"
 REACH = limits.SYNC_RANGE_BLOCKS_MAX
-"""The largest gap between certificates that a sync range or a client's proof can span."""
+"""The largest gap between commit certificates, in heights, that a block sync reply or a client's proof can span."""
 TO_COME_MAX = 64
 """The number of certificates kept for blocks that have not arrived yet. The lowest are kept, as they are
 needed first.
 """
 LOOK_MS = 10_000
-"""The interval between checks of newly committed blocks for gaps."""
+"""The interval at which newly committed blocks are checked for long runs without a commit certificate."""
 SLICE_MS = 50
 SLICE = 32
 """The number of certificates looked up before yielding to other work."""
@@ -47,7 +47,7 @@ and the third the lowest.
 
 
 class CertificateBackfill:
-    """Keeps one ledger's commit certificates close enough together."""
+    """Fetches missing commit certificates from peers, so that those in the ledger are at most `REACH` heights apart."""
 
     def __init__(
         self, charters: EpochConfigs, router: Router, ledger: LedgerStore, timers: Timers, is_busy: Callable[[], bool]
@@ -91,17 +91,20 @@ class CertificateBackfill:
     # Filling gaps
 
     def look_later(self) -> None:
-        """Schedule the next check for gaps."""
+        """Schedule the next check for long runs of blocks without a commit certificate."""
         self._timers.after(DEADLINE, LOOK_MS)
 
     def missed(self, start: Height) -> None:
-        """Ask peers for a certificate, because a range from `start` has none near its end."""
+        """Ask peers for a commit certificate, because we lacked one near the end of a block sync range from `start`."""
         if not self._questions and start not in self._missed:
             self._missed.add(start)
             self._questions.extend((node, start) for node in sorted(self._router.links))
 
     def due(self) -> Iterator[EngineEffect]:
-        """Send the next request, or look for the next gap. Call this when the timer expires."""
+        """Request the next missing certificate, or look for the next gap between certificates.
+
+        Call this when the timer expires.
+        """
         self._asked = None
         if self._is_busy() or not self._router.links:
             self.look_later()
@@ -149,7 +152,10 @@ class CertificateBackfill:
         return None
 
     def take(self, node: NodeId, reply: RangeReply) -> Iterator[EngineEffect]:
-        """Store a reply's certificate if our block has none. Raise InvalidInput if it is forged."""
+        """Store the commit certificate from a peer's reply if our block has none.
+
+        Raise InvalidInput if it is forged.
+        """
         if node != self._asked:
             return
         self._asked = None

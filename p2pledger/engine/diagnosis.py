@@ -19,7 +19,7 @@ AWAY = (
     "network between you"
 )
 MISSING = "start the missing nodes with 'p2pledger start', or restore the network connections to them"
-"""Remedies that are also used by commands that combine several nodes' reports."""
+"""The advice given when nodes are unreachable. Commands that combine several nodes' reports give the same advice."""
 
 
 class ValidatorHealth(Record, frozen=True):
@@ -28,23 +28,25 @@ class ValidatorHealth(Record, frozen=True):
     node: NodeId
     organisation: str
     is_linked: bool
-    """Whether there is a direct link. Always true for the node itself."""
+    """Whether this node has a direct link to the validator. Always true for the node itself."""
     is_heard: bool
-    """Whether its messages arrive, directly or relayed by other nodes."""
+    """Whether the validator's messages arrive, directly or relayed by other nodes."""
     voted: Height
-    """The highest height at which it has voted, or 0 if it has not voted since this node started."""
+    """The highest height at which the validator has voted, or 0 if it has not voted since this node started."""
     missed_ms: U64
-    """How long blocks have been committed without its votes."""
+    """How long blocks have been committed without the validator's votes."""
     clock_ms: int | None
-    """Its clock minus this node's clock, or None if it does not report its time."""
+    """The validator's clock minus this node's clock, or None if the validator does not report its time."""
     promised: int | None = None
-    """The protocol version that it has promised to vote by (A2), or None if it does not say, as in release 0.1.0."""
+    """The protocol version that the validator has promised to vote by (A2), or None if its release (0.1.0) does not
+    say.
+    """
     failure: str = ""
-    """Why this node's attempt to connect to it failed, if it did."""
+    """Why this node could not connect to the validator, if an attempt failed."""
 
     @property
     def votes(self) -> bool:
-        """Whether it takes part in consensus: it is reachable and its votes arrive."""
+        """Whether the validator takes part in consensus: it is reachable and its votes arrive."""
         return self.is_heard and self.missed_ms <= MISSED_MS_MAX
 
 
@@ -127,10 +129,10 @@ class Condition:
     height: Height
     view: View
     is_active: bool
-    """False during a view change."""
+    """Whether the node is working in its view. False during a view change."""
     primary: str
     is_asking: bool
-    """Whether the node has just started and is still asking the others what it signed before (P20)."""
+    """Whether the node has just started and is still asking the other validators what it signed before (P20)."""
     silent_up_to: tuple[int, int] | None
     """The height and view up to which the node signs nothing, because its journal may be missing votes (P20)."""
     fetching: Height | None
@@ -156,34 +158,34 @@ class Condition:
     is_stale: bool = False
     """Whether the last block's signed time is older than the heartbeat allows."""
     unsigned: str = ""
-    """Why the node's remote signer does not answer, if it has one."""
+    """Why the node's remote signer does not answer, if the node uses one."""
 
     @property
     def clock_limit_ms(self) -> int:
-        """The clock difference above which we warn, because a little more would cost votes."""
+        """The clock offset above which we warn, because with a somewhat larger offset the validator could not vote."""
         return self.drift_ms // 4
 
     @cached_property
     def common_ms(self) -> int:
         """The median of the validators' clocks, minus this node's clock.
 
-        With an even number of clocks, the middle one that is nearer to ours is used.
+        With an even number of validators, whichever of the two middle clocks is nearer to this node's is used.
         """
         known = sorted(one.clock_ms for one in self.seen if one.clock_ms is not None)
         return min(known[(len(known) - 1) // 2], known[len(known) // 2], key=abs) if known else 0
 
     @property
     def is_clock_off(self) -> bool:
-        """Whether this node's clock differs too much from the median."""
+        """Whether this node's clock differs too much from the median of the validators' clocks."""
         return abs(self.common_ms) > self.clock_limit_ms
 
     def clock_off_ms(self, one: ValidatorHealth) -> int:
-        """Return a validator's clock minus the median, or 0 if it does not report its time."""
+        """Return a validator's clock minus the median of all the clocks, or 0 if it does not report its time."""
         return 0 if one.clock_ms is None else one.clock_ms - self.common_ms
 
 
 def judge(condition: Condition) -> list[Problem]:
-    """Return all problems that a condition shows, starting with those of the node itself."""
+    """Return all health problems found in a node's `Condition`, starting with the node's own problems."""
     if condition.sources is not None:
         return [*_follows(condition), *_stores(condition), *_own_clock(condition)]
     own = [*_votes(condition), *_stores(condition), *_own_clock(condition)]

@@ -30,13 +30,13 @@ FETCH_RETRY_MS = 300
 REQUESTED_MAX = 4 * limits.BLOCK_BATCHES_MAX
 """The number of requests remembered to avoid asking twice for one batch. Beyond it, old ones are forgotten."""
 BATCHES_IN_FLIGHT_IDLE = 0
-"""With no more than this many of our batches unordered, the next batch is closed immediately."""
+"""If at most this many of our transaction batches wait to be ordered, the next batch is created without delay."""
 
 Bodies = list[tuple[Batch, list[Transaction]]]
 
 
 def transmit(transmissions: Iterable[Transmission]) -> Iterator[EngineEffect]:
-    """Wrap transmissions as effects."""
+    """Wrap the router's outgoing messages in `Transmit` effects."""
     return (Transmit(transmission) for transmission in transmissions)
 
 
@@ -97,7 +97,10 @@ class Dissemination:
         self._may_send()
 
     def refresh_origins(self) -> bool:
-        """Accept batches from candidate validators too, so that they can report ready. Return whether we may send."""
+        """Update the nodes whose batches we accept, and return whether this node may send batches itself.
+
+        Candidate validators are included, so that they can report ready for a proposal.
+        """
         self.origins = self._voters | validator_set.speakers(self._executor.state)
         self.pool.origins = len(self.origins)
         return self._may_send()
@@ -110,7 +113,9 @@ class Dissemination:
         return may_send
 
     def resume(self, is_new_chain: bool, open_headers: Iterable[Header]) -> None:
-        """After a restart, skip the sequence numbers that may be in flight and reload uncommitted blocks' batches."""
+        """After a restart, skip batch sequence numbers that may be in flight, and reload uncommitted
+        blocks' batches.
+        """
         self._sequence = 0 if is_new_chain else self.window_of(self._me).highest + limits.ORIGIN_WINDOW // 2
         for header in open_headers:
             for key in header.batches:
@@ -121,13 +126,16 @@ class Dissemination:
                     self.pool.add(pooled, is_wanted=True)
 
     def window_of(self, origin: NodeId) -> UsedNumbers:
-        """Return the window of an origin's batch sequence numbers, as of the last executed block."""
+        """Return which batch sequence numbers an origin node has used, as of the last executed block."""
         return keys.window_at(keys.origin(origin), self._executor.state)
 
     # Creating our own batches
 
     def note_own(self, message: Message) -> None:
-        """Close a batch when we send a COMMIT as a backup. It then reaches the primary in time for the next block."""
+        """Batch the waiting transactions when we send a COMMIT and are not the primary.
+
+        The batch then reaches the primary in time for the next block.
+        """
         self._is_cued |= isinstance(message, Commit)
 
     def seal_due(self) -> Iterator[EngineEffect]:
@@ -172,9 +180,10 @@ class Dissemination:
         return key not in self.pool and key not in self._verifying and self._ledger.body(key) is None
 
     def on_push(self, link: NodeId, data: bytes) -> Iterator[EngineEffect]:
-        """Have a received batch verified if it is new, and either a block needs it or it can be ordered and fits.
+        """Request verification of a batch from a peer, if the batch is new and useful.
 
-        Raise InvalidInput if the bytes are not a batch.
+        It is useful if a block needs it, or if it can still be ordered and fits in the pool. Raise InvalidInput if the
+        bytes are not a batch.
         """
         key = batch_id(data)
         if not self._lacks(key):
@@ -202,7 +211,10 @@ class Dissemination:
         return not self.pool.is_full(origin, sum(size for by, size in self._verifying.values() if by == origin))
 
     def on_bad(self, key: BatchId | None, junk_of: NodeId | None = None) -> None:
-        """Forget a batch that failed or skipped verification. It may be sent again, unless its origin signed junk."""
+        """Forget a batch that failed or skipped verification.
+
+        Peers may resend it, unless its origin signed invalid content.
+        """
         if key is not None:
             self._verifying.pop(key, None)
             if junk_of is not None:
@@ -232,7 +244,7 @@ class Dissemination:
                 yield from transmit(self._router.send(node, BatchAnnounce(ids)))
 
     def ask_for(self, ids: Iterable[BatchId], nodes: Iterable[NodeId]) -> Iterator[EngineEffect]:
-        """Request those of these batches that we lack and have not just requested."""
+        """Request the given batches, except any that we already have or have just requested."""
         now = self._timers.monotonic_ms
         if len(self._requested) > REQUESTED_MAX:
             self._requested = {key: at for key, at in self._requested.items() if now - at < FETCH_RETRY_MS}
@@ -246,7 +258,7 @@ class Dissemination:
             self._timers.after("fetch", FETCH_RETRY_MS)
 
     def ask_missing(self, header: Header) -> Iterator[EngineEffect]:
-        """Request a block's missing bodies from all peers, since any of them may have them."""
+        """Request a block's missing batch bodies from all peers, since any peer may have them."""
         if len(self._needed) > REQUESTED_MAX:
             self._needed.clear()  # Any batch that is still needed will be requested again.
         self._needed.update(dict.fromkeys(key for key in header.batches if self._lacks(key)))
@@ -269,7 +281,7 @@ class Dissemination:
         return pooled.data if pooled is not None else self._ledger.body(key)
 
     def bodies(self, header: Header) -> Bodies | None:
-        """Return all of a block's bodies, or None if one is missing. The caller requests what is missing."""
+        """Return all of a block's batch bodies, or None if any is missing. The caller requests the missing bodies."""
         bodies: Bodies = []
         for key in header.batches:
             pooled = self.pool.get(key)
@@ -283,14 +295,17 @@ class Dissemination:
         return bodies
 
     def keep(self, header: Header) -> Iterator[EngineEffect]:
-        """Store a block's bodies in the same write as its journal record, until its height is committed (P16b)."""
+        """Store a block's batch bodies in the same write as its vote journal record, until it is committed (P16b)."""
         for key in header.batches:
             data = self.body(key)
             assert data is not None, "a block is journalled or committed with all its bodies at hand"
             yield Write(PutBody(key, data))
 
     def judge(self, header: Header, bodies: Bodies, effects: BlockEffects) -> None:
-        """Score a committed block's batches for their origins' quotas. Call this before `ordered` removes them."""
+        """Score a committed block's batches as good or junk, which adjusts each origin's share of the batch pool.
+
+        Call this before `ordered` removes the batches from the pool.
+        """
         waited = [self.pool.get(key) for key in header.batches]
         came = [None if pooled is None else pooled.came_ms for pooled in waited]
         self.quota.judge(header.time_ms, bodies, came, effects)

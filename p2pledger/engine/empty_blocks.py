@@ -1,7 +1,8 @@
-"""Produce empty blocks for a silenced validator that can vote again only above a certain height (P15, P20).
+"""Produce empty blocks for a validator that lost its vote journal and can vote again only above a certain height.
 
-On an idle chain it would otherwise wait an hour. Nobody else needs these blocks, so each validator has an allowance: a
-Byzantine one can trigger a few hundred, and after that no more than an idle chain produces anyway.
+On an idle chain that validator would otherwise wait an hour (P15, P20). Nobody else needs these blocks, so each
+validator has an allowance: a Byzantine one can trigger a few hundred, and after that no more than an idle chain
+produces anyway.
 """
 
 from dataclasses import dataclass, field
@@ -11,16 +12,20 @@ from p2pledger.engine.timers import Timers
 from p2pledger.primitives.ids import Height, NodeId
 
 EVERY_MS = 100
-"""The interval between these blocks. The primary does not wait for each to commit, which may take just as long."""
+"""The interval between empty blocks for a waiting validator. The primary does not wait for each to commit, which may
+take just as long.
+"""
 AT_ONCE = 256
-"""The burst allowed for one validator. Recovering from a lost journal takes up to 74 blocks, and may recur."""
+"""The burst of empty blocks that one validator may request. Recovering from a lost vote journal takes up to 74, and may
+recur.
+"""
 EACH_MS = 60_000
-"""In the long run, a validator gets one block in this interval."""
+"""Once its burst is used up, a validator may request one empty block in this interval."""
 
 
 @dataclass(slots=True)
 class EmptyBlockAllowance:
-    """The primary's record of how much of its allowance each validator has used."""
+    """The primary's record of how many empty blocks each validator has requested, against its allowance."""
 
     pulse: PeerActivity
     timers: Timers

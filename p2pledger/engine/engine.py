@@ -169,7 +169,7 @@ class Engine:
 
     @property
     def is_at_tip(self) -> bool:
-        """Whether this node is at or near the chain's tip: it has asked the others, and none is far ahead."""
+        """Whether this node is near the chain's tip: it has asked for its peers' heights, and none is far ahead."""
         return not self.replica.recovery.is_waiting and not self.syncer.is_active and not self.replica.is_halted
 
     # Events
@@ -418,7 +418,7 @@ class Engine:
         try:
             message = wire.parse_message(body)
             if isinstance(message, wire.LiveLinks) or (isinstance(message, wire.Relay) and message.origin != self.me):
-                raise InvalidInput(f"{type(message).__name__} inside a relayed message")
+                raise InvalidInput(f"{type(message).__name__} inside a relayed message is not allowed")
             yield from self._on_message(link, origin, message)
         except InvalidInput as error:
             yield Note("message_rejected", (("node", origin.hex()), ("reason", str(error))))

@@ -78,7 +78,10 @@ class EpochEndWatcher:
         yield from map(Write, entering(following, last))
 
     def take(self) -> EpochConfig | None:
-        """Return the configuration of an epoch that has just begun, once, or else None."""
+        """Return the configuration of an epoch that has just begun, or None.
+
+        Each configuration is returned only once.
+        """
         entered, self._entered = self._entered, None
         return entered
 

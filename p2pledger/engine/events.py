@@ -72,7 +72,7 @@ class MessageBad(Value, frozen=True):
     junk_of: NodeId | None = None
     """The origin of the batch, if it signed the batch in spite of its invalid transactions."""
     epoch: Epoch | None = None
-    """The epoch under whose protocol version the batch is junk."""
+    """The epoch under whose protocol version the batch is invalid."""
 
 
 class BatchVerified(Value, frozen=True):
@@ -86,15 +86,15 @@ class BatchVerified(Value, frozen=True):
 
 
 class OwnSigned(Value, frozen=True):
-    """The reply to `SignMessage`."""
+    """The reply to `SignMessage`: our consensus message with its signature."""
 
     signed: Signed
     is_sent: bool = False
-    """Whether the driver has already sent the message, using `Speech.directly`."""
+    """Whether the driver has already sent the message, using `MessageSender.directly`."""
 
 
 class Submitted(Value, frozen=True):
-    """All transactions that clients have submitted since the last turn, parsed and with verified signatures."""
+    """The transactions that clients have submitted since the engine last ran, parsed and with verified signatures."""
 
     ticket: int
     transactions: Sequence[Transaction]
@@ -109,17 +109,17 @@ class DutiesOwed(Value, frozen=True):
 
 
 class Woke(Value, frozen=True):
-    """A deadline that the engine asked for may have passed."""
+    """The engine's wake-up timer has fired, so one of its deadlines may have passed."""
 
 
 class Flushed(Value, frozen=True):
-    """The reply to `Flush`."""
+    """The reply to `Flush`: the state has been written to the state store."""
 
     height: Height
 
 
 class Archived(Value, frozen=True):
-    """The reply to `Archive`."""
+    """The reply to `Archive`: the attempt to archive old blocks has finished."""
 
     upto: Height | None
     """The last height that was archived, or None if nothing could be archived now."""
@@ -145,7 +145,7 @@ EngineEvent: TypeAlias = (
 
 
 class Write(Value, frozen=True):
-    """Write durably before performing any effect that is not a Write."""
+    """Write to the ledger store durably, before performing any effect that is not a Write."""
 
     write: LedgerWrite
 
@@ -177,7 +177,9 @@ class Transmit(Value, frozen=True):
 
     transmission: Transmission
     is_ahead: bool = False
-    """Whether to send before this turn's Writes, which is safe for a message that commits us to nothing."""
+    """Whether to send without waiting for the Writes returned with it. This is safe for a message that commits us to
+    nothing.
+    """
 
 
 class Disconnect(Value, frozen=True):
@@ -272,5 +274,5 @@ EngineEffect: TypeAlias = (
 
 
 def goes_ahead(effect: EngineEffect) -> bool:
-    """Tell whether an effect is performed before the Writes of its turn."""
+    """Tell whether an effect is performed without waiting for the Writes that the engine returned with it."""
     return isinstance(effect, Transmit) and effect.is_ahead

@@ -86,7 +86,7 @@ class Evidence:
         return [found[author] for author in sorted(found)]
 
     def recall(self, record: EvidenceRecord) -> None:
-        """Load evidence from the journal, and schedule our turn to submit it."""
+        """Load evidence of equivocation from the vote journal, and schedule our turn to submit it to the chain."""
         author = record.first.message.author
         self._kept[author] = record
         found = self._validators.index(author)
@@ -98,14 +98,17 @@ class Evidence:
         self._set_deadline()
 
     def keep(self, record: EvidenceRecord) -> Iterator[EngineEffect]:
-        """Journal the first evidence against a validator. One pair is enough, and more could fill our disk."""
+        """Store the first evidence against a validator in the vote journal.
+
+        One pair of messages is enough, and more could fill our disk.
+        """
         assert contradicts(record.first.message, record.second.message), "evidence of nothing"
         if record.first.message.author not in self._kept:
             yield Write(PutJournal(record))
             self.recall(record)
 
     def offer_due(self) -> Iterator[EngineEffect]:
-        """Submit the evidence for which our turn has come and that is not on the chain yet."""
+        """Submit evidence of equivocation that is not on the chain yet, if it is this validator's turn to do so."""
         self._due_ms = {author: due for author, due in self._due_ms.items() if not self._is_on_chain(author)}
         now = self._timers.monotonic_ms
         for author in sorted(author for author, due in self._due_ms.items() if due <= now):

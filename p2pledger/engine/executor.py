@@ -59,7 +59,10 @@ class _Since:
 
 
 class Executor:
-    """The owner of the state as of the last executed height, which is always the last committed height."""
+    """Executes committed blocks and owns the resulting state.
+
+    The last executed height is always the last committed one.
+    """
 
     def __init__(self, charters: EpochConfigs, rules: Rulebook, ledger: LedgerStore, store: StateStore) -> None:
         self._charters = charters
@@ -121,7 +124,9 @@ class Executor:
             pass
 
     def replay(self, tip: Height) -> Iterator[Header]:
-        """Do the same as `recover`, but yield each header after executing it, so that the caller can show progress."""
+        """Re-execute blocks like `recover`, but yield each header once executed, so that the caller can
+        show progress.
+        """
         base = self._store.height()
         check_not_ahead(base, tip)
         self.executed = self.checkpoint = base
@@ -196,7 +201,10 @@ class Executor:
         return due
 
     def has_applied(self, header: Header) -> bool:
-        """Tell whether a block has been executed. Raise Divergence if a different block was, at its height (P7)."""
+        """Tell whether a block has been executed.
+
+        Raise Divergence if a different block was executed at its height (P7).
+        """
         if header.height > self.executed:
             return False
         known = self._ledger.block(header.height)
@@ -264,7 +272,7 @@ class Executor:
         return self._nodes
 
     def preload_tree(self) -> None:
-        """Load the last checkpoint's tree in advance, so that the first checkpoint under load is not delayed."""
+        """Load the last checkpoint's Merkle tree in advance, so that the first checkpoint under load is not delayed."""
         self._tree_nodes().learn(self._read_tree)
 
     def _read_tree(self, key: bytes) -> bytes | None:
@@ -295,7 +303,7 @@ class Executor:
         return effects, states
 
     def has_unpublished_roots(self, above: Height) -> bool:
-        """Tell whether a root above this height still has to appear in a header (P15)."""
+        """Tell whether an effects root or state root above this height still has to appear in a header (P15)."""
         return any(height > above for height in self.significant)
 
     # Flushing
@@ -317,7 +325,7 @@ class Executor:
 
     @property
     def forgotten(self) -> tuple[int, Height]:
-        """The number of the last pruning that was started, and the height up to which it is done."""
+        """The number of the last pruning that was started, and the height up to which that pruning is complete."""
         return self._snapshot.forgotten()
 
     @property
@@ -331,7 +339,7 @@ class Executor:
         return self._store.receipt_bytes()
 
     def take_flush(self, forgetting: PruningStep | None = None) -> StateFlush | None:
-        """Start a flush and return what to write, or return None if a flush is not possible now."""
+        """Start flushing the state to disk and return the data to write, or None if a flush is not possible now."""
         if not self.may_flush:
             return None
         self._flushing = self.executed
@@ -374,7 +382,10 @@ class Executor:
         return reversed(self._shown)
 
     def lend(self) -> StateSnapshot | None:
-        """Return the newest checkpoint whose root is in a header, if any, and keep it open until `restore_archives`."""
+        """Return a snapshot of the newest checkpoint whose root is in a header, if any.
+
+        It stays open until `take_back`.
+        """
         self.take_back()
         self._lent = next((one for one in self.checkpoints() if 0 < one.height <= self.last.executed_height), None)
         return self._lent
@@ -386,7 +397,7 @@ class Executor:
         self._lent = None
 
     def recent_receipt(self, account: int, nonce: int) -> Executed | None:
-        """Look up a receipt among those that are not in the state store yet."""
+        """Look up a receipt that is still only in memory, because it has not been flushed to the state store yet."""
         for since in (self._since, self._frozen):
             executed = since.index.get((account, nonce))
             if executed is not None:
@@ -406,7 +417,10 @@ class Executor:
         return list(self._snapshot.receipts_at(height, first))
 
     def count_receipts(self, height: Height) -> int:
-        """Count a height's receipts without reading them all. Each has a leaf, and the writes may have one more."""
+        """Count a height's receipts without reading them all, using its effects tree.
+
+        That tree has one leaf per receipt, and may have one more for the block's writes.
+        """
         leaves = len(self.effects_leaves(height))
         return leaves if leaves == 0 or self.receipts_at(height, leaves - 1) else leaves - 1
 
@@ -427,7 +441,9 @@ class Executor:
 def check_not_ahead(state: Height, tip: Height) -> None:
     """Raise UnusableStore if the state store is ahead of the ledger."""
     if state > tip:
-        raise UnusableStore(f"state store is at height {state}, the ledger only at {tip}; restore both together")
+        raise UnusableStore(
+            f"state store is at height {state}, the ledger only at {tip}; restore both together from the same backup"
+        )
 
 
 def genesis_flush(rules: Rulebook, founding: VerifiedGenesis, inherited: StateRows = ()) -> StateFlush:

@@ -23,7 +23,9 @@ from p2pledger.primitives.ids import BatchId, Height, TransactionId
 
 STEP_HEIGHTS = 1_000
 STEP_BYTES = 8 * 1024 * 1024
-"""A step is one durable write, which delays votes. This size keeps it to some tens of milliseconds."""
+"""The size of one pruning step. A step is one durable write, which delays votes; this keeps it to tens of
+milliseconds.
+"""
 
 
 class FlushPolicy:
@@ -38,15 +40,16 @@ class FlushPolicy:
         self._ledger = ledger
 
     def hear(self, event: Flushed | Archived) -> Iterator[EngineEffect]:
-        """Handle the completion of a flush or an archive."""
+        """Handle the completion of a state flush, or of archiving old blocks."""
         if isinstance(event, Archived):
             yield from self.letting_go.done(event.upto)
         else:
             self._executor.flushed(event.height)
 
     def due(self) -> Iterator[EngineEffect]:
-        """Start an archive or a flush if one is due. A flush starts only at a checkpoint, and only one runs
-        at a time.
+        """Start archiving old blocks or flushing the state, if either is due.
+
+        A flush starts only at a checkpoint, one at a time.
         """
         yield from self.letting_go.due()
         if not self._executor.may_flush:

@@ -52,7 +52,10 @@ class MessageSender:
         return iter(()) if event.is_sent else self._route(None, Agreement(event.signed))
 
     def greet(self, node: NodeId) -> Iterator[EngineEffect]:
-        """Send a new peer our status and then any open inquiry, so that it shows us its progress first (P20)."""
+        """Send a newly connected peer our status, and then any open inquiry about what we signed before a restart.
+
+        In this order, the peer shows us its progress before it answers the inquiry (P20).
+        """
         replica = self.replica
         yield from self._send_status(node, Status(replica.epoch, *replica.status()))
         if replica.recovery.is_waiting:

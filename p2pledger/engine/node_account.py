@@ -21,11 +21,11 @@ from p2pledger.primitives.errors import Rejected
 from p2pledger.primitives.ids import AccountKey, Millis, Nonce
 
 OFFER_MS = 60_000
-"""A transaction expires after this time plus the allowed clock drift."""
+"""The lifetime of a transaction that the node signs itself, to which the allowed clock drift is added."""
 
 
 class NodeAccount:
-    """The account of this validator's node."""
+    """The on-chain account with which this validator's node submits its own transactions."""
 
     def __init__(
         self, founding: VerifiedGenesis, node_key: SigningKey, executor: Executor, admission: Admission, timers: Timers
@@ -55,7 +55,7 @@ class NodeAccount:
         return transaction
 
     def on_owed(self, event: DutiesOwed) -> Iterator[EngineEffect]:
-        """Submit duties on behalf of a component outside the engine. A rejection is only logged."""
+        """Submit validator-only operations (duties) for a component outside the engine. A rejection is only logged."""
         if not self._admission.has_seat:
             return  # Peers do not accept this node's batches at present.
         names = ", ".join(type(operation).__name__ for operation in event.operations)

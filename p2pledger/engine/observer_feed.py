@@ -15,7 +15,9 @@ from p2pledger.primitives.ids import Height, NodeId
 
 DEADLINE = "observers"
 SOON_MS = 5
-"""The delay after a commit. By then the block is in the ledger, and blocks in quick succession are sent together."""
+"""The delay between a commit and sending the block to observers. By then the block is in the ledger, and blocks in
+quick succession are sent together.
+"""
 
 
 class ObserverFeed:

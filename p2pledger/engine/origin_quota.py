@@ -27,9 +27,13 @@ from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import AccountKey, BatchId, Millis, NodeId, Nonce, TransactionId
 
 GOOD_PER_STEP = 8
-"""The good batches needed to undo one halving, enough that mixing junk with good batches gains nothing."""
+"""The good batches needed to undo one halving of an origin's pool share. Mixing junk with good batches
+gains nothing.
+"""
 DECIDED_REMEMBERED = 65_536
-"""How many recently committed transactions are remembered with their origin. Every node knew of older ones."""
+"""How many recently committed transactions are remembered with their origin. Every node must have seen
+older commits.
+"""
 _FORGOTTEN_AT_ONCE = 4_096
 """Entries are evicted in bulk, because repeatedly deleting a dict's first key costs 50 µs each time."""
 _DONE = (int(Code.OK), True)
@@ -43,7 +47,10 @@ NOBODYS_FAULT = frozenset({Code.E_FORMAT, Code.E_NONCE})
 
 
 class OriginQuota:
-    """Penalises origins for junk and restores them for good batches. The pool stores the shares themselves."""
+    """Shrinks an origin node's share of the batch pool for junk batches, and restores it for good batches.
+
+    The pool itself stores the shares.
+    """
 
     def __init__(self, pool: BatchPool, me: NodeId, drift_ms: int) -> None:
         self._pool = pool
@@ -55,7 +62,7 @@ class OriginQuota:
         self._junk: dict[BatchId, None] = {}
 
     def follow(self, drift_ms: int) -> None:
-        """Start a new epoch, and forget known junk, which a new protocol version may accept."""
+        """Start a new epoch, and forget the known junk batches, which a new protocol version may accept."""
         self._drift_ms = drift_ms
         self._junk.clear()
 
@@ -79,7 +86,10 @@ class OriginQuota:
         came_ms: Sequence[int | None],
         effects: BlockEffects,
     ) -> None:
-        """Score the batches of a block executed at `time_ms`. `came_ms` has each batch's wall-clock arrival time."""
+        """Score the batches of a block executed at `time_ms` as good or junk, and adjust their origins' pool shares.
+
+        `came_ms` has each batch's wall-clock arrival time.
+        """
         results: dict[TransactionId, tuple[int | None, bool]] = {
             done.receipt.transaction: (done.receipt.code, key != NOT_INDEXED)
             for done, key in zip(effects.receipts, effects.receipt_keys, strict=True)

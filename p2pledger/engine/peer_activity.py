@@ -15,8 +15,8 @@ from p2pledger.primitives import limits
 from p2pledger.primitives.ids import Height, NodeId, ValidatorId
 
 SILENCE_MS_LEAST = 30_000
-"""The least silence after which a member counts as unreachable. It resends its status once per longest
-timeout (P16).
+"""The shortest silence after which a member counts as unreachable. Members resend their status once per longest timeout
+(P16).
 """
 
 
@@ -26,21 +26,21 @@ class ValidatorActivity:
 
     id: ValidatorId
     heard_ms: int | None = None
-    """When we last received a message from it, or None if we have not since its link went down."""
+    """When we last received a message from the validator, or None if there has been none since its link went down."""
     committed: Height | None = None
-    """The committed height that it reports."""
+    """The committed height that the validator reports."""
     voted: int = 0
-    """The highest height at which it has voted, or 0 if it has not voted since this node started."""
+    """The highest height at which the validator has voted, or 0 if it has not voted since this node started."""
     missed_since_ms: int | None = None
-    """When the current run of blocks without its vote began, or None if it voted for the latest block."""
+    """When the current run of blocks without the validator's vote began, or None if it voted for the latest block."""
     clock_ms: int | None = None
-    """Its wall clock minus this node's monotonic clock."""
+    """The validator's wall clock minus this node's monotonic clock."""
     awaited: int = 0
-    """The height that the chain must reach before it can vote again (P20)."""
+    """The height that the chain must reach before the validator can vote again after losing its vote journal (P20)."""
     promised: int | None = None
-    """The protocol version that it has promised to vote by (A2), or None if its release does not say."""
+    """The protocol version that the validator has promised to vote by (A2), or None if its release does not say."""
     gone: int = 0
-    """The height up to which it has only headers."""
+    """The height up to which the validator has dropped old blocks and keeps only their headers."""
 
 
 class PeerActivity:

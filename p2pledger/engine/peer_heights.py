@@ -50,7 +50,7 @@ class PeerHeights:
         return record is not None and record.header.hash == certificate.block_hash
 
     def on_status(self, node: NodeId, status: Status) -> Iterator[EngineEffect]:
-        """Handle a peer's status, and send it a certificate if it is behind. An observer always gets one."""
+        """Handle a peer's status message, and send the peer a commit certificate if it is behind or is an observer."""
         replica, certificate = self.replica, self.replica.committed_certificate
         if node in self.router.served:
             self.router.served[node] = status.committed

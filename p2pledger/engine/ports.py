@@ -49,9 +49,10 @@ class LiftHalt(Value, frozen=True):
 
 
 class PutPruned(Value, frozen=True):
-    """Store a batch's pruned form, replacing its body if there is one.
+    """Store a batch's pruned form, replacing the full batch body if that is stored.
 
-    Raises StoreError if it is malformed. The caller must check that it belongs to this id (`check_batches`).
+    Raises StoreError if the pruned form is malformed. The caller must check that it belongs to this batch id
+    (`check_batches`).
     """
 
     id: BatchId
@@ -89,7 +90,10 @@ class LetGo(Value, frozen=True):
 
 
 class TakeBack(Value, frozen=True):
-    """Record that the blocks from this height on have their batches again. Raises StoreError if one is missing."""
+    """Record that archived blocks from this height on have their batches again.
+
+    Raises StoreError if a batch is missing.
+    """
 
     first: Height
 
@@ -104,7 +108,7 @@ class TakeJournal(Value, frozen=True):
 
 
 class ReserveSerials(Value, frozen=True):
-    """Reserve relay serial numbers up to this one, so that the node continues above it after a restart."""
+    """Reserve serial numbers for relayed messages up to this one, so that the node resumes above it after a restart."""
 
     upto: int
 
@@ -158,7 +162,7 @@ class LedgerStore(Protocol):
         """Return the configurations of all epochs after the first, in order."""
 
     def reserved_serial(self) -> int:
-        """Return the highest relay serial number that this node may have used, or 0 if none is reserved."""
+        """Return the highest serial number that this node may have used for a relayed message, or 0 if none."""
 
 
 class PruningStep(Value, frozen=True):
@@ -197,10 +201,10 @@ class StateStore(Protocol):
         """Write a flush atomically. Existing snapshots are not affected."""
 
     def install(self, pieces: Iterable[StateFlush], gone: Height) -> None:
-        """Replace the state with that of a later height, which every piece names. Pieces are written one by one.
+        """Replace the state with a downloaded state of a later height, given as pieces that all have that height.
 
-        Receipts may be missing up to `gone`. A crash during the installation leaves the store inconsistent, and only
-        installing the same state again repairs it.
+        The pieces are written one by one. Receipts may be missing up to the height `gone`. A crash during the
+        installation leaves the store inconsistent, and only installing the same state again repairs it.
         """
 
     def snapshot(self) -> "StateSnapshot":

@@ -24,7 +24,7 @@ class PrimaryWatch:
         self._view_since_ms = self._timers.monotonic_ms
 
     def complaint(self) -> PrimaryUnfair | None:
-        """Return a complaint if the primary has neglected a batch for four timeouts, or else None."""
+        """Return a `PrimaryUnfair` event if the primary has left a batch unordered for four timeouts, or else None."""
         oldest = self._batches.oldest_neglected_ms()
         if oldest is None or not self._replica.is_active:
             return None

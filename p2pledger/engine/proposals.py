@@ -26,7 +26,7 @@ class Verdict(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Judgement:
-    """A verdict with its reason."""
+    """The verdict on a proposed block, with its reason."""
 
     verdict: Verdict
     reason: str = ""
@@ -37,14 +37,17 @@ GOOD = Judgement(Verdict.GOOD)
 
 @dataclass(slots=True)
 class OriginWindows:
-    """The batch sequence numbers used up to some block: the executed state's, plus those of uncommitted blocks.
+    """Tracks each origin node's used batch sequence numbers, in the executed state and in uncommitted blocks.
 
-    Execution uses batches one at a time, and each can push older numbers out of the window. This class does the same.
+    Execution records batches one at a time, and each can push older numbers out of the origin's sliding window. This
+    class does the same, so that it predicts exactly what execution will accept.
     """
 
     windows: dict[NodeId, UsedNumbers]
     executed: Callable[[NodeId], UsedNumbers] = lambda origin: EMPTY
-    """Returns the executed window of any other origin, including members that have left."""
+    """Looks up the used sequence numbers of any other origin in the executed state, including members that
+    have left.
+    """
 
     def admits(self, batch: Batch) -> bool:
         """Tell whether a batch may be ordered next."""
@@ -76,7 +79,7 @@ def judge(
     charter: EpochConfig,
     wall_ms: int,
 ) -> Judgement:
-    """Decide whether a block, whose bodies are all here, may be prepared on top of `parent`."""
+    """Decide whether a proposed block is valid on top of `parent`. All its batch bodies must be available."""
     bad = structure_fault(header, parent, charter) or _contents(header, parent, bodies, windows, charter)
     if bad:
         return Judgement(Verdict.BAD, bad)

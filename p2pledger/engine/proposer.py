@@ -1,6 +1,4 @@
-"""Serve the replica's requests about blocks: build one (P1, P15), validate one (P3), or fetch a certified
-one's bodies.
-"""
+"""Serve the replica's requests to build a block (P1, P15), validate a block (P3), or fetch a block's batch bodies."""
 
 from collections.abc import Callable, Iterator
 
@@ -73,7 +71,7 @@ class BlockSizeTarget:
 
 
 class Proposer:
-    """The replica's open requests about blocks. Each is answered as soon as everything that it needs is here."""
+    """Answers the replica's requests to build, validate or fetch blocks, each as soon as its data has arrived."""
 
     def __init__(
         self,
@@ -103,11 +101,11 @@ class Proposer:
 
     @property
     def is_waiting(self) -> bool:
-        """Whether a block is waiting to be validated or to get its bodies."""
+        """Whether a block is waiting to be validated, or for its batch bodies to arrive."""
         return bool(self._checks or self._wanted)
 
     def wanted_headers(self) -> Iterator[Header]:
-        """Yield the blocks whose bodies we need, and will accept from any peer."""
+        """Yield the headers of the blocks whose batch bodies we need. We accept those bodies from any peer."""
         yield from self._wanted.values()
         for check in self._checks.values():
             yield check.header
@@ -155,7 +153,10 @@ class Proposer:
         )
 
     def hold(self, header: Header) -> Iterator[EngineEffect]:
-        """Fetch a certified block's bodies, and tell the replica once they are here. It needs no validation."""
+        """Fetch a certified block's batch bodies, and tell the replica once they have arrived.
+
+        The block needs no validation.
+        """
         self._wanted[header.hash] = header
         if header.height <= self._replica.committed:
             del self._wanted[header.hash]
@@ -189,7 +190,7 @@ class Proposer:
         return windows
 
     def build_due(self) -> Iterator[EngineEffect]:
-        """Answer the replica's request once there is something to propose."""
+        """Answer the replica's request to build a block, once there is something to propose."""
         request = self._build
         if request is None:
             return

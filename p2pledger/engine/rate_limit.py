@@ -23,7 +23,7 @@ ANSWER_BYTES_PER_MS = 4 * 1024
 PER_GROWTH = 2
 """The extra bytes that each node may download for every byte of new blocks."""
 ANSWERS_AHEAD_MS = 1_000
-"""How far a node may exceed its byte rate before its requests are ignored."""
+"""How far a node may run ahead of its download allowance, in milliseconds' worth, before its requests are ignored."""
 SAVING_MS = 2_000
 """How long a throttled node keeps accumulating its allowance. It normally asks again after one second."""
 

@@ -12,7 +12,10 @@ STATEMENTS_MAX = 8
 
 
 class Inquiries:
-    """Sends and answers inquiries. A random serial number for each start stops old answers from being replayed."""
+    """Asks peers what this validator signed before a restart, and answers the same question from other validators.
+
+    A random serial number for each start stops old answers from being replayed.
+    """
 
     def __init__(self, charters: EpochConfigs, replica: Replica, serial: int) -> None:
         self._charters = charters
@@ -21,7 +24,7 @@ class Inquiries:
 
     @property
     def own(self) -> Inquiry:
-        """This node's inquiry to all the others."""
+        """This node's request to all other validators for the newest messages that it has signed."""
         return Inquiry(self._serial)
 
     def answer(self, node: NodeId, inquiry: Inquiry) -> InquiryAnswer | None:

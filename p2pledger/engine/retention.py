@@ -17,7 +17,9 @@ from p2pledger.primitives.codec import Value
 from p2pledger.primitives.ids import Height
 
 STEP_HEIGHTS = 1_000
-"""The number of blocks in one step. The ledger store drops them in one write, which delays votes."""
+"""The number of blocks archived and dropped in one step. The ledger store drops them in one write, which
+delays votes.
+"""
 LOOK_MS = 10_000
 """The interval between checks while there is nothing to drop, and the delay after a failed step."""
 
@@ -48,7 +50,7 @@ class RetentionEnforcer:
         self._look_ms = 0
 
     def due(self) -> Iterator[EngineEffect]:
-        """Start the next step if one is due."""
+        """Start archiving the next run of old blocks, if the retention limits require it."""
         now = self._timers.monotonic_ms
         if self._is_asked or now < self._look_ms:
             return

@@ -20,14 +20,16 @@ from p2pledger.messages import Status
 from p2pledger.primitives.ids import Epoch, Height, NodeId, ValidatorId, View
 
 PATIENCE_TIMEOUTS = 3
-"""The base timeouts that a validator waits before it is first joined, since a view change may be in progress."""
+"""How many base timeouts a validator must wait in the next view before we first join it. A view change may be in
+progress.
+"""
 FORGIVEN_MS = 600_000
-"""Each join doubles a validator's next wait. The wait halves again after this long without a join."""
+"""A validator's wait doubles each time that we follow it into a new view, and halves after this long without that."""
 DOUBLINGS_MAX = 12
 WISH_MS = 3_000
 """How long a validator's offer to change views counts. It repeats the offer every second, between ordinary statuses."""
 NEAR_HEIGHTS = 64
-"""A validator that is further behind could not vote yet, so it is joined only once it has caught up."""
+"""We follow a validator into the next view only if it is at most this far behind. Otherwise it could not vote yet."""
 
 
 @dataclass(slots=True)
@@ -54,7 +56,7 @@ class ViewFollower:
     # Incoming messages
 
     def start_anew(self) -> None:
-        """Forget who was waiting, because the view has changed or this node was paused."""
+        """Forget which validators were waiting in the next view, because the view changed or this node was paused."""
         self._since_ms.clear()
         self._wished_ms.clear()
 
@@ -65,11 +67,14 @@ class ViewFollower:
             self._since_ms.pop(author, None)
 
     def hears_status(self, author: ValidatorId, status: Status) -> None:
-        """Update a validator's waiting time from its status."""
+        """Update how long a validator has been waiting in the next view, from its status message."""
         self._hears(author, status.epoch, None if status.is_active else status.view, status.committed)
 
     def hears(self, message: Message) -> None:
-        """Update a validator's waiting time from its VIEW-CHANGE. Ignore other messages."""
+        """Update how long a validator has been waiting in the next view, from its VIEW-CHANGE.
+
+        Ignore other messages.
+        """
         if isinstance(message, ViewChange):
             committed = Height(0) if message.committed is None else message.committed.height
             self._hears(message.author, message.epoch, message.view, committed)
@@ -86,8 +91,9 @@ class ViewFollower:
     # Deciding to join
 
     def act(self) -> Iterator[EngineEffect]:
-        """Join a validator that has waited long enough, or tell the others that we are willing to. Call
-        every second.
+        """Follow a validator that has waited long enough into the next view, or tell our peers that we are willing to.
+
+        Call this every second.
         """
         replica, now = self.replica, self.timers.monotonic_ms
         if not (self._since_ms and replica.is_active and replica.may_sign):

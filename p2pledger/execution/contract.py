@@ -21,7 +21,7 @@ from p2pledger.state.view import StateView, Writes
 
 
 class Duty(Record, frozen=True):
-    """The base class of operations that only validators' nodes may send, with their node keys (see `validator_set`)."""
+    """The base class of duties: operations only a validator's node may send, with its node key (`validator_set`)."""
 
 
 class Call(Value, frozen=True):
@@ -30,7 +30,7 @@ class Call(Value, frozen=True):
     chain: ChainId
     height: Height
     time_ms: Millis
-    """Block time."""
+    """The time in the header of the block that is being executed."""
     transaction: TransactionId
     author: AccountKey
     cosigners: tuple[AccountKey, ...]
@@ -71,7 +71,10 @@ class Pruning:
     """An id that must occur in the operations or events, or None to prune regardless of subject."""
 
     def covers(self, operations: bytes, events: Sequence[bytes]) -> bool:
-        """Tell whether this pruning applies to a transaction with these operations and events. It is all or nothing."""
+        """Tell whether this pruning applies to a transaction with these operations and events.
+
+        A transaction is pruned either completely or not at all.
+        """
         if self.subject is not None and not any(self.subject in data for data in (operations, *events)):
             return False
         return not self.kinds or not self.kinds.isdisjoint(_kinds(operations))
@@ -112,7 +115,10 @@ class Application(Protocol):
         return {}
 
     def epoch_writes(self, charter: EpochConfig, state: StateView) -> Writes:
-        """Return the changes that an epoch's first block makes, once `state` has the new validator set."""
+        """Return the application's state changes in an epoch's first block.
+
+        `state` already has the new validator set.
+        """
         return {}
 
     def decode(self, operations: bytes) -> Sequence[Record]:
@@ -132,13 +138,13 @@ class Application(Protocol):
         """
 
     def may_send(self, author: AccountKey, state: StateView) -> bool:
-        """Tell admission whether a key belongs to a known identity that is not suspended.
+        """Tell whether a key belongs to a known, unsuspended identity, so that a node may accept it as a sender.
 
         This is never called for validators' nodes.
         """
 
     def has_quota(self, operations: Sequence[Record], author: AccountKey, time_ms: Millis, state: StateView) -> bool:
-        """Tell admission whether a known sender is still within its quota for these operations."""
+        """Tell whether a known sender is still within its quota, so that a node may accept these operations from it."""
         return True
 
     def refused(self, call: Call, state: StateView) -> Writes:

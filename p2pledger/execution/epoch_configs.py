@@ -33,13 +33,16 @@ def founding_writes(founding: VerifiedGenesis) -> Writes:
 
 
 def is_news(charter: EpochConfig, state: StateView) -> bool:
-    """Tell whether a configuration is missing from the state because it was not adopted through these contracts."""
+    """Tell whether the state lacks this epoch configuration, because it was not adopted through governance."""
     last = adopted(state)
     return last is None or last.epoch != charter.epoch
 
 
 def introduced(charter: EpochConfig, since: Mapping[ValidatorId, Epoch]) -> Writes:
-    """Return the writes that store such a configuration. `since` gives the first epoch of continuing validators."""
+    """Return the writes that store an epoch configuration which was not adopted through the governance contracts.
+
+    `since` gives the first epoch of each validator that continues from before.
+    """
     first = Height(charter.boundary.height + 1)
     present = NextEpochConfig(charter.rules, charter.epoch, first, charter.validators.members, charter.parameters)
     sat = {
@@ -56,17 +59,17 @@ def _charter(key: bytes, state: StateView) -> NextEpochConfig | None:
 
 
 def decode_charter(data: bytes) -> NextEpochConfig:
-    """Decode the state value at `keys.CHARTER` or `keys.ADOPTED`."""
+    """Decode an epoch configuration from the state value at `keys.CHARTER` or `keys.ADOPTED`."""
     return decode(NextEpochConfig, data, limits.STATE_VALUE_BYTES_MAX)
 
 
 def adopted(state: StateView) -> NextEpochConfig | None:
-    """Return the configuration that the members adopted most recently, if any."""
+    """Return the epoch configuration that the members adopted most recently, if any."""
     return _charter(keys.ADOPTED, state)
 
 
 def present(height: Height, state: StateView) -> NextEpochConfig:
-    """Return the configuration that applies to the block at this height."""
+    """Return the epoch configuration that applies to the block at this height."""
     last = adopted(state)
     if last is not None and last.first <= height:
         return last
@@ -76,7 +79,7 @@ def present(height: Height, state: StateView) -> NextEpochConfig:
 
 
 def adoption_writes(charter: NextEpochConfig, before: NextEpochConfig, state: StateView) -> dict[bytes, bytes | None]:
-    """Return the writes that make `charter` the successor of the current configuration, `before`."""
+    """Return the writes that make `charter` the epoch configuration that follows the current one, `before`."""
     writes: dict[bytes, bytes | None] = {keys.CHARTER: encode(before), keys.ADOPTED: encode(charter)}
     stays, was = set(charter.validators), set(before.validators)
     for seat in before.validators:
@@ -103,5 +106,5 @@ def came(organisation: Bytes16, epoch: Epoch, state: StateView) -> list[Validato
 
 
 def seat_in(validator: ValidatorId, charter: NextEpochConfig) -> Validator | None:
-    """Return a validator's entry in a configuration, or None if it has none."""
+    """Return a validator's entry in an epoch configuration, or None if it is not a validator in that epoch."""
     return next((seat for seat in charter.validators if seat.id == validator), None)

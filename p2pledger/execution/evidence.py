@@ -19,7 +19,7 @@ from p2pledger.primitives.ids import ChainId, Epoch, Height, NodeId, Signature, 
 from p2pledger.state.view import StateView
 
 EVIDENCE_TAG = 100
-"""The operation's tag. Applications use tags below this one."""
+"""The type tag of the `ValidatorEvidence` operation. An application's operations use lower tags."""
 
 
 class ValidatorEvidence(Duty, frozen=True, tag=EVIDENCE_TAG):
@@ -90,13 +90,13 @@ def record(operation: ValidatorEvidence, call: Call, state: StateView) -> Outcom
 
 
 def caught(validator: ValidatorId, state: StateView) -> RecordedEvidence | None:
-    """Return the recorded evidence against a validator, if any."""
+    """Return the on-chain evidence that a validator equivocated, or None."""
     data = state.get(keys.caught(validator))
     return None if data is None else decode_caught(data)
 
 
 def all_caught(state: StateView) -> Iterator[RecordedEvidence]:
-    """Yield all recorded evidence, in order of validator."""
+    """Yield all on-chain evidence of equivocation, in order of validator."""
     return (decode_caught(data) for _, data in state.scan(keys.CAUGHT))
 
 

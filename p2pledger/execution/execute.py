@@ -28,7 +28,7 @@ from p2pledger.state.view import StateView, Writes
 
 _OK, _E_NONCE = int(Code.OK), int(Code.E_NONCE)
 NOT_INDEXED = (0, 0)
-"""The receipt key of a transaction that did not use a nonce."""
+"""The (account number, nonce) given to the receipt of a transaction that used no nonce, and so is not indexed."""
 
 
 @dataclass(frozen=True, slots=True)

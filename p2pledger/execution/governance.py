@@ -28,7 +28,10 @@ from p2pledger.state.view import StateView, Writes
 
 
 class Propose(Record, frozen=True, tag=101):
-    """A member with a validator proposes a change. This counts as its vote in favour."""
+    """The operation with which a member that runs a validator proposes a change.
+
+    It counts as that member's vote in favour.
+    """
 
     change: Change
 
@@ -41,9 +44,10 @@ class CastVote(Record, frozen=True, tag=102):
 
 
 class Ready(Duty, frozen=True, tag=103):
-    """A node of the next validator set reports that it is in sync and supports the proposed change.
+    """The operation by which a node of the next validator set reports that it is in sync and supports a proposed
+    change.
 
-    If its consensus key is new, that key must cosign the transaction.
+    If the node's consensus key is new, that key must cosign the transaction.
     """
 
     number: U64
@@ -111,7 +115,7 @@ class Periods:
     own_ms: int = limits.OWN_SEAT_CHANGE_MS
 
     def due_ms(self, proposal: Proposal, present: NextEpochConfig) -> Millis | None:
-        """Return the time from which nodes may report ready, or None if the proposal lacks votes."""
+        """Return the time from which nodes may report ready for a proposal, or None if it has too few votes."""
         if proposal.agreed_ms is None:
             return None
         notice_ms = self.notice_ms if proposals.needs_notice(proposal, present) else 0
@@ -125,7 +129,7 @@ class Periods:
 
 @dataclass(frozen=True, slots=True)
 class Governance:
-    """The governance contracts for one electorate."""
+    """The contracts that open proposals, count votes and adopt changes, using an application's `Electorate`."""
 
     electorate: Electorate
     periods: Periods = Periods()

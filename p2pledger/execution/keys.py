@@ -8,14 +8,14 @@
 | 0x04   | –                       | the next free account number             |
 | 0x05   | node id (32)            | the validator that this node runs        |
 | 0x06   | validator (32)          | Seat: since which epoch it votes         |
-| 0x07   | validator (32)          | Caught: evidence of equivocation (P14)   |
-| 0x08   | –                       | NextEpochConfig: the one before 0x09's       |
-| 0x09   | –                       | NextEpochConfig: the one adopted last        |
-| 0x0A   | validator (32)          | Sat: the epochs in which it has voted    |
+| 0x07   | validator (32)          | RecordedEvidence of equivocation (P14)   |
+| 0x08   | –                       | NextEpochConfig: the one before 0x09's   |
+| 0x09   | –                       | NextEpochConfig: the one adopted last    |
+| 0x0A   | validator (32)          | ValidatorTenure: its epochs as validator |
 | 0x0B   | –                       | ProposalBoard: the open proposals        |
 | 0x0C   | number (8, BE)          | Proposal                                 |
 | 0x0D   | organisation (16)       | when it last changed its own validators  |
-| 0x0E   | node id (32)            | Pass: a later node's certificate data    |
+| 0x0E   | node id (32)            | NodeCredentials of a node admitted later |
 
 Indexes use account numbers instead of public keys, because the numbers are short and are assigned in order.
 """
@@ -57,19 +57,17 @@ def account(key: AccountKey) -> bytes:
 
 
 def nonces(number: int) -> bytes:
-    """Return the state key of an account's nonce window."""
+    """Return the state key that tracks which nonces an account has used."""
     return NONCES + number.to_bytes(4, "big")
 
 
 def origin(node: NodeId) -> bytes:
-    """Return the state key of the window of an origin's batch sequence numbers."""
+    """Return the state key that tracks which batch sequence numbers an origin node has used."""
     return ORIGIN + node
 
 
 def speaker(node: bytes) -> bytes:
-    """Return the state key that maps a node to its validator. The node key is the account for that
-    validator's duties.
-    """
+    """Return the state key that maps a node to the validator for which it may send validator-only operations."""
     return SPEAKER + node
 
 
@@ -99,7 +97,7 @@ def own_change(organisation: bytes) -> bytes:
 
 
 def node_pass(node: bytes) -> bytes:
-    """Return the state key of the certificate data of a node that joined after the genesis."""
+    """Return the state key of the TLS certificate data of a node that joined after the genesis."""
     return PASS + node
 
 
@@ -110,7 +108,7 @@ def account_number(key: AccountKey, state: Values) -> int | None:
 
 
 def window_at(key: bytes, state: StateView) -> UsedNumbers:
-    """Read the window of used numbers at `key`. It is empty if no number has been used yet."""
+    """Read the sliding window of used nonces or sequence numbers at `key`. It is empty if none has been used yet."""
     data = state.get(key)
     return EMPTY if data is None else UsedNumbers.decode(data)
 

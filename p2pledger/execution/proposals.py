@@ -50,7 +50,7 @@ Organisations: TypeAlias = Annotated[tuple[Bytes16, ...], Meta(max_length=limits
 
 
 class Proposal(Record, frozen=True, tag=1):
-    """An open proposal."""
+    """An open governance proposal, with its votes so far."""
 
     number: U64
     organisation: Bytes16
@@ -59,7 +59,7 @@ class Proposal(Record, frozen=True, tag=1):
     time_ms: Millis
     """The block time at which the proposal was made."""
     agree: Organisations
-    """The organisations in favour. This list and the others here are in ascending order."""
+    """The organisations in favour. Like every list in a proposal, it is in ascending order."""
     against: Organisations
     epoch: Epoch
     """The epoch in which the votes and the ready nodes were counted."""
@@ -108,7 +108,10 @@ def open_proposals(state: StateView) -> Iterator[Proposal]:
 
 
 def following(change: Change, present: NextEpochConfig, first: Height) -> NextEpochConfig:
-    """Apply a change to the current configuration and return the next one. Raise InvalidInput if it is impossible."""
+    """Apply a proposed change to the current epoch configuration, and return the next epoch's configuration.
+
+    Raise InvalidInput if the change is impossible.
+    """
     rules, validators, parameters = present.rules, present.validators, present.parameters
     match change:
         case SeatsChange():
@@ -133,7 +136,7 @@ def following(change: Change, present: NextEpochConfig, first: Height) -> NextEp
 
 
 def is_present(change: Change, present: NextEpochConfig) -> bool:
-    """Tell whether a change is already in effect."""
+    """Tell whether a proposed change is already in effect."""
     match change:
         case SeatsChange():
             return not change.leaving and not change.coming
@@ -144,7 +147,7 @@ def is_present(change: Change, present: NextEpochConfig) -> bool:
 
 
 def subjects(change: Change, present: NextEpochConfig) -> frozenset[Bytes16]:
-    """Return the organisations that lose a validator through a change."""
+    """Return the organisations that would lose a validator through a proposed change."""
     if not isinstance(change, SeatsChange):
         return frozenset()
     return frozenset(seat.organisation for seat in present.validators if seat.id in change.leaving)
@@ -167,7 +170,7 @@ def needs_notice(proposal: Proposal, present: NextEpochConfig) -> bool:
 
 
 def pursued(proposal: Proposal, state: StateView) -> Proposal:
-    """Update a removal to the validators' current keys, so that a member cannot evade it by replacing its key."""
+    """Update a proposed removal to the validators' current keys, so that a member cannot evade it by changing keys."""
     change = proposal.change
     if not isinstance(change, SeatsChange):
         return proposal

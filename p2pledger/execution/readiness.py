@@ -11,7 +11,7 @@ from p2pledger.state.view import StateView
 
 
 def owed(application: Application, call: Call, state: StateView, rules_known: int) -> Iterator[Ready]:
-    """Yield each `Ready` that the contract would accept now from the node in `call`.
+    """Yield a `Ready` operation for each proposal for which the node in `call` can report ready now.
 
     Skip upgrades to a protocol version that this release does not support.
     """

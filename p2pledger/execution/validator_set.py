@@ -42,14 +42,17 @@ def genesis_writes(application: Application, founding: VerifiedGenesis) -> Write
 
 
 def node_account_writes(seat: Validator, state: StateView) -> Writes:
-    """Return the writes that let a node send a validator's duties. An existing account keeps its nonces."""
+    """Return the writes that let a node send validator-only operations (duties).
+
+    An existing account keeps its nonces.
+    """
     node = AccountKey(seat.node)
     opened = {} if keys.account_number(node, state) is not None else keys.open_account(node, state)
     return {**opened, keys.speaker(seat.node): seat.id}
 
 
 def opening_writes(charter: EpochConfig, state: StateView) -> Writes:
-    """Return the writes that update the validators, and the nodes that may send duties, when an epoch starts."""
+    """Return the writes that update the validators and their nodes' accounts in the state when an epoch starts."""
     changed, before = Overlay(state), set(members(state))
     if epoch_configs.is_news(charter, state):
         changed.apply(epoch_configs.introduced(charter, {one: seat.since for one, seat in _seats(state)}))
@@ -67,7 +70,7 @@ class Sender(Value, frozen=True):
 
     number: int
     is_validator: bool
-    """Whether it is the key of a validator's node."""
+    """Whether the sender's key is the node key of a validator."""
 
 
 @remembered
@@ -78,18 +81,18 @@ def sender_of(account: AccountKey, state: StateView) -> Sender | None:
 
 
 def validator_of(account: AccountKey, state: StateView) -> ValidatorId | None:
-    """Return the validator whose duties an account sends, or None for any other account."""
+    """Return the validator whose node has this account key, or None for any other account."""
     data = state.get(keys.speaker(account))
     return None if data is None else ValidatorId(data)
 
 
 def speakers(state: StateView) -> frozenset[NodeId]:
-    """Return the nodes that may send duties: those of validators, and of candidates that have enough votes."""
+    """Return the nodes that may send validator-only operations: validators, and candidates with enough votes."""
     return frozenset(NodeId(key[len(keys.SPEAKER) :]) for key, _ in _rows(keys.SPEAKER, state))
 
 
 def passes(state: StateView) -> dict[NodeId, NodeCredentials]:
-    """Return the certificate data of every node that joined after the genesis, including those that have left."""
+    """Return the TLS certificate data of every node that joined after the genesis, including nodes that have left."""
     return {
         NodeId(key[len(keys.PASS) :]): decode(NodeCredentials, data, limits.STATE_VALUE_BYTES_MAX)
         for key, data in _rows(keys.PASS, state)

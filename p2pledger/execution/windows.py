@@ -28,7 +28,7 @@ class _Stored(Record, frozen=True):
 
 
 class UsedNumbers(Value, frozen=True):
-    """A sliding window of used numbers."""
+    """A sliding window that records which nonces or batch sequence numbers have been used."""
 
     highest: int = 0
     unused: int = 0
@@ -53,7 +53,7 @@ class UsedNumbers(Value, frozen=True):
         return UsedNumbers(self.highest, self.unused & ~(1 << behind))
 
     def encode(self) -> bytes:
-        """Return the canonical bytes, which are only a few if there are no gaps."""
+        """Return the window's canonical encoding, which is only a few bytes if no number was skipped."""
         length = (self.unused.bit_length() + 7) // 8
         return encode(_Stored(self.highest, self.unused.to_bytes(length, "big")))
 
@@ -63,11 +63,13 @@ class UsedNumbers(Value, frozen=True):
         stored = decode(_Stored, data, _ENCODED_BYTES_MAX)
         unused = int.from_bytes(stored.unused, "big")
         if stored.unused[:1] == b"\0":
-            raise InvalidInput("window with leading zero bytes in its holes")
+            raise InvalidInput("invalid replay window: its bit mask of unused numbers has leading zero bytes")
         if unused & 1:
-            raise InvalidInput(f"window whose highest number {stored.highest} is not used")
+            raise InvalidInput(f"invalid replay window: its highest number {stored.highest} is not used")
         if unused.bit_length() > stored.highest:
-            raise InvalidInput(f"window with highest number {stored.highest} has holes below 1")
+            raise InvalidInput(
+                f"invalid replay window with highest number {stored.highest}: it marks numbers below 1 as unused"
+            )
         return UsedNumbers(stored.highest, unused)
 
 

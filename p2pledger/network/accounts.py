@@ -15,7 +15,7 @@ from p2pledger.primitives.ids import AccountKey, NodeId
 ACCOUNTS_MAX = 1_024
 """Verified accounts cached per session. The least recently used one is verified again on its next request."""
 STRANGERS_ACCOUNTS_MAX = 16
-"""The same limit for the session of an unregistered key."""
+"""Verified accounts cached per session if the session's own key is not registered."""
 
 
 class SessionAccounts:
@@ -37,7 +37,10 @@ class SessionAccounts:
         self._known: dict[Hello, Session] = {}
 
     def session_of(self, hello: Hello) -> Session:
-        """Verify a hello, unless it is cached, and return a session for its account. Raises Rejected(E_SIG)."""
+        """Verify an account's signed hello, unless it is cached, and return a session for that account.
+
+        Raises Rejected(E_SIG).
+        """
         session = self._known.pop(hello, None)
         if session is None:
             account = account_of(hello, self._challenge, self._server)

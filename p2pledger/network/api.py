@@ -28,7 +28,7 @@ from p2pledger.primitives.ids import U64, AccountKey, Bytes16, Bytes32, ChainId,
 from p2pledger.state.tree import StateProof
 
 LineNumber = Annotated[int, Meta(ge=1, le=2**63 - 1)]
-"""The number of a line in an access log, starting at 1."""
+"""The number of an entry in an access log, starting at 1."""
 
 DETAIL_CHARS_MAX = 500
 """The longest explanation in a refusal."""
@@ -37,7 +37,7 @@ DETAIL_CHARS_MAX = 500
 
 
 class Challenge(Record, frozen=True, tag=1):
-    """The server's first message."""
+    """The server's first message, with the nonce that the client must sign to authenticate."""
 
     chain: ChainId
     nonce: Bytes32
@@ -140,7 +140,7 @@ class GetCurrent(Record, frozen=True, tag=47):
 
 
 class GetLog(Record, frozen=True, tag=15):
-    """Get a patient's access log from a given line on, proven complete up to the last checkpoint. Reply: LogReply.
+    """Get a patient's access log from a given entry on, proven complete up to the last checkpoint. Reply: LogReply.
 
     Patients may read only their own log, and organisations any log. Everybody else gets Failure(E_ROLE).
     """
@@ -148,7 +148,7 @@ class GetLog(Record, frozen=True, tag=15):
     id: U64
     pid: Bytes16
     first: LineNumber = 1
-    """The first line to return. A long log comes in pages: after lines 1 to n, ask for n + 1."""
+    """The first access log entry to return. A long log comes in pages: after entries 1 to n, ask for n + 1."""
     first_release: LineNumber = 1
     """The first report of released key shares to return."""
 
@@ -173,10 +173,10 @@ class GetReviews(Record, frozen=True, tag=18):
 
 
 class GetLine(Record, frozen=True, tag=21):
-    """Get one line of a patient's log with its proven receipt. Permissions are as for GetLog. Reply: LineReply.
+    """Get one entry of a patient's access log with its proven receipt. Permissions are as for GetLog. Reply: LineReply.
 
-    Fails with E_NOT_FOUND if there is no such line or its receipt's events were pruned, and with E_BUSY if no committed
-    header covers its height yet.
+    Fails with E_NOT_FOUND if there is no such entry or its receipt's events were pruned, and with E_BUSY if no
+    committed header covers its height yet.
     """
 
     id: U64
@@ -233,10 +233,11 @@ class GetAlerts(Record, frozen=True, tag=29):
 
 
 class GetGuardians(Record, frozen=True, tag=27):
-    """Get a patient's guardians and the state of a recovery. Reply: GuardiansReply, or Failure(E_NOT_FOUND) if none.
+    """Get a patient's guardians and the state of a wallet recovery.
 
-    Allowed for those who may read the patient's log, for the new key of a pending recovery, and for a guardian whose
-    key and `salt` open one of the commitments. Others get Failure(E_ROLE).
+    Reply: GuardiansReply, or Failure(E_NOT_FOUND) if none. Allowed for those who may read the patient's access log, for
+    the new key of a pending recovery, and for a guardian whose key and `salt` match one of the patient's guardian
+    commitments. Others get Failure(E_ROLE).
     """
 
     id: U64
@@ -249,7 +250,8 @@ class GetGuardians(Record, frozen=True, tag=27):
 class GetErasures(Record, frozen=True, tag=28):
     """List erasure requests, earliest deadline first. Reply: ErasuresReply.
 
-    With a pid, list that patient's; permissions are as for GetLog. Without one, list all unfinished ones; members only.
+    With a patient id, list that patient's requests; permissions are as for GetLog. Without a patient id, list all
+    unfinished requests; only members may do that.
     """
 
     id: U64
@@ -346,7 +348,10 @@ class BlockReply(Record, frozen=True, tag=34):
 
 
 class StateReply(Record, frozen=True, tag=35):
-    """A state value at a checkpoint whose root is in `anchor`'s first header. A `value` of None is proven absent."""
+    """A state value at a checkpoint, whose state root is in the first header of the finality proof `anchor`.
+
+    A `value` of None means that the key is proven absent.
+    """
 
     id: U64
     height: Height
@@ -364,22 +369,24 @@ class CurrentReply(Record, frozen=True, tag=66):
 
 
 class LogReply(Record, frozen=True, tag=36):
-    """Lines of a patient's log up to a checkpoint, oldest first, with the proof of the log's head at that checkpoint.
+    """Entries of a patient's access log up to a checkpoint, oldest first, with a proof of the log's head there.
 
-    If the head counts more lines than these reach, this is one page of a longer log.
+    If the head counts more entries than the reply reaches, the reply is one page of a longer log.
     """
 
     id: U64
     pid: Bytes16
     height: Height
     lines: tuple[bytes, ...]
-    """The lines from the requested one on, up to about 4 MiB."""
+    """The access log entries from the requested one on, up to about 4 MiB."""
     head: bytes | None
     """The state value of the log's head, or None, with a proof of absence, if the log is empty."""
     proof: StateProof
     anchor: Anchor
     newer: tuple[bytes, ...]
-    """Lines after the checkpoint, which are hash-chained but not yet proven complete. Only on the last page."""
+    """Access log entries after the checkpoint, which are hash-chained but not yet proven complete. Only on the last
+    page.
+    """
     releases: tuple[bytes, ...] = ()
     """Reports of released key shares from the requested one on, chained to the same head. Only on the last page."""
 
@@ -408,11 +415,11 @@ class ReviewsReply(Record, frozen=True, tag=39):
 
     id: U64
     uses: tuple[bytes, ...]
-    """The canonical bytes of their state values, for the first thousand."""
+    """The canonical state values of the first thousand unreviewed emergency accesses."""
 
 
 class LineReply(Record, frozen=True, tag=51):
-    """One line of an access log. The receipt's event names the patient, the line's number and its hash."""
+    """One entry of an access log. The receipt's event has the patient id, the entry's number and its hash."""
 
     id: U64
     line: bytes
@@ -439,11 +446,11 @@ class SharesReply(Record, frozen=True, tag=54):
     table's number.
     """
     shares: tuple[bytes, ...]
-    """One share for each opening, in the order of the request."""
+    """One decryption share for each record in the request, in the same order."""
 
 
 class JudgeReply(Record, frozen=True, tag=55):
-    """The verdict of a dry run."""
+    """Whether an access would be allowed now. Asking releases no key and records nothing."""
 
     id: U64
     code: int
@@ -451,13 +458,13 @@ class JudgeReply(Record, frozen=True, tag=55):
 
 
 class DepositReply(Record, frozen=True, tag=60):
-    """One validator's result of checking a deposit."""
+    """One validator's result of checking its shares of a record batch's one-time secrets."""
 
     id: U64
     validator: Bytes32
     table: U64
     bad: Annotated[tuple[U64, ...], Meta(max_length=limits.RELEASE_RECORDS_MAX)]
-    """The indices of the records for which its share is invalid, and which it will not acknowledge."""
+    """The indices of the records for which the validator's share is invalid. It will not acknowledge these shares."""
 
 
 class GuardiansReply(Record, frozen=True, tag=57):
@@ -475,7 +482,7 @@ class ErasuresReply(Record, frozen=True, tag=58):
 
     id: U64
     erasures: tuple[bytes, ...]
-    """The canonical bytes of their state values, up to about 4 MiB."""
+    """The canonical state values of the erasure requests, up to about 4 MiB."""
 
 
 class AlertsReply(Record, frozen=True, tag=59):
@@ -483,7 +490,7 @@ class AlertsReply(Record, frozen=True, tag=59):
 
     id: U64
     alerts: tuple[bytes, ...]
-    """The canonical bytes of their state values, for the first thousand."""
+    """The canonical state values of the first thousand alerts."""
 
 
 Reply: TypeAlias = (

@@ -13,7 +13,7 @@ from p2pledger.primitives.ids import AccountKey, ChainId, NodeId
 
 
 def hello_statement(chain: ChainId, server: NodeId, server_nonce: bytes, client_nonce: bytes) -> bytes:
-    """Return the bytes that a client signs."""
+    """Return the bytes that a client signs to authenticate to a node."""
     return signed_bytes(Domain.CLIENT_HELLO, chain, encode((server, server_nonce, client_nonce)))
 
 

@@ -14,7 +14,7 @@ from p2pledger.primitives.ids import U64, Bytes16, Height
 from p2pledger.state.tree import StateProof
 
 KEYS_MAX = 64
-"""Keys per request. It is small because proofs are built on the thread that votes."""
+"""The most state keys per request. It is small because proofs are built on the thread that runs consensus."""
 StateKey: TypeAlias = Annotated[bytes, Meta(min_length=1, max_length=limits.STATE_KEY_BYTES_MAX)]
 
 
@@ -36,7 +36,10 @@ class GetValues(Record, frozen=True, tag=81):
 
 
 class GetDuties(Record, frozen=True, tag=82):
-    """Get the reviews and erasures that an auditor's organisation owes, earliest deadline first. Reply: ValuesReply."""
+    """Get the emergency access reviews and erasures due from an auditor's organisation, earliest deadline first.
+
+    Reply: ValuesReply.
+    """
 
     id: U64
 
@@ -56,8 +59,8 @@ class ValuesReply(Record, frozen=True, tag=83):
     height: Height
     values: tuple[ProvenValue, ...]
     anchor: Anchor
-    """Headers from the checkpoint's own, through the one that lists its root, and on over any empty blocks. They show
-    for how long no transaction has changed the values.
+    """The finality proof. Its headers run from the checkpoint block, through the block that lists the checkpoint's
+    root, and on over any empty blocks. They show for how long no transaction has changed the values.
     """
     is_cut: bool
     """Whether there were more values than fit in one reply."""

@@ -78,7 +78,7 @@ NODE = Dialect(
 """The client port of a node (`network/api.py`)."""
 
 Handler = Callable[[Session, Any], Awaitable[Record]]
-"""Answers one request of the port's dialect."""
+"""A function that answers one request in the port's protocol."""
 Decided = Callable[[Reply | Rejected], None]
 Taker = Callable[[Session, Request, Decided], bool]
 """Handles high-volume requests without starting a task. It returns True and calls back once, now or later, if the
@@ -86,7 +86,7 @@ session still exists; for SubmitMany it calls back until the last Outcomes. It m
 the request to the handler, or raise as a handler does. In both of these cases it must not call back.
 """
 Feeder = Callable[[Session, Subscribe, Cursor], Awaitable[FeedReply]]
-"""Returns a subscription's next reply from a given position, waiting until there is one."""
+"""A function that returns a subscription's next reply from a given position, waiting until there is one."""
 
 
 @dataclass(slots=True)

@@ -215,9 +215,9 @@ class AccountMultiplexer:
 async def authenticated(
     where: str, host: str, port: int, server: NodeId, account: SigningKey, chain: ChainId, transport: Transport
 ) -> AsyncIterator[tuple[trio.abc.Stream, str, AccountMultiplexer]]:
-    """Connect to a client port and authenticate. Raises as `connect` does.
+    """Connect to a client port and authenticate. Raises the same errors as `connect`.
 
-    Yields the stream, the role that the server reports for `account`, and a `AccountMultiplexer` for further accounts.
+    Yields the stream, the role that the server reports for `account`, and an `AccountMultiplexer` for further accounts.
     """
     with _translating_errors(server, where), trio.fail_after(CONNECT_S_MAX):
         metered = MeteredStream(await transport.connect(host, port))

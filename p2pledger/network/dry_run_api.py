@@ -9,7 +9,7 @@ from p2pledger.primitives.codec import Record
 from p2pledger.primitives.ids import U64, AccountKey, Bytes16
 
 FORESEE_MAX = 256
-"""Access requests per dry run: about 20 ms of the node's thread, interleaved with its other work."""
+"""The most access requests per dry run. They take about 20 ms of the node's thread, interleaved with its other work."""
 
 
 class JudgeAccess(Record, frozen=True, tag=43):

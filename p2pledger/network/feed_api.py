@@ -43,9 +43,11 @@ class FeedItem(Record, frozen=True):
     """A transaction that matches a subscription."""
 
     executed: Executed
-    """Its receipt, with those of its events that the requesting key may see."""
+    """The transaction's receipt, with only the events that the requesting key may see."""
     is_whole: bool
-    """Whether these are all its events, so that they match the receipt's hash. If not, it also concerned others."""
+    """Whether all the transaction's events are included, so that they match the receipt's hash. If not, the transaction
+    also concerned other people.
+    """
     proof: ReceiptProof
 
 
@@ -58,6 +60,6 @@ class FeedReply(Record, frozen=True, tag=52):
     id: U64
     items: tuple[FeedItem, ...]
     anchor: Anchor | None
-    """Proves the receipts in `items`. None if there are no items."""
+    """The finality proof for the receipts in `items`. None if there are no items."""
     next: Cursor
     """Where the next reply starts. A client that loses its node can resume from here at any other node."""

@@ -1,4 +1,4 @@
-"""Client protocol: find out who holds medicines of a lot. See `api`."""
+"""Client protocol: find out who holds medicines from a manufacturing lot. See `api`."""
 
 from typing import Annotated, TypeAlias
 
@@ -55,7 +55,7 @@ class GetPackContents(Record, frozen=True, tag=84):
 
 
 class PackContentsReply(Record, frozen=True, tag=85):
-    """The matches in one page of the state; a page without any is not the end."""
+    """The matching packs or units from one page of the state. An empty page does not mean that there are no more."""
 
     id: U64
     handles: tuple[bytes, ...]

@@ -39,19 +39,21 @@ ENDS_A_CONNECTION = (
 
 
 class Knock(Record, frozen=True):
-    """An observer's answer to the challenge."""
+    """An observer's answer to the serving node's authentication challenge."""
 
     hello: Hello
-    """Signed with the observer's node key."""
+    """The observer's proof of identity, signed with its node key."""
     observer_pass: ObserverPass | None
     address: Annotated[str, Meta(max_length=260)]
-    """The address at which it serves other observers, or empty if it serves none."""
+    """The address at which the observer serves other observers, or empty if it serves none."""
 
 
 Receive = Callable[[NodeId, Knock], Reception]
 
 TO_OBSERVERS = LinkSettings(rates=Rates(1024 * 1024, 200))
-"""Low limits suffice: an observer only requests block ranges one at a time and forwards its clients' transactions."""
+"""The limits for links to observers. They are low, as an observer only requests block ranges one at a time and forwards
+its clients' transactions.
+"""
 TO_SOURCES = LinkSettings()
 
 
@@ -88,7 +90,7 @@ class ObserverLinks:
     # Called by the node
 
     def send_many(self, nodes: Iterable[NodeId], body: bytes) -> None:
-        """Queue one message for several nodes, skipping those that have no link here."""
+        """Queue one message for several nodes, skipping any to which there is no observer link."""
         links = [self._links[node] for node in nodes if node in self._links]
         if links and len(body) < limits.FRAME_BYTES_MAX:
             frame = encode_frame(body)

@@ -172,7 +172,10 @@ class PeerLinks:
         return sum(link.unsent_bytes for link in self._links.values())
 
     def send(self, node: NodeId, body: bytes) -> bool:
-        """Queue a message. Return False if there is no link or its queue was full, which drops it (`Link.push`)."""
+        """Queue a message for a node.
+
+        Return False if there is no link, or if its queue was full, which drops the link.
+        """
         link = self._links.get(node)
         return link is not None and self._fits(body) and link.push(encode_frame(body))
 

@@ -64,7 +64,9 @@ async def receive_first(stream: trio.abc.ReceiveStream, tag: Tag) -> bytes:
     length = int.from_bytes(head[:HEAD_BYTES], "big")
     check_length(length, limits.HANDSHAKE_BYTES_MAX)
     if head[HEAD_BYTES] != tag:
-        raise InvalidInput(f"first frame has tag {head[HEAD_BYTES]}, not {tag.value}")
+        raise InvalidInput(
+            f"the connection's first frame has tag {head[HEAD_BYTES]}, not {tag.value} as the handshake requires"
+        )
     return await _receive_exactly(stream, length - 1)
 
 
@@ -109,7 +111,7 @@ class PendingConnections:
             finally:
                 self._visitors.pop(visitor, None)
         if scope.cancelled_caught:
-            raise Unavailable(f"no handshake within {self.seconds:g} s, or crowded out by others")
+            raise Unavailable(f"no handshake within {self.seconds:g} s, or crowded out by other new connections")
 
     def _make_room(self, newcomer: str) -> None:
         [(crowd, _)] = Counter([*(visitor.address for visitor in self._visitors), newcomer]).most_common(1)

@@ -12,10 +12,12 @@ from p2pledger.primitives.ids import AccountKey
 STRANGER = "stranger"
 """The role of an unregistered key. Anybody can create as many of these as they like."""
 MEMBER_RATES = Rates(bytes_per_s=16 * 1024 * 1024, frames_per_s=20_000)
-"""One gateway may carry the load of a whole hospital."""
+"""The rate limits for a member's session. They are high because one gateway may carry the load of a whole hospital."""
 STRANGER_RATES = Rates(bytes_per_s=1024 * 1024, frames_per_s=200)
 STRANGERS_RATES = Rates(bytes_per_s=4 * 1024 * 1024, frames_per_s=100)
-"""For all unregistered clients together. A request costs about 0.1 ms, so they use at most 1% of the node's thread."""
+"""The rate limits shared by all unregistered clients. A request costs about 0.1 ms, so they use at most 1% of the
+node's thread.
+"""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -24,7 +26,7 @@ class Session:
 
     account: AccountKey
     role: str
-    """The account's role at the time of its hello."""
+    """The account's role at the time when it authenticated."""
     address: str
     carrier: "Session | None" = None
     """The connection's own session, if this account uses another account's connection."""
@@ -37,7 +39,10 @@ class Session:
 
 @dataclass(frozen=True, slots=True)
 class Dialect:
-    """The messages and sizes of one kind of port. The handshake, limits, framing and backpressure are common to all."""
+    """The message types and size limits of one kind of port.
+
+    All kinds share the handshake, framing and backpressure.
+    """
 
     requests: Shape[Any]
     questions: Shape[Any]
@@ -61,26 +66,32 @@ class ClientSettings:
 
     sessions_max: int = 1024
     strangers_max: int = 256
-    """Sessions of unregistered keys. Keys are free to create, so they must never get all the sessions."""
+    """The most sessions of unregistered keys. Anybody can create keys, so these must never take up all the sessions."""
     sessions_per_account_max: int = 16
     sessions_per_stranger_max: int = 16
     in_flight_max: int = 256
-    """Unanswered requests per session. Beyond that, nothing more is read from it."""
+    """The most unanswered requests per session. Beyond that, nothing more is read from the session."""
     stranger_in_flight_max: int = 32
     pre_auth_max: int = 256
     silence_s: float = 120.0
     """The timeout for the next complete frame. Clients ping every 30 s, so this allows four missed pings."""
     line_bytes_per_s: int = 32 * 1024
-    """The slowest line that we allow for (256 kbit/s). `silence_s` and `unread_s` are extended by its transfer time."""
+    """The slowest client connection that we allow for (256 kbit/s). `silence_s` and `unread_s` are extended by the
+    transfer time at this speed.
+    """
     out_bytes_max: int = 16 * limits.CLIENT_FRAME_BYTES_MAX
     """Unread reply bytes per session. Beyond that, the session ends."""
     unread_max: int = 1024 * 1024
     """Unread reply bytes per session above which its next request has to wait."""
     stranger_unread_max: int = 64 * 1024
     all_unread_max: int = 256 * 1024 * 1024
-    """Unread reply bytes of all sessions. Beyond that, the one that has not read for the longest time ends."""
+    """The most unread reply bytes over all sessions. Beyond that, the session that has gone longest without reading
+    ends.
+    """
     strangers_unread_max: int = 16 * 1024 * 1024
-    """The same for all unregistered clients, so that they can only evict each other."""
+    """The most unread reply bytes over all unregistered clients. This separate limit means that they only evict each
+    other.
+    """
     unread_s: float = 60.0
     """A session ends if it reads none of its replies for this long, or if unread replies block its requests
     this long.
@@ -90,11 +101,13 @@ class ClientSettings:
     feed_bytes_max: int = 1024 * 1024
     """A subscription's next reply is built only when at most this many bytes are unread."""
     feed_slow_s: float = 30.0
-    """How long a subscriber may take to get below that. Then its session ends, and it must resume from its cursor."""
+    """How long a subscriber may have more than `feed_bytes_max` unread. Then its session ends, and it must resume from
+    its cursor.
+    """
     member_rates: Rates = MEMBER_RATES
     stranger_rates: Rates = STRANGER_RATES
     strangers_rates: Rates = STRANGERS_RATES
-    """For all unregistered clients together."""
+    """The rate limits shared by all unregistered clients."""
 
 
 @dataclass(slots=True)

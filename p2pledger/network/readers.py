@@ -11,7 +11,9 @@ class ReaderOutbox(Protocol):
     size: int
     """The bytes that are queued."""
     moved: int
-    """The turn at which the client last read something, or at which the queue became non-empty."""
+    """The group's logical time (`turn`) at which the client last read something, or at which its queue became
+    non-empty.
+    """
 
     def give_up(self) -> None:
         """Discard the queue and end the connection."""
@@ -50,7 +52,7 @@ class OutboxGroup:
             self._give_up(min(self._waiting(), key=lambda reader: reader.moved))
 
     def taken(self, size: int) -> int:
-        """Count bytes that a client has read, and return the new turn."""
+        """Count bytes that a client has read, advance the group's logical clock, and return the new logical time."""
         self.size -= size
         self.turn += 1
         return self.turn

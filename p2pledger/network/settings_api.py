@@ -37,4 +37,4 @@ class ReloadReply(Record, frozen=True, tag=65):
     pending: tuple[str, ...]
     """Changed settings that need a restart."""
     failure: str = ""
-    """What is wrong with the file, if anything. In that case nothing was changed."""
+    """What is wrong with the settings file, if anything. In that case the previous settings stay in effect."""

@@ -77,7 +77,7 @@ class MachineFacts(Record, frozen=True):
     used_mib: U64
     """Space used by the stores."""
     rules: U64
-    """The newest protocol version that its software supports."""
+    """The newest protocol version that the node's software supports."""
     settings: tuple[tuple[str, str], ...]
     """The settings that members can compare, by dotted name."""
 
@@ -93,14 +93,14 @@ class LinkedNode(Record, frozen=True):
 
 
 class ObservingFacts(Record, frozen=True):
-    """A node's links to sources and observers."""
+    """A node's links to the nodes that it follows (its sources) and to the observers that it serves."""
 
     sources: tuple[LinkedNode, ...]
     """The nodes that this one follows, if it is an observer."""
     observers: tuple[LinkedNode, ...]
-    """The observers that it serves."""
+    """The observers that this node serves."""
     places: U64
-    """How many observers it can serve; 0 if it serves none."""
+    """How many observers this node can serve; 0 if it serves none."""
 
 
 class ConditionReply(Record, frozen=True, tag=61):

@@ -19,9 +19,10 @@ T = TypeVar("T")
 
 
 class Value(msgspec.Struct, frozen=True, gc=False):
-    """The base class of immutable values created for each transaction. A frozen dataclass costs twenty times as much.
+    """The base class of the immutable objects that are created for every transaction, and so must be cheap.
 
-    The garbage collector does not track these values: they refer only to older objects, so they cannot form a cycle.
+    A frozen dataclass costs twenty times as much to create. The garbage collector does not track these objects: they
+    refer only to older objects, so they cannot form a cycle.
     """
 
 
@@ -64,7 +65,7 @@ def _decoder(kind: Any) -> msgspec.msgpack.Decoder[Any]:
 
 
 def prepared(kind: T) -> T:
-    """Return `kind` after making it safe for several threads to pass to msgspec directly."""
+    """Return the type `kind`, after making it safe for several threads to use with msgspec at the same time."""
     if kind not in _decoders:
         _decoder(kind)
     return kind

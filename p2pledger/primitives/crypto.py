@@ -89,7 +89,7 @@ def sha256(data: bytes) -> bytes:
 
 
 def hash_prefix(domain: Domain) -> bytes:
-    """Return the prefix that `tagged_hash` adds, for hot loops that cannot afford a function call per key."""
+    """Return the bytes that `tagged_hash` puts before the data, for hot loops that hash without calling it."""
     return _PREFIXES[domain]
 
 
@@ -151,7 +151,7 @@ verify: Verifier = signatures.verify
 
 
 def is_public_key(public: bytes) -> bool:
-    """Tell whether `public` is a canonical point in the prime-order group, as members' keys must be."""
+    """Tell whether `public` is a valid Ed25519 key for a member: a canonical point in the prime-order group."""
     return len(public) == 32 and bool(crypto_core_ed25519_is_valid_point(public))
 
 

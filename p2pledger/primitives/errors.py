@@ -15,7 +15,7 @@ class InvalidInput(P2PLedgerError):
 
 
 class ConfigError(P2PLedgerError):
-    """A node's home directory, key file or configuration is not fit to start with."""
+    """The node cannot start, because its home directory, a key file or its configuration is missing or invalid."""
 
 
 class UnknownRules(ConfigError):
@@ -41,7 +41,7 @@ class Unreachable(Unavailable):
 
 
 class ProofError(P2PLedgerError):
-    """A proof does not prove what it claims."""
+    """A cryptographic proof, such as a Merkle path or a chain of headers, failed verification."""
 
 
 class StoreError(P2PLedgerError):
@@ -65,7 +65,10 @@ class CompactionDue(P2PLedgerError):
 
 
 class Superseded(P2PLedgerError):
-    """Another copy of this node now signs with its key (P25). This copy restarts as the standby."""
+    """Another copy of this node has become the active one at the remote signer (P25).
+
+    This copy restarts as the standby node.
+    """
 
 
 class PeerFault(P2PLedgerError):

@@ -15,13 +15,13 @@ from p2pledger.primitives.codec import prepared
 from p2pledger.primitives.errors import InvalidInput
 
 SURROGATE_ESCAPE = re.compile(r"\\u[dD][89a-fA-F]")
-"""Matches a surrogate escape, which may be unpaired. `is_unicode` decides whether it is."""
+"""Matches a JSON escape of a UTF-16 surrogate. `is_unicode` then checks whether the surrogate is unpaired."""
 _ELEMENT = re.compile(r"[a-z][A-Za-z]{0,39}")
 T = TypeVar("T")
 
 
 def read_json(text: str, what: str) -> Any:
-    """Parse JSON text strictly. `what`, such as "a names file", names the expected document in an InvalidInput."""
+    """Parse JSON text strictly, or raise InvalidInput. `what` describes the expected document for the error message."""
     try:
         value = json.loads(
             text, object_pairs_hook=unique_members, parse_constant=no_constant, parse_int=_whole, parse_float=_finite
@@ -48,7 +48,7 @@ def _whole(digits: str) -> int:
     """Parse a JSON integer. Raise ValueError if it is too large for any of our formats."""
     number = int(digits)
     if not -(2**63) <= number < 2**64:
-        raise ValueError(f"a number of {len(digits)} digits is too large")
+        raise ValueError(f"a number of {len(digits)} digits is too large: integers must fit in 64 bits")
     return number
 
 

@@ -85,7 +85,7 @@ class Tree:
 
     @property
     def root(self) -> bytes:
-        """The same as `root_of_hashes` of the leaves."""
+        """The tree's Merkle root, which equals `root_of_hashes` of its leaves."""
         return self._levels[-1][0] if self.size else EMPTY_ROOT
 
     def path(self, index: int) -> tuple[bytes, ...]:

@@ -85,28 +85,34 @@ _memory: dict[tuple[Check, bool], bool] | None = None
 
 
 def remember_verifications() -> None:
-    """Cache verification results from now on. In a simulation, every node verifies the same bytes."""
+    """Turn on caching of signature verification results.
+
+    This speeds up simulations, where every node verifies the same bytes.
+    """
     global _memory  # noqa: PLW0603
     _memory = {}
 
 
 def verify(public: bytes, message: bytes, signature: bytes) -> bool:
-    """Tell whether `signature` is a valid signature of `message` by `public`, under the exact rule."""
+    """Tell whether `signature` is a valid signature of `message` by `public`, under the exact (cofactorless) rule."""
     return next(iter(exact(((public, message, signature),))))
 
 
 def exact(checks: Sequence[Check]) -> Iterable[bool]:
-    """Verify signatures under the exact rule, and yield a result for each."""
+    """Verify Ed25519 signatures under the exact (cofactorless) rule, and yield whether each is valid."""
     return _judged(checks, _holds_exactly, is_exact=True)
 
 
 def cofactored(checks: Sequence[Check]) -> Iterable[bool]:
-    """Verify signatures under the cofactored rule, and yield a result for each."""
+    """Verify Ed25519 signatures under the cofactored rule, which allows batch verification.
+
+    Yield whether each is valid.
+    """
     return _judged(checks, _holds_cofactored, is_exact=False)
 
 
 def signature_rule_of(rules: int) -> SignatureRule:
-    """Return the rule that verifies transactions, and the signatures inside them, under a protocol version."""
+    """Return a protocol version's rule for verifying signatures on transactions and inside their operations."""
     return exact if rules == 1 else cofactored
 
 

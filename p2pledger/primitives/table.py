@@ -55,11 +55,11 @@ def read_rows(text: str, source: str, columns: Sequence[str]) -> list[tuple[int,
 def read_headed(
     text: str, source: str, columns: Sequence[str], optional: str, others: Sequence[str] = ()
 ) -> Iterator[tuple[int, dict[str, str]]]:
-    """Yield each row's line number and its values by column. A header row is required; values may be empty.
+    """Read a CSV table with a header row, and yield each row's line number and its values by column name.
 
-    A row has `columns` and `optional`, and those of `others` that the header names. Further columns are ignored, unless
-    one looks like `optional` misspelt. Values beyond the last column appear under SURPLUS. Raise InvalidInput as
-    `read_rows` does.
+    Values may be empty. Each row has the `columns`, the `optional` column, and any columns in `others` that the header
+    names. Further columns are ignored, unless a name looks like a misspelling of `optional`. Values beyond the last
+    column appear under SURPLUS. Raise InvalidInput, naming `source`, the line and the problem.
     """
     rows = _cells(StringIO(text, newline=""), source, columns)
     heading = next((cells for _, cells in rows if sum(map(bool, cells)) >= len(columns)), [])
@@ -94,7 +94,10 @@ def stream_rows(lines: Iterator[str], source: str, columns: Sequence[str]) -> It
         raise InvalidInput(f"{source}: the header has the column {max(names, key=names.count)!r} twice; rename one")
     for line, cells in rows:
         if any(cells[len(names) :]):
-            raise InvalidInput(f"{source}, line {line}: {len(cells)} values for {len(names)} columns")
+            raise InvalidInput(
+                f"{source}, line {line}: {len(cells)} values for {len(names)} columns; quote any value that contains "
+                "the separator"
+            )
         yield line, {name: cell for name, cell in zip(names, cells, strict=False) if cell}
 
 

@@ -16,7 +16,9 @@ from p2pledger.signer.wire import FRAME_BYTES_MAX, REPLY, NotSigned, SignerQuest
 R = TypeVar("R", bound=SignerReply)
 
 ANSWER_S_MAX = 3.0
-"""Shorter than the silence after which the signer lets another copy take over."""
+"""The timeout for the signer's reply. It is shorter than the silence after which the signer lets a standby node take
+over.
+"""
 
 
 @asynccontextmanager

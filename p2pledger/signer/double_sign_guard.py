@@ -48,9 +48,9 @@ class DoubleSignGuard:
     chain: ChainId
     validator: ValidatorId
     speaker: bytes = b""
-    """The run id of the copy that is or was last active. Empty if there has never been one."""
+    """The run id of the node copy that is active or was active last. Empty if no copy has ever been active."""
     certificate: Certificate | None = None
-    """The commit certificate of the settled height."""
+    """The commit certificate of the settled height, at and below which the key signs nothing more."""
     facts: StoreFacts = field(default=StoreFacts(Height(0), _UNKNOWN, {}, frozenset()))
 
     def __post_init__(self) -> None:
@@ -65,11 +65,14 @@ class DoubleSignGuard:
 
     @property
     def journal(self) -> KeyJournal:
-        """Everything that the key has signed and that is not settled yet."""
+        """Everything that the key has signed above the height that its node has reported as committed."""
         return KeyJournal(self.facts.tip, self.certificate, tuple(self.facts.journal))
 
     def entrust(self, life: bytes) -> KeyJournal | None:
-        """Make the run `life` the only active one. Return the journal if it takes over from another run, else None."""
+        """Make the node process with the run id `life` the only one that may sign.
+
+        Return the key's journal if this process takes over from another, or else None.
+        """
         is_heir = self.speaker not in (b"", life)
         self.speaker = life
         return self.journal if is_heir else None
@@ -100,7 +103,10 @@ class DoubleSignGuard:
         return turn.changed
 
     def holds(self, message: Message) -> bool:
-        """Return whether the journal has exactly this statement. If so, it may be signed any number of times."""
+        """Return whether the key's journal has exactly this statement.
+
+        If so, the statement may be signed any number of times.
+        """
         known = self.facts.records.get(journal_key(VoteRecord(message)))
         return isinstance(known, VoteRecord) and same_statement(known.message, message)
 
@@ -123,4 +129,8 @@ class DoubleSignGuard:
         if not isinstance(message, PrePrepare | Prepare | Commit) or not isinstance(left, ViewRecord):
             return
         if (message.epoch, message.view) < (left.epoch, left.view) and not self.holds(message):
-            raise Rejected(Code.E_DUP, f"the key has left view {message.view} for {left.view}")
+            raise Rejected(
+                Code.E_DUP,
+                f"the key has left view {message.view} for {left.view}, so it must not sign a new message in the "
+                "earlier view",
+            )

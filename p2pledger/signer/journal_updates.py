@@ -11,7 +11,9 @@ from p2pledger.signer.wire import SignStatements
 from p2pledger.storage.rules import journal_key
 
 OWN = ViewRecord | LockRecord | BlockRecord | VoteRecord
-"""The journal records that concern our own key. The others are about other validators or about the node."""
+"""The types of vote journal record that concern our own key. Other types are about other validators or
+about the node.
+"""
 
 
 @dataclass
@@ -24,7 +26,10 @@ class JournalUpdates:
     """The records that the signer has, by journal key."""
 
     def about(self, number: int, messages: Sequence[Message]) -> SignStatements:
-        """Return the request to sign these messages. They were journalled, but may have been settled since."""
+        """Build the request that asks the remote signer to sign these messages.
+
+        The messages were written to the vote journal, but their heights may have been committed since.
+        """
         ballots = [message for message in messages if not isinstance(message, ViewChange | NewView)]
         records = (record for record in self.ledger.journal() if isinstance(record, OWN))
         journal = {journal_key(record): record for record in (*map(VoteRecord, ballots), *records)}

@@ -33,11 +33,11 @@ from p2pledger.signer.wire import (
 )
 
 SILENCE_S = 5.0
-"""After this long without a request the active copy counts as gone, and another may take over. It calls
-every second.
+"""After this long without a request from the active node, a standby node may take over. The active node calls every
+second.
 """
 WAIT_S_MAX = 1.0
-"""How long a waiting copy's request is held before it must ask again, so that each side notices if the
+"""How long the signer holds a standby node's request before the node must ask again, so that each side notices if the
 other is gone.
 """
 LOOK_S = 0.05

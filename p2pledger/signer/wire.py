@@ -17,7 +17,7 @@ MESSAGES_MAX = 1_024
 
 
 class SpeakFor(Record, frozen=True, tag=1):
-    """Ask to become the active copy. From the active copy, this is a heartbeat. Reply: VoiceGiven.
+    """Ask to become the active copy of the node. From the active copy, this is a heartbeat. Reply: VoiceGiven.
 
     The reply is NotSigned(E_STATE) if another copy stays active for as long as the signer holds the request.
     """
@@ -35,7 +35,7 @@ class SignStatements(Record, frozen=True, tag=2):
     settled: Height
     """The node has committed up to this height, and will sign nothing more at or below it."""
     certificate: Certificate | None
-    """The commit certificate of that height."""
+    """The commit certificate of the height `settled`."""
     records: tuple[JournalRecord, ...]
     """The journal records that are new since the last request. The first request has all of them."""
     messages: Annotated[tuple[Message, ...], Meta(max_length=MESSAGES_MAX)]
@@ -48,13 +48,13 @@ class AwaitTurn(Record, frozen=True, tag=3):
 
 
 class VoiceGiven(Record, frozen=True, tag=11):
-    """The requesting copy is now the active one."""
+    """The signer's reply that the requesting copy of the node is now the active one."""
 
     id: U64
     journal: KeyJournal | None
-    """The key's journal, if another copy has been active since this one last was."""
+    """The key's journal, if another copy of the node has been active since the requesting copy last was."""
     lost: HighWaterMark | None
-    """The key may have signed up to this mark without any journal still recording it (P20)."""
+    """The height and view up to which the key may have signed without any journal still recording it (P20)."""
 
 
 class SignedReply(Record, frozen=True, tag=12):
@@ -66,7 +66,7 @@ class SignedReply(Record, frozen=True, tag=12):
 
 
 class TurnFree(Record, frozen=True, tag=13):
-    """No copy is active. The first to send SpeakFor will be."""
+    """The signer's reply that no copy of the node is active. The first copy to send SpeakFor becomes active."""
 
     id: U64
 

@@ -22,7 +22,9 @@ _UNKNOWN: Any = object()
 REMEMBERED_MAX = 65_536
 """The cache is cleared when it holds this many keys. The set of frequently read keys is far smaller."""
 DERIVED_MAX = 32_768
-"""The same limit for derived values. Dropped values count too, because their other dependencies still list them."""
+"""The cache is also cleared at this many derived values. Dropped values count, as their other dependencies still list
+them.
+"""
 
 
 class Get(Protocol):
@@ -48,7 +50,10 @@ class _Values(dict[bytes, bytes | None]):
 
 
 class StateCache:
-    """The cache. It belongs to one view at a time, and that view must report every write to it."""
+    """A cache of state reads and derived values.
+
+    One state view owns it at a time, and must report every write to it.
+    """
 
     __slots__ = ("_depending", "_derivations", "_scanned", "derived", "get", "values")
 

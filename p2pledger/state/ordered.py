@@ -54,7 +54,7 @@ class OrderedMap(Generic[V]):
         self.values.update(values)
 
     def discard(self, key: bytes) -> None:
-        """Remove a key if it is there."""
+        """Remove a key if it is present."""
         if key in self.values:
             del self.values[key]
             self._keys = []

@@ -33,7 +33,7 @@ class Overlay(CachingView):
 
     @property
     def is_flushing(self) -> bool:
-        """Whether a frozen layer waits for `thaw`."""
+        """Whether a frozen layer of changes is being written to disk, and has not been released by `thaw` yet."""
         return self._frozen is not None
 
     def apply(self, writes: Writes, memory: StateCache | None = None) -> None:
@@ -49,13 +49,16 @@ class Overlay(CachingView):
             self.recall(memory)
 
     def lend(self) -> StateCache:
-        """Hand the cache to a `BlockDraft`. It comes back through `apply`, or is lost if the draft is discarded."""
+        """Lend the read cache to a `BlockDraft`.
+
+        The cache comes back through `apply`, or is lost if the draft is discarded.
+        """
         memory = self.memory
         self.recall(StateCache(self.read))
         return memory
 
     def freeze(self) -> Writes:
-        """Close the active layer, open an empty one, and return what has to be flushed."""
+        """Freeze the active layer of changes, start an empty one, and return the frozen changes for writing to disk."""
         assert self._frozen is None, "the layer frozen before is not flushed yet"
         self._frozen, self._active = self._active, OrderedMap()
         return self._frozen.as_dict()
@@ -88,9 +91,9 @@ class Overlay(CachingView):
 
 
 class BlockDraft(CachingView):
-    """One block's changes to a view that stays fixed meanwhile. Writes are visible at once, and can be rolled back.
+    """The changes that one block makes on top of a fixed state. Writes are visible at once, and can be rolled back.
 
-    The draft borrows an overlay's cache, which returns to the overlay with the writes (`Overlay.apply`).
+    The draft borrows an overlay's read cache, which returns to the overlay with the writes (`Overlay.apply`).
     """
 
     __slots__ = ("_base", "_below", "_undo", "_written")

@@ -32,8 +32,9 @@ tree's hashes.
 _WIDTH = 8
 SIBLINGS = LEVELS * (_WIDTH - 1)
 BUCKETS = _WIDTH**LEVELS
-"""With ten million keys, each bucket holds 38 keys in 2.4 KB. After two million transactions a bucket fills a quarter
-of a database page, so changing a key changes only one page of the tree.
+"""The number of buckets over which the state keys are spread. With ten million keys, each bucket holds 38 keys in 2.4
+KB. After two million transactions a bucket fills a quarter of a database page, so changing a key changes only one page
+of the tree.
 """
 PAIR_BYTES = 64
 _UNUSED_BITS = 6
@@ -43,14 +44,14 @@ STORED = (1, 3, 5)
 proof computes them from eight buckets. The other unstored levels cost a proof 16 hashes.
 """
 ROW = 64
-"""The nodes in one record, which are the descendants of one node of the next stored level. A checkpoint changes most
-nodes, so a record per node would mean a write per transaction.
+"""The number of tree nodes in one stored record: the descendants of one node of the next stored level. A checkpoint
+changes most nodes, so a record per node would mean a write per transaction.
 """
 
 PART_LEVEL = 3
 PARTS = BUCKETS >> 3 * PART_LEVEL
-"""The subtrees in which state sync transfers a state. Each is proven separately, and holds 20,000 of ten
-million keys.
+"""The number of subtrees, called parts, in which state sync transfers a state. Each part is proven separately. With ten
+million keys, a part holds 20,000.
 """
 
 Read: TypeAlias = Callable[[bytes], bytes | None]
@@ -58,7 +59,7 @@ Read: TypeAlias = Callable[[bytes], bytes | None]
 
 
 class StateProof(Record, frozen=True):
-    """The complete bucket of a key, and the path from the bucket to the root."""
+    """A Merkle proof for a state key: the key's complete hash bucket, and the path from there to the state root."""
 
     leaves: tuple[tuple[Bytes32, Bytes32], ...]
     """The (key hash, value hash) of every key in the bucket, ascending. This proves absence as well as presence."""
@@ -126,7 +127,7 @@ class InnerNodes(Protocol):
         """
 
     def learn(self, read: Read) -> None:
-        """Load every bucket's hash now, instead of when the bucket first changes."""
+        """Load the hash of every bucket of the state tree now, instead of when each bucket first changes."""
 
 
 def inner_nodes(read: Read) -> InnerNodes:
@@ -198,7 +199,10 @@ class PythonNodes(InnerNodes):
         return self._written(records, self._put(0, _hashed(records)))
 
     def replace(self, records: Mapping[int, bytes]) -> tuple[bytes, dict[bytes, bytes | None]]:
-        """Replace buckets, given by number in whole groups of eight siblings, and return the same as `settle`."""
+        """Replace buckets, and return the new root and the tree records that changed.
+
+        The buckets are given by number, in whole groups of eight siblings.
+        """
         for parent in {bucket >> 3 for bucket in records}:
             self._nodes[0][parent] = _NODE + EMPTY[0] * _WIDTH
         self._put(0, _hashed(records))
@@ -290,19 +294,20 @@ def part_of(hashed: bytes) -> int:
 
 
 def part_hashes(read: Read) -> bytes:
-    """Return the concatenated hashes of all parts of the stored tree."""
+    """Return the concatenated hashes of all parts (the subtrees that state sync transfers) of the stored tree."""
     return b"".join([_row(read, PART_LEVEL, row) for row in range(PARTS // ROW)])
 
 
 def part_pairs(read: Read, part: int) -> bytes:
-    """Return a part's concatenated (key hash ‖ value hash) pairs, in ascending order."""
+    """Return the concatenated (key hash ‖ value hash) pairs of one state sync part, in ascending order."""
     buckets = BUCKETS // PARTS
     return b"".join([read(_bucket_key(bucket)) or b"" for bucket in range(part * buckets, (part + 1) * buckets)])
 
 
 def part_records(pairs: Iterable[bytes], part: int) -> dict[int, bytes]:
-    """Sort a part's ascending pairs into its buckets. Raise ProofError if a pair is out of order or from
-    another part.
+    """Group the ascending (key hash ‖ value hash) pairs of a state sync part into the part's buckets.
+
+    Raise ProofError if a pair is out of order or belongs to another part.
     """
     buckets = BUCKETS // PARTS
     records: list[list[bytes]] = [[] for _ in range(buckets)]
@@ -310,24 +315,27 @@ def part_records(pairs: Iterable[bytes], part: int) -> dict[int, bytes]:
     for pair in pairs:
         place = bucket_of(pair) - part * buckets
         if len(pair) != PAIR_BYTES or pair[:32] <= before or not 0 <= place < buckets:
-            raise ProofError(f"the pairs of part {part} are not those of its keys in strictly ascending order")
+            raise ProofError(
+                f"the hash pairs of state part {part} are malformed, belong to another part, or are not in strictly "
+                "ascending order"
+            )
         before = pair[:32]
         records[place].append(pair)
     return {part * buckets + place: b"".join(record) for place, record in enumerate(records)}
 
 
 def part_hash(records: Mapping[int, bytes]) -> bytes:
-    """Return the hash of the part that consists of these buckets."""
+    """Return the hash of the state sync part that consists of these buckets."""
     return _above(b"".join([bucket_hash(records[bucket]) for bucket in sorted(records)]), PART_LEVEL)
 
 
 def buckets_of(part: int) -> range:
-    """Return the numbers of the buckets in a part."""
+    """Return the numbers of the state tree's buckets that make up a state sync part."""
     return range(part * (BUCKETS // PARTS), (part + 1) * (BUCKETS // PARTS))
 
 
 def root_of_parts(hashes: bytes) -> bytes:
-    """Compute the root from the concatenated hashes of all parts."""
+    """Compute the state root from the concatenated hashes of all state sync parts."""
     return _above(hashes, LEVELS - PART_LEVEL)
 
 
@@ -381,7 +389,7 @@ def check_state_proof(proof: StateProof, key: bytes, value: bytes | None, root: 
 
 
 def proof_root(proof: StateProof, index: int) -> bytes:
-    """Compute the root from a proof, taking its bucket to be at `index`."""
+    """Compute the state root that a proof leads to, assuming that its bucket has the number `index`."""
     value = bucket_hash(b"".join(hashed + digest for hashed, digest in proof.leaves))
     for start in range(0, len(proof.path), _WIDTH - 1):
         siblings, place = proof.path[start : start + _WIDTH - 1], index % _WIDTH

@@ -25,7 +25,10 @@ class _Kept(Record, frozen=True):
 
 
 class DepositFiles:
-    """The deposit key folder of one node on one chain."""
+    """The folder with one node's deposit keys for one chain.
+
+    Shares of one-time record secrets are encrypted to these keys.
+    """
 
     def __init__(self, folder: Path, chain: ChainId, node: NodeId) -> None:
         """Create the folder if necessary. Raises ConfigError if other users can access it."""
@@ -35,9 +38,10 @@ class DepositFiles:
         self._node = node
 
     def load(self) -> dict[int, bytes]:
-        """Return all keys by number, and erase any temporary files that a crash left behind.
+        """Return all deposit keys by number, and erase any temporary files that a crash left behind.
 
-        Raises StoreError for a key that is damaged or another node's, and ConfigError for one that others can read.
+        Raises StoreError if a key is damaged or belongs to another node, and ConfigError if other users can read its
+        file.
         """
         found = {}
         for path in sorted(self.folder.iterdir()):

@@ -60,7 +60,7 @@ def seal(data: bytes) -> bytes:
 
 
 def unseal(sealed: bytes, what: str) -> bytes:
-    """Check and strip the checksum that `seal` added. Raises UnusableStore that names `what` if it does not match."""
+    """Check and strip the checksum that `seal` added. Raise UnusableStore, mentioning `what`, if it does not match."""
     data = sealed[32:]
     if sha256(data) != sealed[:32]:
         raise UnusableStore(f"{what} is damaged: its bytes do not match the checksum stored with them")
@@ -68,7 +68,7 @@ def unseal(sealed: bytes, what: str) -> bytes:
 
 
 def decoded(kind: type[T], data: bytes, what: str) -> T:
-    """Decode a stored value. Raises UnusableStore that names `what` if the bytes are invalid."""
+    """Decode a stored value. Raise UnusableStore, mentioning `what`, if the bytes are invalid."""
     try:
         return decode(kind, data, FRAME_BYTES_MAX)
     except InvalidInput as error:
@@ -274,7 +274,7 @@ class Environment:
         self._fill_length()
 
     def meta(self, name: str) -> bytes | None:
-        """Return a value from the meta table."""
+        """Return a value from the store's metadata table."""
         with self.reading() as txn:
             return txn.get(name.encode(), db=self.tables[META])
 
@@ -285,7 +285,9 @@ class Environment:
         return sum(one["psize"] * (one["branch_pages"] + one["leaf_pages"] + one["overflow_pages"]) for one in sizes)
 
     def room(self) -> int:
-        """Return how many bytes can still be written: the smaller of the free space in the map and on the disk."""
+        """Return how many bytes can still be written: the lesser of the free space in the memory map and on
+        the disk.
+        """
         disk = os.statvfs(self.path)
         return min(self._env.info()["map_size"] - self._used_bytes(), disk.f_bavail * disk.f_frsize)
 
@@ -298,10 +300,10 @@ class Environment:
 
 
 def compacted(path: Path) -> tuple[int, int]:
-    """Replace an environment with a copy that has no free pages. Return (bytes before, bytes after).
+    """Replace an LMDB environment with a copy that has no free pages. Return (bytes before, bytes after).
 
-    The caller must hold the home's lock and have the store closed. A crash leaves either the old file or the new one,
-    intact. Raises ConfigError if the store is missing, or StoreError.
+    The caller must hold the home directory's lock and have the store closed. A crash leaves either the old file or the
+    new file, intact. Raises ConfigError if the store is missing, or StoreError.
     """
     data, copy = path / "data.mdb", path.with_name(path.name + ".compact")
     if not data.is_file():

@@ -83,7 +83,7 @@ def _check(path: Path, status: os.stat_result) -> None:
 
 
 def create_private(path: Path, data: bytes) -> None:
-    """Create a file of mode 0600 atomically and durably. Raises as `create_new` does."""
+    """Create a file of mode 0600 atomically and durably. Raises InvalidInput if the path exists, or StoreError."""
     create_new(path, data, 0o600)
 
 

@@ -1,4 +1,4 @@
-"""Allow only one daemon per home, because two processes with the same key and journal could double-sign."""
+"""Allow only one daemon per home directory, because two processes with the same key and journal could double-sign."""
 
 import fcntl
 import os

@@ -37,9 +37,11 @@ from p2pledger.storage.rules import FORMAT, PROMISED_FORMAT, LedgerChanges, Stor
 
 BLOCKS, BODIES, LOOSE, JOURNAL = "blocks", "bodies", "loose", "journal"
 RESERVED = "relay serial"
-"""A key in the meta table, which older versions ignore."""
+"""The metadata key of the highest serial number reserved for relayed messages. Older releases ignore it."""
 GONE = "gone"
-"""A key in the meta table. Setting it also raises the format, because release 0.1.0 cannot handle missing batches."""
+"""The metadata key of the height up to which batches may have been dropped. Setting it also raises the store's format
+number, because release 0.1.0 cannot handle missing batches.
+"""
 _FORMATS = (str(FORMAT).encode(), str(PROMISED_FORMAT).encode())
 TAIL = 100
 """How many of the last blocks have their hash chain checked at each start. It takes 0.1 s even if they are full."""
@@ -198,11 +200,11 @@ class LmdbLedgerStore:
 
     @property
     def has_promised(self) -> bool:
-        """Whether release 0.1.0 refuses this store."""
+        """Whether the store is marked so that release 0.1.0 refuses to open it, and so cannot vote with its journal."""
         return self._environment.meta("format") == _FORMATS[1]
 
     def reserved_serial(self) -> int:
-        """Return the highest relay serial that this node may have used, or 0 if none was reserved."""
+        """Return the highest serial number that this node may have used for a relayed message, or 0 if none."""
         return self._facts.reserved
 
     def gone(self) -> Height:

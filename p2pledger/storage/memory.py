@@ -65,7 +65,7 @@ class MemoryLedgerStore:
                 self._blocks[place] = certified(self._blocks[place], certificate)
             self._facts = turn.after
         if self.fail_next_apply:
-            raise StoreError("writing failed, as it was told to")
+            raise StoreError("writing failed: this is a simulated disk failure")
 
     def tip(self) -> Height:
         """Return the last committed height, which for a new chain is that of the genesis."""
@@ -97,7 +97,7 @@ class MemoryLedgerStore:
         return self._facts.charters
 
     def reserved_serial(self) -> int:
-        """Return the highest relay serial that this node may have used."""
+        """Return the highest serial number that this node may have used for a relayed message."""
         return self._facts.reserved
 
     def gone(self) -> Height:
@@ -191,7 +191,7 @@ class MemoryStateStore:
         check_flush(flush, self._version.done)
         if self.fail_next_flush:
             self._failure = "a write failed"
-            raise StoreError("writing failed, as it was told to")
+            raise StoreError("writing failed: this is a simulated disk failure")
         version = self._version.copied() if self._version.snapshots else self._version
         for key, value in flush.writes.items():
             if value is None:
@@ -293,7 +293,7 @@ class MemoryStateSnapshot:
         return iter(self._open().receipts.get(height, ())[first:])
 
     def effects_leaves(self, height: Height) -> list[bytes]:
-        """Return the leaf hashes of a height's effects tree, which are none if it executed nothing."""
+        """Return the leaf hashes of a height's effects tree. There are none if the block executed nothing."""
         leaves = self._open().effects.get(height, b"")
         return [leaves[i : i + 32] for i in range(0, len(leaves), 32)]
 
@@ -326,7 +326,7 @@ class MemoryStateSnapshot:
 
 
 def together(pieces: Iterable[StateFlush]) -> StateFlush:
-    """Merge the pieces of a state into one flush."""
+    """Merge the pieces of a downloaded state into a single `StateFlush`."""
     all_ = list(pieces)
     return StateFlush(
         height=all_[-1].height,

@@ -13,7 +13,7 @@ from operator import ne
 
 CELL = 32
 PATCHED_MIN = 8 * CELL
-"""Rows shorter than this are not worth reading and patching."""
+"""A stored row shorter than this is rewritten in full, because reading and patching it would cost more."""
 _PATCHED_MAX = 2_048 * CELL
 """The longest row that is patched: ten times the size of a bucket at ten million transactions."""
 _SPLICE = struct.Struct(">HHH")

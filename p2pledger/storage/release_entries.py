@@ -22,7 +22,7 @@ UNREPORTED = "unreported"
 
 
 class ReleaseLog:
-    """One validator's log of released shares."""
+    """One validator's durable log of the key shares that it has released to readers."""
 
     def __init__(self, path: Path, chain: ChainId, node: NodeId, map_size: int = MAP_SIZE) -> None:
         """Open or create the log. Raises ConfigError if the path holds another store, or StoreError."""
@@ -31,7 +31,10 @@ class ReleaseLog:
         self._tables = self._env.tables
 
     def add(self, entries: Sequence[ReleaseEntry]) -> dict[bytes, int]:
-        """Add entries durably. Return, for each of their accesses, how many distinct records it now has entries for."""
+        """Log key releases durably.
+
+        For each access that they belong to, return how many distinct records are now logged.
+        """
         totals: dict[bytes, int] = {}
         with self._env.writing() as txn:
             for access_id, together in groupby(entries, key=lambda entry: entry.access.access_id):
@@ -49,14 +52,17 @@ class ReleaseLog:
         return totals
 
     def reported(self, counts: Mapping[bytes, int]) -> None:
-        """Mark accesses as reported with these record counts. An access that has grown since stays unreported."""
+        """Mark accesses as reported on the chain with these record counts.
+
+        An access for which more keys have been released since then stays unreported.
+        """
         with self._env.writing() as txn:
             for access_id, count in counts.items():
                 if _number(txn.get(access_id, db=self._tables[UNREPORTED])) <= count:
                     txn.delete(access_id, db=self._tables[UNREPORTED])
 
     def unreported(self) -> dict[bytes, int]:
-        """Return the record count of each access that is not known to be fully reported on the chain."""
+        """Return the number of released record keys for each access not known to be fully reported on the chain."""
         with self._env.reading() as txn:
             rows = txn.cursor(db=self._tables[UNREPORTED])
             return {bytes(key): _number(bytes(data)) for key, data in rows}

@@ -110,11 +110,11 @@ class StoreFacts:
     tip: Height
     tip_hash: BlockHash
     records: Mapping[bytes, JournalRecord]
-    """The journal by key."""
+    """The vote journal's records, by key."""
     loose: AbstractSet[BatchId]
-    """Stored bodies that belong to no committed block."""
+    """The stored batch bodies that belong to no committed block."""
     reserved: int = 0
-    """The highest relay serial that this node may have used."""
+    """The highest serial number that this node may have used for a relayed message."""
     charters: tuple[NextEpochConfig, ...] = ()
     """The configurations of the epochs after the first."""
     gone: Height = Height(0)  # noqa: RUF009 - a NewType of int
@@ -122,7 +122,7 @@ class StoreFacts:
 
     @property
     def journal(self) -> list[JournalRecord]:
-        """The records in the order of their keys."""
+        """The vote journal's records, in the order of their keys."""
         return [self.records[key] for key in sorted(self.records)]
 
 
@@ -171,7 +171,7 @@ class LedgerChanges:
 
     @property
     def after(self) -> StoreFacts:
-        """The store's facts once this turn is durable."""
+        """The summary of the store's contents once these changes are durable."""
         return StoreFacts(
             self._tip, self._tip_hash, self._records, self._loose, self._reserved, self._charters, self._gone
         )
@@ -268,7 +268,10 @@ class LedgerChanges:
     def _enter_view(self, record: ViewRecord) -> None:
         before, now = self._current_view(), (record.epoch, record.view)
         if now < before:
-            raise StoreError(f"epoch {now[0]} view {now[1]} does not follow epoch {before[0]} view {before[1]} (P9)")
+            raise StoreError(
+                f"the vote journal cannot go back: epoch {now[0]} view {now[1]} does not follow epoch {before[0]} view "
+                f"{before[1]} (P9)"
+            )
         if now > before:
             for key, known in list(self._records.items()):
                 if isinstance(known, VoteRecord) and _is_of_earlier_view(known.message, now):
@@ -281,7 +284,10 @@ class LedgerChanges:
 
     def _keep(self, body: PutBody) -> None:
         if batch_id(body.data) != body.id:
-            raise StoreError(f"body for batch {body.id.hex()} has hash {batch_id(body.data).hex()}")
+            raise StoreError(
+                f"body for batch {body.id.hex()} has hash {batch_id(body.data).hex()}, but a batch's id must be the "
+                "hash of its body"
+            )
         if self._has_body(body.id):
             return
         if body.id in self.dropped:
@@ -295,7 +301,7 @@ class LedgerChanges:
         if write.id in self._loose or write.id in self.bodies:
             raise StoreError(f"batch {write.id.hex()} belongs to no committed block, so it cannot be pruned")
         if all(one.operations is not None for one in write.left.transactions):
-            raise StoreError(f"nothing of batch {write.id.hex()} was pruned")
+            raise StoreError(f"cannot store a pruned form: nothing of batch {write.id.hex()} was pruned")
         self.pruned[write.id] = write.left
 
     def _has_body(self, batch: BatchId) -> bool:
@@ -422,7 +428,7 @@ def certified(record: CommittedRecord, certificate: Certificate) -> CommittedRec
 
 
 def is_settled(record: JournalRecord, tip: Height) -> bool:
-    """Return whether a ledger with this tip makes the journal record unnecessary (P2)."""
+    """Return whether a vote journal record is no longer needed once the ledger has committed up to this tip (P2)."""
     match record:
         case BlockRecord():
             return record.header.height <= tip
@@ -445,16 +451,24 @@ def _named(message: Message) -> str:
 def check_flush(flush: StateFlush, done: Height | None) -> None:
     """Raise StoreError unless the flush is consistent and follows height `done`, which is None for a new store."""
     if done is not None and flush.height <= done:
-        raise StoreError(f"flush to height {flush.height}, but the state is already at {done}")
+        raise StoreError(
+            f"flush to height {flush.height}, but the state is already at {done}: each flush must be for a higher "
+            "height"
+        )
     _check_forgetting(flush, done)
     if len(flush.receipts) != len(flush.receipt_keys):
-        raise StoreError(f"flush of {len(flush.receipts)} receipts with {len(flush.receipt_keys)} keys")
+        raise StoreError(
+            f"flush of {len(flush.receipts)} receipts with {len(flush.receipt_keys)} keys is invalid: each receipt "
+            "needs exactly one (account, nonce) index key"
+        )
     floor = -1 if done is None else done
     places = [(executed.receipt.height, executed.receipt.index) for executed in flush.receipts]
     heights = [height for height, _ in flush.effects]
     for named, rows in (("receipts", places), ("effects", [(height, 0) for height in heights])):
         if rows and not (floor < min(rows)[0] and max(rows)[0] <= flush.height and len(set(rows)) == len(rows)):
-            raise StoreError(f"{named} of a flush from {floor} to {flush.height} repeat or lie outside it")
+            raise StoreError(
+                f"the {named} of a flush from {floor} to {flush.height} repeat or lie outside that range of heights"
+            )
     for leaves in (leaves for _, leaves in flush.effects):
         if len(leaves) % 32:
             raise StoreError(f"{len(leaves)} bytes of effects leaves are not a multiple of 32")

@@ -33,7 +33,7 @@ class _Kept(Record, frozen=True):
 
 
 class ShareFiles:
-    """The share folder of one node on one chain."""
+    """The folder with one node's secret seeds and shares of the threshold key, for one chain."""
 
     def __init__(self, folder: Path, chain: ChainId, node: NodeId) -> None:
         """Create the folder if necessary. Raises ConfigError if other users can access it."""
@@ -43,9 +43,10 @@ class ShareFiles:
         self._node = node
 
     def load(self) -> dict[SecretName, bytes]:
-        """Return all secrets, and erase any files that a crash left half written or half erased.
+        """Return all stored seeds and key shares, and erase any files that a crash left half written or half erased.
 
-        Raises StoreError for a secret that is damaged or another node's, and ConfigError for one that others can read.
+        Raises StoreError if a secret is damaged or belongs to another node, and ConfigError if other users can read its
+        file.
         """
         found = {}
         for path in sorted(self.folder.iterdir()):
@@ -89,17 +90,20 @@ class ShareFiles:
     # Requests to start a ceremony
 
     def wishes(self) -> set[CeremonyRequest]:
-        """Return the ceremonies that the operator has asked for."""
+        """Return the threshold key ceremonies (key generations or resharings) that the operator has requested."""
         matches = (_WISH.fullmatch(name) for name in os.listdir(self.folder))
         return {CeremonyRequest(int(match[1]), int(match[2])) for match in matches if match is not None}
 
     def wish(self, wish: CeremonyRequest) -> None:
-        """Durably request a ceremony. The node picks it up while running or at its next start. Raises StoreError."""
+        """Durably request a key generation or resharing.
+
+        The node sees it while running or at its next start. Raises StoreError.
+        """
         put_private(self.folder / str(wish), b"")
         sync_folder(self.folder)
 
     def drop(self, wish: CeremonyRequest) -> None:
-        """Remove a request."""
+        """Remove the operator's request for a key generation or resharing."""
         with suppress(FileNotFoundError):
             (self.folder / str(wish)).unlink()
 

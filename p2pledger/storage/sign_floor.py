@@ -30,28 +30,34 @@ class Floor(Record, frozen=True):
     """The contents of the sign floor file."""
 
     identity: Bytes16
-    """The identity of the journal that the key signs with."""
+    """The random id of the vote journal that the consensus key signs with."""
     journal: HighWaterMark
-    """How far that journal has got."""
+    """The highest height and view that the current vote journal has reached."""
     ever: HighWaterMark
-    """How far this key has got with any journal."""
+    """The highest height and view that the consensus key has reached with any vote journal."""
 
     @property
     def lost(self) -> HighWaterMark | None:
-        """The mark that the key reached beyond its current journal, if any. It must not sign below that mark."""
+        """The height and view that the key reached beyond its current vote journal, if any.
+
+        The key must not sign below them.
+        """
         return None if self.journal == self.ever else self.ever
 
     def adopting(self, identity: bytes, mark: HighWaterMark) -> "Floor":
-        """Return the floor for a journal that is at `mark`. If it is a different journal, `ever` is set above it."""
+        """Return the sign floor after switching to a vote journal that is at the height and view in `mark`.
+
+        If the journal is a different one from before, `ever` is set above `mark`.
+        """
         is_other = identity != self.identity
         return Floor(Bytes16(identity), mark, self.ever.raised(_above(mark, mark.height + is_other)))
 
     def raised(self, mark: HighWaterMark) -> "Floor":
-        """Return the floor after the journal has reached `mark`."""
+        """Return the sign floor after the vote journal has reached the height and view in `mark`."""
         return Floor(self.identity, self.journal.raised(mark), self.ever.raised(mark))
 
     def forgetting(self, mark: HighWaterMark) -> "Floor":
-        """Return the floor after learning that the key has signed up to `mark`, beyond what its journal records."""
+        """Return the sign floor after learning that the key has signed up to `mark`, beyond its vote journal."""
         return Floor(self.identity, self.journal, self.ever.raised(_above(mark, self.journal.height + 1)))
 
 
@@ -60,13 +66,19 @@ def _above(mark: HighWaterMark, height: int) -> HighWaterMark:
 
 
 class ClosedFloor(Floor, frozen=True):
-    """The floor of a validator that has closed its chain. Older versions read it as damaged and refuse to start."""
+    """The sign floor of a validator that has signed a closing statement.
+
+    Older releases read it as damaged and refuse to start.
+    """
 
     chain: ChainId
 
 
 class SignFloor:
-    """The sign floor file, read once and rewritten on each change. The caller must hold the home's lock to write."""
+    """The sign floor file, read once and rewritten on each change.
+
+    To write, the caller must hold the home directory's lock.
+    """
 
     def __init__(self, path: Path) -> None:
         """Read the file if it exists. Raises ConfigError if it is unreadable or damaged."""
@@ -77,7 +89,7 @@ class SignFloor:
 
     @property
     def exists(self) -> bool:
-        """Whether this key has ever signed with a journal here."""
+        """Whether the sign floor file exists, which means that this key has been used with a vote journal before."""
         return self._floor is not None
 
     @property
@@ -87,12 +99,15 @@ class SignFloor:
 
     @property
     def lost(self) -> HighWaterMark | None:
-        """The mark that the key reached beyond its current journal, if any. It must not sign below that mark."""
+        """The height and view that the key reached beyond its current vote journal, if any.
+
+        The key must not sign below them.
+        """
         return None if self._floor is None else self._floor.lost
 
     @property
     def first_start(self) -> FirstStart | None:
-        """What the journal knew at the earliest start that the peers have not answered yet."""
+        """A summary of the vote journal at the earliest restart after which peers have not yet said what we signed."""
         return self._first
 
     def check(self, identity: bytes, tip: Height, standing: ViewRecord | None = None) -> None:
@@ -141,11 +156,14 @@ class SignFloor:
             self._write(raised)
 
     def covers(self, height: Height, view: View, epoch: Epoch) -> bool:
-        """Return whether the floor already records that the key has signed up to here, beyond its journal."""
+        """Tell whether the sign floor records that the key signed up to this height and view, beyond its journal."""
         return self._floor is not None and self._floor.forgetting(HighWaterMark(height, epoch, view)) == self._floor
 
     def note_forgotten(self, height: Height, view: View, epoch: Epoch = Epoch(0)) -> None:  # noqa: B008 - as above
-        """Record that the key has signed up to here, beyond its journal, so that the next start knows (`lost`)."""
+        """Record that the key has signed up to this height and view, further than its vote journal shows.
+
+        The next start finds this in `lost`.
+        """
         assert self._floor is not None, "adopt a journal before it is found to be old"
         self._write(self._floor.forgetting(HighWaterMark(height, epoch, view)))
 
@@ -157,11 +175,14 @@ class SignFloor:
 
     @property
     def closed(self) -> ChainId | None:
-        """The chain on which this key never signs again."""
+        """The id of the chain on which this key must never sign again, or None."""
         return self._floor.chain if isinstance(self._floor, ClosedFloor) else None
 
     def note_first_start(self, first: FirstStart | None) -> None:
-        """Record an unanswered start for the next start to find. Pass None once enough peers have answered."""
+        """Store the vote journal's summary from this start, in case we restart before peers report what we signed.
+
+        Pass None once enough peers have answered.
+        """
         _store(self._first_path, first)
         self._first = first
 

@@ -33,11 +33,13 @@ class StateLogEntry(NamedTuple):
     patches: dict[bytes, bytes]
     """Patches to the previous versions of rows, whether those are in the buffer or in the tables."""
     left: list[bytes]
-    """The shards that were then moved from the buffer to the tables."""
+    """The shards (groups of rows with a common key prefix) that this transaction moved from the buffer to the LMDB
+    tables.
+    """
 
 
 def append(txn: "lmdb.Transaction[bytes]", log: "_Database", number: int, entry: StateLogEntry) -> None:
-    """Append an entry to the log."""
+    """Append an entry to the state store's write-ahead log."""
     data = seal(encode(tuple(entry))) if any(entry) else b""
     starts = range(0, len(data), _PIECE_BYTES)
     pieces = [(_PIECE.pack(number, place), data[start : start + _PIECE_BYTES]) for place, start in enumerate(starts)]
@@ -46,7 +48,7 @@ def append(txn: "lmdb.Transaction[bytes]", log: "_Database", number: int, entry:
 
 
 def shorten(txn: "lmdb.Transaction[bytes]", log: "_Database", upto: int) -> None:
-    """Delete all entries up to and including number `upto`."""
+    """Delete the write-ahead log's entries up to and including number `upto`."""
     with txn.cursor(db=log) as cursor:
         cursor.first()
         while (key := cursor.key()) and _PIECE.unpack(key)[0] <= upto:

@@ -52,7 +52,9 @@ if TYPE_CHECKING:
 STATE, TREE, INDEX, RECEIPTS, EFFECTS, LOG = "state", "tree", "index", "receipts", "effects", "log"
 _TABLES = (STATE, TREE, INDEX, RECEIPTS, EFFECTS)
 WAITING_FORMAT = 7
-"""The format of a store whose log has rows that its tables lack. Format 6 was the same without patches."""
+"""The format number of a state store whose write-ahead log has rows that its tables lack. Format 6 was the same without
+patches.
+"""
 WAITING_BYTES_MAX = 80 * 1024**2
 """The memory for the write buffer. The larger it is, the more rows share each page write."""
 SETTLED_BYTES = 8 * 1024**2
@@ -82,7 +84,10 @@ def replace_store(path: Path, fresh: Path) -> None:
 
 
 def finish_replacing(path: Path) -> None:
-    """Clean up after a crash in `replace_store`, by restoring or deleting the old store. Needs the home's lock."""
+    """Clean up after a crash in `replace_store`, by restoring or deleting the old store.
+
+    Hold the home directory's lock.
+    """
     if not path.exists() and _old(path).exists():
         _old(path).rename(path)
     shutil.rmtree(_old(path), ignore_errors=True)
@@ -97,7 +102,9 @@ class Log(NamedTuple):
 
     last: int
     turn: int
-    """The last entry when the current pass over the buffer began. When the pass ends, the log is truncated up to it."""
+    """The last log entry when the current pass of moving buffered rows to the tables began. When the pass ends, the log
+    is truncated up to that entry.
+    """
 
 
 class LmdbStateStore:
@@ -226,7 +233,10 @@ class LmdbStateStore:
         return Log(last, last if is_turn_over else self._log.turn)
 
     def settle(self) -> None:
-        """Move all buffered rows to the tables, for versions that cannot read the log. Raises StoreError."""
+        """Move all buffered rows to the LMDB tables, for releases that cannot read the write-ahead log.
+
+        Raises StoreError.
+        """
         self._make_room(0)
 
     def install(self, pieces: Iterable[StateFlush], gone: Height) -> None:
@@ -410,7 +420,7 @@ class LmdbStateSnapshot:
         return (_executed(key, value) for key, value in self._rows(RECEIPTS, prefix, _place(height, first)))
 
     def effects_leaves(self, height: Height) -> list[bytes]:
-        """Return the leaf hashes of a height's effects tree, which are none if it executed nothing."""
+        """Return the leaf hashes of a height's effects tree. There are none if the block executed nothing."""
         value = self._get(EFFECTS, height.to_bytes(8, "big"))
         if value is None:
             return []

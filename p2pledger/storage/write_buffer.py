@@ -22,10 +22,12 @@ ROW_BYTES = 130
 SHARD = 4
 """Rows whose keys share this many leading bytes form a shard, and move to the tables together."""
 TURN = 64
-"""One pass moves every shard to the tables in about this many flushes. Otherwise the log would grow for ever."""
+"""The approximate number of flushes in one pass, which moves all buffered rows to the tables. Without such passes the
+write-ahead log would grow for ever.
+"""
 LEAVING_MAX = 2_048
-"""Rows moved in one transaction, plus the rest of the last shard. In a large table each row dirties its own page, and
-LMDB never releases the memory that it has used for dirty pages.
+"""The most rows moved to the tables in one transaction, apart from the rest of the last shard. In a large table each
+row dirties its own page, and LMDB never releases the memory that it has used for dirty pages.
 """
 
 Rows = OrderedMap[bytes | None]
@@ -90,7 +92,7 @@ class WriteBuffer:
         return EvictedRows(leaving, shards, is_over)
 
     def repeat(self, writes: Writes, left: Iterable[bytes]) -> None:
-        """Replay a logged call of `follow`. There must be no readers yet."""
+        """Replay a call of `follow` from the write-ahead log. The buffer must have no readers yet."""
         self._put(writes, {})
         for shard in left:
             if shard in self.shards:  # otherwise its rows predate the log

@@ -57,7 +57,7 @@ PAUSE_MS_MAX = 60_000
 """The longest backoff for a peer that does not answer. The backoff starts at `PAUSE_MS` and doubles."""
 TELL_MS = 10_000
 EMPTY_ANSWERS_MAX = 200
-"""The number of consecutive replies without a missing row after which other peers are asked for these parts."""
+"""After this many consecutive replies without a state row that we lack, other peers are asked for the same parts."""
 _SHOW = HeaderRequest(Height(2**63 - 1), STATE_WANTED)
 """The request for a peer's checkpoint. A 0.1.0 node looks for a block at this height and does not reply."""
 

@@ -105,7 +105,10 @@ def _blocks(shelf: StagingStore, first: int, last: int) -> Iterator[PastBlock]:
 
 
 def batch_writes(ledger: LedgerStore, key: BatchId, batch: AnyBatch) -> Iterator[LedgerWrite]:
-    """Yield the write that stores a batch of the next block. A full body kept for a vote is pruned later instead."""
+    """Yield the write that stores one batch of a downloaded block.
+
+    If the ledger already has the full batch body because this node voted for it, that body is pruned later instead.
+    """
     if isinstance(batch, bytes):
         yield PutBody(key, batch)
     elif ledger.body(key) is None:

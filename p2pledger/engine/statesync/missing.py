@@ -15,7 +15,7 @@ from p2pledger.primitives.errors import InvalidInput, ProofError
 from p2pledger.state.tree import PAIR_BYTES, PARTS, key_hash, part_hash, part_of, part_records, value_hash
 
 PAIRS_EACH = 16
-"""The number of parts whose pairs one request asks for."""
+"""The number of state parts whose (key hash, value hash) pairs one request asks for."""
 
 Question = PairsRequest | RowsRequest
 
@@ -27,16 +27,19 @@ class MissingState:
     target: StateShown
     held: ReceivedState
     unknown: set[int] = field(default_factory=set)
-    """The parts whose pairs we do not have yet."""
+    """The parts of the state whose (key hash, value hash) pairs we do not have yet."""
     missing: set[int] = field(default_factory=set)
-    """The parts that still lack rows."""
+    """The parts of the state for which some keys and values have not arrived yet."""
     _asked: set[int] = field(default_factory=set)
     _began: dict[bytes, bytes] = field(default_factory=dict)
     """The key at which each request's scan began, by its parts. The scan wraps around and ends at that key."""
 
     @classmethod
     def beyond(cls, target: StateShown, own: bytes, held: ReceivedState) -> "MissingState":
-        """Find the parts that differ from both our own state, with part hashes `own`, and the staged ones."""
+        """Work out which parts of the state to download: those that match neither our own state nor the staging store.
+
+        `own` has the part hashes of our own state.
+        """
         unlike = [part for part in range(PARTS) if _hash_of(own, part) != _hash_of(target.parts, part)]
         unknown = {part for part in unlike if held.parts.get(part) != _hash_of(target.parts, part)}
         return cls(target, held, unknown, {part for part in unlike if part not in unknown and held.missing[part]})
@@ -65,11 +68,14 @@ class MissingState:
         return RowsRequest(checkpoint, bits, self.held.reached)
 
     def release(self, question: Question) -> None:
-        """Make a request's parts available to other peers again."""
+        """Allow other peers to be asked for the parts of the state that this request covered."""
         self._asked.difference_update(_parts(question))
 
     def take_pairs(self, reply: PairsReply) -> dict[bytes, bytes | None]:
-        """Verify a reply's pairs and return the rows to stage. Raise InvalidInput if they do not match the root."""
+        """Verify a reply's (key hash, value hash) pairs, and return the rows to write to the staging store.
+
+        Raise InvalidInput if the pairs do not match the state root.
+        """
         self.release(reply.request)
         rows: dict[bytes, bytes | None] = {}
         for part, data in enumerate(reply.pairs[:PAIRS_EACH], reply.request.part):
@@ -83,7 +89,10 @@ class MissingState:
         return rows
 
     def take_rows(self, reply: RowsReply) -> tuple[dict[bytes, bytes | None], RowsRequest | None]:
-        """Verify a reply's rows. Return the rows to stage and any follow-up request, or raise InvalidInput."""
+        """Verify a reply's state keys and values, or raise InvalidInput.
+
+        Return the rows to write to the staging store, and any follow-up request.
+        """
         question = reply.request
         self._check_order(reply)
         fresh: dict[bytes, bytes | None] = {}
@@ -94,7 +103,7 @@ class MissingState:
             was_missing = self.held.take(hashed, value_hash(value)) if part in asked else False
             if was_missing is None:
                 self.release(question)
-                raise InvalidInput(f"the value at state key {key.hex()} is not the one under the root")
+                raise InvalidInput(f"the value at state key {key.hex()} does not match the state root")
             if was_missing:  # Otherwise we already have the row, so it is harmless.
                 fresh[ROW + key] = value
             if not self.held.missing[part]:
@@ -105,7 +114,7 @@ class MissingState:
             return fresh, RowsRequest(question.checkpoint, question.parts, reply.upto or b"")
         self.release(question)
         if left_out:
-            raise InvalidInput(f"{left_out} rows of the state were left out")
+            raise InvalidInput(f"{left_out} rows of the state were left out of the peer's replies")
         return fresh, None
 
     def _is_round(self, reply: RowsReply) -> bool:
@@ -134,7 +143,7 @@ def _checked_part(data: bytes, part: int, digest: bytes) -> dict[int, bytes]:
     except ProofError as error:
         raise InvalidInput(str(error)) from error
     if part_hash(records) != digest:
-        raise InvalidInput(f"the pairs of part {part} of the state are not those under the root")
+        raise InvalidInput(f"the key and value hashes of part {part} of the state do not match the state root")
     return records
 
 

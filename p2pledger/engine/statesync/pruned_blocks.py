@@ -27,7 +27,7 @@ from p2pledger.primitives.ids import Height, TransactionId
 from p2pledger.state.view import StateView, Values
 
 PAST_BYTES_MAX = 256 * 1024
-"""The size of a reply with several blocks, which takes each side about ten milliseconds."""
+"""The size limit of a reply with several blocks. Building or verifying such a reply takes about ten milliseconds."""
 _WRAPPING = 64
 _REACH = limits.SYNC_RANGE_BLOCKS_MAX + limits.WINDOW_MAX
 _TAIL_MAX = 2 * limits.SYNC_RANGE_BLOCKS_MAX
@@ -228,11 +228,14 @@ def _check_outcome(block: PastBlock, root: bytes | None) -> None:
     if effects_leaves(receipts, {}) != leaves[: len(receipts)] or beside not in (
         (0, 1) if block.header.is_empty else (1,)
     ):
-        raise InvalidInput(f"the receipts of height {height} are not the leaves of its effects")
+        raise InvalidInput(f"the receipts of height {height} do not match the leaves of its effects tree")
     if root is None or effects_root(block.header, leaves) != root:
-        raise InvalidInput(f"no header lists these effects of height {height}")
+        raise InvalidInput(f"the results of height {height} do not match the effects root in any header")
     for place, executed in enumerate(block.receipts):
         if (executed.receipt.height, executed.receipt.index) != (height, place) or not executed.is_whole:
             raise InvalidInput(f"receipt {place} of height {height} has the wrong position or the wrong events")
     if any(place >= len(receipts) or not receipts[place].code for place in block.unindexed):
-        raise InvalidInput(f"height {height} is said to have successful transactions without a nonce")
+        raise InvalidInput(
+            f"height {height} is said to have successful transactions without a nonce, but only a failed transaction "
+            "can leave its nonce unused"
+        )

@@ -21,17 +21,17 @@ SLICE = 1_000
 
 
 def bucket_key(bucket: int) -> bytes:
-    """Return the staging store key of a bucket."""
+    """Return the staging store key of one of the state tree's buckets."""
     return BUCKET + bucket.to_bytes(3, "big")
 
 
 def part_key(part: int) -> bytes:
-    """Return the staging store key of a part's hash."""
+    """Return the staging store key of the hash of one part of the state."""
     return PART + part.to_bytes(2, "big")
 
 
 def buckets_on(shelf: StagingStore, part: int) -> dict[int, bytes]:
-    """Read all of a part's buckets from the staging store."""
+    """Read all the state tree buckets of one part of the state from the staging store."""
     buckets = dict.fromkeys(buckets_of(part), b"")
     for key, record in shelf.scan(BUCKET, buckets_of(part).start.to_bytes(3, "big")):
         bucket = int.from_bytes(key, "big")
@@ -42,7 +42,7 @@ def buckets_on(shelf: StagingStore, part: int) -> dict[int, bytes]:
 
 
 def place_in(record: bytes, hashed: bytes) -> int | None:
-    """Return the index of the pair that starts with `hashed` in a bucket, or None."""
+    """Return the index of the entry for the key hash `hashed` in a state tree bucket, or None."""
     at = record.find(hashed)
     return None if at % PAIR_BYTES else at // PAIR_BYTES
 
@@ -85,7 +85,10 @@ class ReceivedState:
             self._lacks.pop(bucket, None)
 
     def learn(self, part: int, records: Mapping[int, bytes], digest: bytes) -> dict[bytes, bytes | None]:
-        """Set a part's buckets, and return the changes to stage. Rows that have not changed are kept."""
+        """Set the expected key and value hashes of one part of the state, and return the changes to the staging store.
+
+        Rows already received are kept if they have not changed.
+        """
         lacks, rows = {}, dict[bytes, bytes | None]()
         earlier = buckets_on(self._shelf, part) if part in self.parts else {}
         for bucket, record in records.items():
@@ -106,8 +109,9 @@ class ReceivedState:
         return bits
 
     def take(self, hashed: bytes, digest: bytes) -> bool | None:
-        """Mark a row as received, by its key and value hashes. Return whether it was missing, or None if it
-        is wrong.
+        """Mark a state row as received, given its key hash and value hash.
+
+        Return whether the row was missing, or None if it does not match the expected hashes.
         """
         bucket = bucket_of(hashed)
         bits = self._lacks.get(bucket, 0)

@@ -25,21 +25,21 @@ from p2pledger.primitives.ids import Height, NodeId
 from p2pledger.state.tree import PARTS, key_hash, part_hashes, part_of, part_pairs
 
 VIEW_MS = 600_000
-"""The snapshot is closed after this time, even if it is in use."""
+"""The snapshot served for state sync is closed after this time, even if it is in use."""
 GROWTH_MAX = 16 * 1024 * 1024
-"""It is also closed after this many bytes of new blocks, which change a few hundred thousand rows."""
+"""The served snapshot is closed after this many bytes of new blocks, which change a few hundred thousand rows."""
 IDLE_MS = 30_000
-"""It is also closed after this long without a request."""
+"""The served snapshot is closed after this long without a request."""
 BYTES_MAX = 256 * 1024
-"""The size of one reply. Its last row or part may exceed it."""
+"""The target size of one state sync reply. The last item in a reply may take it over this size."""
 ROWS_SEEN = 1_000
 """The number of rows scanned for one reply, which takes three milliseconds."""
 PARTS_EACH = 16
-"""The number of parts whose pairs are sent in one reply."""
+"""The number of state parts whose (key hash, value hash) pairs are sent in one reply."""
 SCANS_MAX = 4
 """The number of nodes that can download rows at once. A scan is costly to start, and copies the newest rows."""
 SCAN_IDLE_MS = 5_000
-"""After this long without a request, a scan can be evicted to make room for another."""
+"""After this long without a request, one peer's scan of the state can be evicted to make room for another peer's."""
 DEADLINE = "view"
 
 
