@@ -209,6 +209,11 @@ build/peers/classpath: tests/peers/pom.xml $(wildcard tests/peers/src/main/java/
 	mvn -q -B -f tests/peers/pom.xml compile dependency:build-classpath -Dmdep.outputFile=../../$@
 	@touch $@
 
+build/peers/jpa/classpath: tests/peers/jpa/pom.xml tests/peers/jpa/src/main/java/peers/JpaServer.java
+	mkdir -p build/peers/jpa
+	mvn -q -B -f tests/peers/jpa/pom.xml compile dependency:build-classpath -Dmdep.outputFile=../../../$@
+	@touch $@
+
 build/peers/.npm: $(wildcard tests/peers/package*.json tests/peers/*.mjs)
 	mkdir -p build/peers
 	cp $^ build/peers/
@@ -222,7 +227,7 @@ gateway-figures: $(VENV)/.dev build/peers/classpath  ## what gateways add and ca
 soak: $(VENV)/.dev  ## four nodes under load and among strangers, whose memory must stay flat, HOURS=1
 	$(PY) -m tests.soak --minutes $$(($(HOURS) * 60))
 
-gateway-peers: $(VENV)/.dev build/peers/classpath build/peers/.npm  ## the gateway among programs of others: FHIR server, clients, validator, identity provider; needs Java, Maven and npm
+gateway-peers: $(VENV)/.dev build/peers/classpath build/peers/jpa/classpath build/peers/.npm  ## the gateway among programs of others: FHIR server, clients, validator, identity provider; needs Java, Maven and npm
 	test -x build/peers/venv/bin/python || $(PYTHON) -m venv build/peers/venv
 	build/peers/venv/bin/python -m pip install --quiet --disable-pip-version-check --require-hashes -r requirements/peers.txt
 	$(PYTEST) --group peers

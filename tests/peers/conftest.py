@@ -14,9 +14,9 @@ from tests.unit.gateway.place import Place, place_in
 BUILT = Path(__file__).parents[2] / "build" / "peers"
 
 
-def java(name: str) -> list[str]:
+def java(name: str, built: Path = BUILT) -> list[str]:
     """The command of one of our Java programs."""
-    classpath = f"{BUILT / 'classes'}:{(BUILT / 'classpath').read_text()}"
+    classpath = f"{built / 'classes'}:{(built / 'classpath').read_text()}"
     return ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", classpath, f"peers.{name}"]
 
 

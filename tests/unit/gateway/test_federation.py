@@ -1,11 +1,13 @@
 """Staff of another house reads by its own gateway: by the patient's consent, and after the patient's log has it."""
 
 from collections.abc import AsyncIterator
+from typing import Any
 
 import pytest
 
 from p2pledger.gateway.federation.server import PATH
 from p2pledger.gateway.federation.wire import AskHouse, signed_question
+from p2pledger.gateway.upstream import Upstream, UpstreamResult
 from p2pledger.gateway.wiring import Running
 from p2pledger.primitives.errors import Code
 from p2pledger.primitives.ids import Bytes16, Millis
@@ -106,3 +108,23 @@ async def signed_in(running: Running, place: Place, who: str) -> Persona:
     """One of a house's staff, whom the chain knows from now on."""
     caller = await running.fhir.provider.caller(place.token(who)["Authorization"])
     return (await running.desk.member(caller)).persona
+
+
+async def test_filters_and_warnings_cross_to_another_organisation(
+    place: Place, door: NextDoor, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A search that the other side cannot honour is refused, and a later page never silently shifts."""
+    place.consent("ann", to=place.homes[1])
+    assert ids(await door.get("Observation?patient=ann&_id:not=pulse")) == ["weight"]
+    for path in ("Observation?patient=ann&date=yesterday", "Patient/ann/$everything?_since=2020"):
+        assert (await door.get(path)).status_code == 400, path
+    first = await door.get("Observation?patient=ann&_count=1")
+    del place.behind.records["Observation", "pulse"]
+    assert (await door.get(first.json()["link"][1]["url"].removeprefix(f"{door.url}/at/city/"))).status_code == 410
+    records_of = Upstream.records_of
+
+    async def partly(*arguments: Any) -> UpstreamResult:
+        return UpstreamResult((await records_of(*arguments)).items, ("One source did not answer.",))
+
+    monkeypatch.setattr(Upstream, "records_of", partly)
+    assert ids(await door.get("Observation?patient=ann")) == ["weight", "incomplete"]

@@ -1,0 +1,111 @@
+package peers;
+
+import ca.uhn.fhir.batch2.jobs.config.Batch2JobsConfig;
+import ca.uhn.fhir.context.FhirContext;
+import ca.uhn.fhir.context.support.IValidationSupport;
+import ca.uhn.fhir.jpa.api.config.JpaStorageSettings;
+import ca.uhn.fhir.jpa.api.config.ThreadPoolFactoryConfig;
+import ca.uhn.fhir.jpa.api.dao.IFhirSystemDao;
+import ca.uhn.fhir.jpa.batch2.JpaBatch2Config;
+import ca.uhn.fhir.jpa.config.HapiJpaConfig;
+import ca.uhn.fhir.jpa.config.r4.JpaR4Config;
+import ca.uhn.fhir.jpa.config.util.HapiEntityManagerFactoryUtil;
+import ca.uhn.fhir.jpa.model.config.PartitionSettings;
+import ca.uhn.fhir.jpa.model.config.SubscriptionSettings;
+import ca.uhn.fhir.jpa.provider.JpaCapabilityStatementProvider;
+import ca.uhn.fhir.jpa.search.DatabaseBackedPagingProvider;
+import ca.uhn.fhir.jpa.subscription.channel.config.SubscriptionChannelConfig;
+import ca.uhn.fhir.rest.api.EncodingEnum;
+import ca.uhn.fhir.rest.server.RestfulServer;
+import ca.uhn.fhir.rest.server.provider.ResourceProviderFactory;
+import ca.uhn.fhir.rest.server.util.ISearchParamRegistry;
+import jakarta.persistence.EntityManagerFactory;
+import java.util.Map;
+import javax.sql.DataSource;
+import org.eclipse.jetty.ee10.servlet.ServletContextHandler;
+import org.eclipse.jetty.ee10.servlet.ServletHolder;
+import org.eclipse.jetty.server.Server;
+import org.eclipse.jetty.server.ServerConnector;
+import org.h2.jdbcx.JdbcConnectionPool;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.context.annotation.AnnotationConfigApplicationContext;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Configuration;
+import org.springframework.context.annotation.Import;
+import org.springframework.context.annotation.Primary;
+import org.springframework.orm.jpa.JpaTransactionManager;
+import org.springframework.orm.jpa.LocalContainerEntityManagerFactoryBean;
+import org.springframework.transaction.annotation.EnableTransactionManagement;
+
+/** HAPI's JPA server with default settings and an in-memory database. It prints its loopback URL once it is ready. */
+@Configuration
+@EnableTransactionManagement
+@Import({JpaR4Config.class, HapiJpaConfig.class, JpaBatch2Config.class, Batch2JobsConfig.class,
+        SubscriptionChannelConfig.class, ThreadPoolFactoryConfig.class})
+public class JpaServer {
+    @Bean
+    JpaStorageSettings storageSettings() {
+        return new JpaStorageSettings();
+    }
+
+    @Bean
+    PartitionSettings partitionSettings() {
+        return new PartitionSettings();
+    }
+
+    @Bean
+    SubscriptionSettings subscriptionSettings() {
+        return new SubscriptionSettings();
+    }
+
+    @Bean
+    DataSource dataSource() {
+        var pool = JdbcConnectionPool.create("jdbc:h2:mem:fhir;DB_CLOSE_DELAY=-1", "sa", "");
+        pool.setMaxConnections(40);
+        return pool;
+    }
+
+    @Bean
+    LocalContainerEntityManagerFactoryBean entityManagerFactory(
+            ConfigurableListableBeanFactory beans, FhirContext context, JpaStorageSettings settings) {
+        var factory = HapiEntityManagerFactoryUtil.newEntityManagerFactory(beans, context, settings);
+        factory.setPersistenceUnitName("fhir");
+        factory.setDataSource(dataSource());
+        factory.setJpaPropertyMap(Map.of(
+                "hibernate.dialect", "ca.uhn.fhir.jpa.model.dialect.HapiFhirH2Dialect",
+                "hibernate.hbm2ddl.auto", "update",
+                "hibernate.search.enabled", "false"));
+        return factory;
+    }
+
+    @Bean
+    @Primary
+    JpaTransactionManager transactionManager(EntityManagerFactory factory) {
+        return new JpaTransactionManager(factory);
+    }
+
+    public static void main(String[] arguments) throws Exception {
+        var beans = new AnnotationConfigApplicationContext(JpaServer.class);
+        var fhir = new RestfulServer(beans.getBean(FhirContext.class));
+        fhir.registerProviders(beans.getBean("myResourceProvidersR4", ResourceProviderFactory.class).createProviders());
+        fhir.registerProvider(beans.getBean("mySystemProviderR4"));
+        fhir.setServerConformanceProvider(new JpaCapabilityStatementProvider(fhir,
+                beans.getBean("mySystemDaoR4", IFhirSystemDao.class), beans.getBean(JpaStorageSettings.class),
+                beans.getBean(ISearchParamRegistry.class), beans.getBean(IValidationSupport.class)));
+        fhir.setPagingProvider(beans.getBean(DatabaseBackedPagingProvider.class));
+        fhir.setDefaultResponseEncoding(EncodingEnum.JSON);
+        var server = new Server();
+        var connector = new ServerConnector(server);
+        connector.setHost("127.0.0.1");
+        server.addConnector(connector);
+        var servlet = new ServletHolder(fhir);
+        servlet.setInitOrder(1);
+        var context = new ServletContextHandler("/");
+        context.addServlet(servlet, "/fhir/*");
+        server.setHandler(context);
+        server.start();
+        System.out.println("http://127.0.0.1:" + connector.getLocalPort() + "/fhir");
+        System.out.flush();
+        server.join();
+    }
+}
